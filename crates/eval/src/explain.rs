@@ -166,6 +166,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
     for (_, covers, _) in &reasons {
         locked = locked.or(covers.clone());
     }
+    let locked = locked.or(joined.locked_in_other_views(&mut scratch)?);
     Ok((locked, reasons.into_iter().flat_map(|(_, _, steps)| steps).collect()))
 }
 

@@ -195,7 +195,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &m
         steps.push(Step::leaf(snapshot.name(NodeKey::object(target.object)), "lock", StepKind::Lock(id), answer));
         locked = locked.or(covers);
     }
-    Ok(locked)
+    Ok(locked.or(joined.locked_in_other_views(&mut scratch)?))
 }
 
 /// A trace being built.

@@ -34,7 +34,10 @@ pub fn escape(name: &str) -> Cow<'_, str> {
         let written = match SHORT.iter().position(|short| *short == byte) {
             Some(position) => write!(escaped, "_{position}"),
             None if byte.is_ascii_lowercase() || byte.is_ascii_digit() => escaped.write_char(byte.into()),
-            None if byte.is_ascii_uppercase() => write!(escaped, "_{}", char::from(byte.to_ascii_lowercase())),
+            // Otherwise this name would end with the suffix.
+            None if byte.is_ascii_uppercase() && name != "Direct" => {
+                write!(escaped, "_{}", char::from(byte.to_ascii_lowercase()))
+            }
             None => write!(escaped, "_9{byte:02x}"),
         };
         written.expect("INVARIANT: writing to a string never fails");

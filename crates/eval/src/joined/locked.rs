@@ -60,6 +60,11 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         Ok(locked)
     }
 
+    /// Returns whether a lock covers either in a [further view](Snapshot::for_locks), which a list of this view's locks misses.
+    pub(crate) fn locked_in_other_views(&self, scratch: &mut Scratch) -> Result<Value, Error> {
+        self.snapshot.for_locks().map_or(Ok(Value::NO), |other| self.over(&other).locked(scratch))
+    }
+
     fn resource_locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
         let mut locked = Value::NO;
         self.resource_locks(scratch, Order::AsStored, |_, covers| {

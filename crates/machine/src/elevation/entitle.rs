@@ -210,11 +210,13 @@ pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Su
     let schema = context.state.schema(context.tenant)?;
     let definition = schema.as_ref().and_then(|schema| schema.definition(&object.object_type));
     match definition.and_then(|definition| definition.member(relation.as_str())) {
-        Some(Member::Permission(_)) => {
+        Some(Member::Permission(_))
+            if schema.as_ref().is_none_or(|it| it.sufficient_tuples(&object.object_type, relation).is_none()) =>
+        {
             let object_type = object.object_type.clone();
             let permission = relation.clone();
             Err(crate::Refusal::NotARelation { object_type, permission }.into())
         }
-        Some(Member::Relation(_)) | None => Ok(()),
+        Some(_) | None => Ok(()),
     }
 }
