@@ -37,7 +37,7 @@ pub(super) fn write_tuples() -> Command {
     Command::WriteTuples(WriteTuples { model: Some(model_id()), write, ignores_missing: true })
 }
 
-pub(super) fn assertions() -> WriteAssertions {
+pub(crate) fn assertions() -> WriteAssertions {
     let context = r#"{"a":1}"#.parse().ok();
     let assertion = Assertion { check: relationship(), is_allowed: true, contextual: vec![tuple()], context };
     WriteAssertions { model: model_id(), assertions: vec![assertion] }

@@ -2,9 +2,9 @@
 
 use portcullis_audit::{Leaf, tree};
 use portcullis_machine::command::{
-    CreateGrant, CreateLock, CreateRole, DeleteLock, End, EraseSubject, RevokeGrants, SetNotBefore,
+    CreateGrant, CreateLock, CreateRole, DeleteLock, End, EraseSubject, RaiseVersion, RevokeGrants, SetNotBefore,
 };
-use portcullis_machine::{Idempotency, VERSION_SUPPORTED};
+use portcullis_machine::{Idempotency, Precondition, Target, VERSION_SUPPORTED};
 
 use super::changes::fill;
 use super::commands::Commands;
@@ -169,4 +169,19 @@ fn no_row_contains_the_erased_name() {
     let kept = past.grant(&default, &grant_id("others")).unwrap().unwrap();
     assert!(kept.granted_by.caller.to_string().starts_with("user:~"), "{kept:?}");
     assert!(past.grant(&default, &grant_id("theirs")).unwrap().unwrap().state.is_live());
+}
+
+/// No later step can find a name inside the row keys that a command lists.
+#[test]
+fn a_refused_step_leaves_no_row_key_in_its_record() {
+    let (mut bench, system) = (Bench::new(), TenantId::system());
+    bench.done(envelope(&system, Command::RaiseVersion(RaiseVersion { version: VERSION_SUPPORTED })));
+    let subject: Object = format!("user:{NAME}").parse().unwrap();
+    let step = EraseSubject { subject: subject.clone(), rows: vec![NAME.into()], last: false };
+    let preconditions = vec![Precondition::Exists(Target::Role(role("missing")))];
+    assert!(bench.apply(Envelope { preconditions, ..newest(&system, Command::EraseSubject(step)) }).result.is_err());
+    erase(&mut bench, &subject);
+    for (key, value) in rows(&bench.store) {
+        assert!(!value.escape_ascii().to_string().contains(NAME), "{}", key.escape_ascii());
+    }
 }

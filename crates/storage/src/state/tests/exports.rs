@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_machine::command::{BeginImport, ImportRecords};
+use portcullis_machine::command::{BeginImport, ImportRecords, WriteAssertions};
 use portcullis_machine::import::{Content, Record, RecordKind};
 
-use super::commands::{Commands, TENANTS};
+use super::commands::{Commands, TENANTS, stores};
 use super::*;
+use crate::golden_tests::openfga::assertions;
 use crate::state::ExportCursor;
 
 pub(super) fn exported(bench: &Bench, tenant: &TenantId) -> Vec<Record> {
@@ -37,6 +38,9 @@ fn random_tenants_round_trip() {
         let stamp = Stamp { reading_ms: commands.now.0, error_ms: ERROR_MS };
         let now =
             |tenant: &TenantId, command| Envelope { version: VERSION_SUPPORTED, stamp, ..envelope(tenant, command) };
+        for model in stores::model_ids() {
+            bench.apply(now(&tenant("t"), Command::WriteAssertions(WriteAssertions { model, ..assertions() })));
+        }
         for name in TENANTS.into_iter().filter(|name| *name != "system") {
             let (records, copy) = (exported(&bench, &tenant(name)), tenant(&format!("copy-{name}")));
             let content = Content { checksum: [1; 32], records: records.len() as u64 };

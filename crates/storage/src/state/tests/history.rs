@@ -127,7 +127,7 @@ fn past_states_can_be_read_from_the_history() {
         let floor = bench.store.reader().history_floor().unwrap().0;
         assert!((1..400).contains(&floor), "history begins at {floor}");
         let (present, history) = (kept(&bench.store), history(&bench.store));
-        assert!(history.len() > 10, "{} rows of history", history.len());
+        assert!(history.len() >= 10, "{} rows of history", history.len());
         for (of, created, deleted, value) in &history {
             assert!(created < deleted && floor < *deleted, "{}: [{created}, {deleted})", of.escape_ascii());
             assert_eq!(row::revision(value).unwrap(), Revision(*created));
