@@ -6,6 +6,7 @@ use portcullis_openfga::{field, model, token};
 use portcullis_service::{Call, Code, Error, Request, Service};
 use portcullis_wire::Message;
 use portcullis_wire::openfga::{Name, from_json, to_json, v1};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::{Failure, chosen_id, error, too_many};
 
@@ -30,7 +31,11 @@ pub(super) async fn write(
     too_many("types", model.type_definitions.len(), types_max)?;
     too_many("bytes of a model", model.encoded_len(), bytes_max)?;
     let translate = move || Ok::<_, Failure>((model::translate(&model)?, json(&model)?));
-    let translated = tokio::task::spawn_blocking(translate).await;
+    // The simulation has one thread, and another would make it nondeterministic.
+    let translated = match Handle::current().runtime_flavor() {
+        RuntimeFlavor::CurrentThread => Ok(translate()),
+        _ => tokio::task::spawn_blocking(translate).await,
+    };
     // While the translation is held, this node does not compile its text again.
     let (translation, definition) =
         translated.map_err(|_| Error::without_reason(Code::Internal, "the translation failed"))??;
