@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use portcullis_tests::Cluster;
 use serde_json::{Value, json};
 
-use super::api::{Api, Store, documents_of};
+use super::api::{Api, Store, documents_of, users_of_a};
 use super::text::{self, items, sorted};
 use super::{NEWEST, Sample};
 use crate::curl::Reply;
@@ -22,8 +22,21 @@ async fn write_all(store: &Store, tuples: impl Iterator<Item = String>) -> anyho
     Ok(())
 }
 
+/// Returns the IDs in a list of objects or users, or in a line of a stream.
+fn ids(message: &Value) -> Vec<&str> {
+    let names: Vec<&Value> = match (message.get("objects"), message.get("users")) {
+        (Some(objects), _) => items(objects).iter().collect(),
+        (_, Some(users)) => items(users).iter().map(|user| &user["object"]["id"]).collect(),
+        (None, None) => vec![&message["result"]["object"]],
+    };
+    names
+        .into_iter()
+        .map(|name| name.as_str().unwrap_or_else(|| panic!("{message}")).trim_start_matches("doc:"))
+        .collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_list_is_complete_even_while_tuples_are_deleted() -> anyhow::Result<()> {
+async fn a_long_list_is_never_partial_even_while_tuples_are_deleted() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let store = Api::of(&cluster, 1).create_store("long").await?;
     store.add_model(NEWEST).await?;
@@ -44,16 +57,25 @@ async fn a_long_list_is_complete_even_while_tuples_are_deleted() -> anyhow::Resu
     let listing = async {
         loop {
             let gone = &deleted[..acknowledged.load(Ordering::SeqCst)];
-            let streamed = store.post("/streamed-list-objects", documents_of("ann", "")).await?.lines();
-            let streamed =
-                streamed.iter().map(|line| line["result"]["object"].as_str().unwrap_or_else(|| panic!("{line}")));
-            for listed in [sorted(streamed), store.documents("ann", "").await?, store.users("").await?] {
-                let ids = listed.iter().map(|name| name.trim_start_matches("doc:").to_owned());
-                let (doomed, others): (Vec<String>, Vec<String>) = ids.partition(|id| id.ends_with('x'));
+            let is_quiet = gone.len() == DELETED;
+            for (path, request) in [
+                ("/streamed-list-objects", documents_of("ann", "")),
+                ("/list-objects", documents_of("ann", "")),
+                ("/list-users", users_of_a("")),
+            ] {
+                let reply = store.post(path, request).await?;
+                // A deletion may overtake a response that is being sent, and the caller is then told to retry.
+                if !is_quiet && reply.body.contains("retry the request") {
+                    assert!(reply.status == 503 || path == "/streamed-list-objects", "{reply:?}");
+                    continue;
+                }
+                assert_eq!(reply.status, 200, "{reply:?}");
+                let listed = sorted(reply.lines().iter().flat_map(ids)).into_iter();
+                let (doomed, others): (Vec<String>, Vec<String>) = listed.partition(|id| id.ends_with('x'));
                 assert_eq!(others, kept);
                 assert!(doomed.iter().all(|id| !gone.contains(id)), "{doomed:?} after the deletion of {gone:?}");
             }
-            if gone.len() == DELETED {
+            if is_quiet {
                 return anyhow::Ok(());
             }
         }
