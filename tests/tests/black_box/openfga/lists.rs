@@ -14,6 +14,8 @@ use crate::curl::Reply;
 const KEPT: usize = 1_200;
 const DELETED: usize = 40;
 const TUPLES_PER_WRITE: usize = 100;
+/// The errors of `curl` for a connection that ends before its response does.
+const CUT_OFF: [&str; 3] = ["curl: (18)", "curl: (52)", "curl: (56)"];
 
 async fn write_all(store: &Store, tuples: impl Iterator<Item = String>) -> anyhow::Result<()> {
     for batch in tuples.collect::<Vec<_>>().chunks(TUPLES_PER_WRITE) {
@@ -63,8 +65,11 @@ async fn a_long_list_is_never_partial_even_while_tuples_are_deleted() -> anyhow:
                 ("/list-objects", documents_of("ann", "")),
                 ("/list-users", users_of_a("")),
             ] {
-                let reply = store.post(path, request).await?;
-                // A deletion may overtake a response that is being sent, and the caller is then told to retry.
+                // A deletion may overtake a response that is being sent. The node then closes the connection, or asks for a retry.
+                let reply = match store.post(path, request).await {
+                    Err(error) if !is_quiet && CUT_OFF.iter().any(|code| error.to_string().contains(code)) => continue,
+                    reply => reply?,
+                };
                 if !is_quiet && reply.body.contains("retry the request") {
                     assert!(reply.status == 503 || path == "/streamed-list-objects", "{reply:?}");
                     continue;
