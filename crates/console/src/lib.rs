@@ -43,6 +43,7 @@ use context::Context;
 use pages::Route;
 use prefix::Prefix;
 use reply::{Outcome, Page, Reply};
+use sign_in::SignOuts;
 
 const HOME: &str = "/ui/";
 const SIGN_OUT: &str = "/ui/sign-out";
@@ -70,11 +71,13 @@ struct Console {
     service: Service,
     listener: Box<dyn Listener>,
     sign_ins: Arc<Semaphore>,
+    sign_outs: SignOuts,
 }
 
 /// Returns the routes under `/ui/`, and a redirect to them from `/`.
 pub fn router(service: Service, listener: Box<dyn Listener>) -> Router {
-    let console = Console { service, listener, sign_ins: Arc::new(Semaphore::new(SIGN_INS_MAX)) };
+    let sign_ins = Arc::new(Semaphore::new(SIGN_INS_MAX));
+    let console = Console { service, listener, sign_ins, sign_outs: SignOuts::default() };
     let home = get(|State(console): State<Arc<Console>>, headers: HeaderMap| async move {
         Redirect::temporary(&Prefix::of(&console, &headers).unwrap_or_default().before(HOME))
     });

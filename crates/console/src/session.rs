@@ -68,6 +68,10 @@ impl Session {
 
     /// Ends the session on every node.
     pub(crate) async fn end(&self, visit: &Visit) -> Result<(), Error> {
+        if !visit.console.sign_outs.admit(&self.subject, self.began, visit.console.service.wall_time()) {
+            let message = "you have signed out too often within a minute";
+            return Err(Error::without_reason(Code::ResourceExhausted, message));
+        }
         Box::pin(visit.console.service.end_session(self.request(visit, (), END_TIMEOUT), self.id())).await
     }
 

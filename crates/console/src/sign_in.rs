@@ -2,6 +2,7 @@
 
 mod oidc;
 mod picker;
+mod sign_outs;
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -14,6 +15,7 @@ use crate::session::Session;
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
 use crate::{HOME, Page, SIGN_OUT, cookies, failure, layout, wording};
+pub(crate) use sign_outs::SignOuts;
 
 const SIGN_IN: &str = "/ui/sign-in";
 
