@@ -38,7 +38,10 @@ function enhance(root) {
   for (const time of all("time[datetime]", root)) {
     const date = new Date(time.dateTime);
     const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
-    time.textContent = date.toLocaleString(undefined, { year, month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "short" });
+    const clock = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
+    // An offset can be typed back into a field. An abbreviation such as CST is ambiguous.
+    const text = date.toLocaleString(undefined, { year, month: "short", day: "numeric", ...clock, timeZoneName: "shortOffset" });
+    time.textContent = text.replace(/GMT(\+0)?$/, "UTC");
     time.title = time.hasAttribute("data-countdown") ? time.textContent : time.dateTime;
   }
   tick();

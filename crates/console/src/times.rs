@@ -21,6 +21,13 @@ pub(crate) struct Span {
     pub(crate) end: Timestamp,
 }
 
+impl Span {
+    /// Returns the instant, or the day's last millisecond.
+    pub(crate) fn last(self) -> Timestamp {
+        self.start.max(self.end.minus_ms(1))
+    }
+}
+
 /// Returns the name of the zone in which the page's fields are read.
 pub(crate) fn zone_name(cx: &Context) -> &str {
     let cookie = cookies::value(&cx.visit.head.headers, ZONE_COOKIE).and_then(|name| str::from_utf8(name).ok());
@@ -45,18 +52,20 @@ pub(crate) fn field(cx: &Context, name: &str) -> Result<Option<Span>, Error> {
 
 fn read(text: &str, zone: TimeZone, now: Timestamp) -> Result<Span, String> {
     let today = (now.0 + zone.offset_seconds(now.0.div_euclid(1_000)) * 1_000).div_euclid(DAY_MS);
-    let mut spellings = std::iter::once(text.to_owned()).chain(with_date(text, today));
-    if let Some(span) = spellings.find_map(|text| absolute(&text, zone)) {
+    let completed = with_date(text, today);
+    if let Some(span) = absolute(text, zone).or_else(|| completed.iter().find_map(|text| absolute(text, zone))) {
         return Ok(span);
     }
-    let time = parse::relative_time(text, now)
-        .map_err(|problem| format!("{problem}; `yesterday 14:00`, `last Tuesday` and `2h ago` also work"))?;
+    let time = parse::relative_time(text, now).map_err(|problem| {
+        // The text itself would be blamed for lacking a date or a year.
+        let problem = completed.first().and_then(|text| parse::relative_time(text, now).err()).unwrap_or(problem);
+        format!("{problem}; `yesterday 14:00`, `last Tuesday` and `2h ago` also work")
+    })?;
     Ok(Span { start: time, end: time })
 }
 
 /// Returns the ways to complete a text that names its day relative to today, or lacks its year. Each is in the past or today.
 fn with_date(text: &str, today: i64) -> Vec<String> {
-    let date = |day: i64| Timestamp(day * DAY_MS).to_string().chars().take("2026-12-01".len()).collect::<String>();
     // The first day of 1970 was a Thursday.
     let days_since = |word: &str| {
         let weekday = (0..).zip(WEEKDAYS).find(|(_, name)| word.len() >= 3 && name.starts_with(word));
@@ -71,10 +80,21 @@ fn with_date(text: &str, today: i64) -> Vec<String> {
         ["last", day, clock @ ..] => {
             Vec::from_iter(days_since(day).map(|days| on(today - if days == 0 { 7 } else { days }, clock)))
         }
-        [day, clock @ ..] if days_since(day).is_some() => {
-            Vec::from_iter(days_since(day).map(|days| on(today - days, clock)))
+        [day, rest @ ..] if days_since(day).is_some() => {
+            let dated = with_year(rest, today).into_iter().map(|text| format!("{day} {text}"));
+            dated.chain(days_since(day).map(|days| on(today - days, rest))).collect()
         }
-        [clock, ..] if clock.contains(':') || clock.ends_with("am") || clock.ends_with("pm") => vec![on(today, &words)],
+        [_, "am" | "pm", ..] => vec![on(today, &words)],
+        [clock, ..] if matches!(clock.find(':'), Some(1 | 2)) || clock.ends_with("am") || clock.ends_with("pm") => {
+            vec![on(today, &words)]
+        }
+        _ => with_year(&words, today),
+    }
+}
+
+/// Completes words that begin with a day and the name of a month, in either order.
+fn with_year(words: &[&str], today: i64) -> Vec<String> {
+    match words {
         [one, other, clock @ ..] if [one, other].iter().any(|word| word.starts_with(char::is_alphabetic)) => {
             let year: i64 = date(today).split('-').next().and_then(|year| year.parse().ok()).unwrap_or_default();
             let days = [year, year - 1].map(|year| format!("{one} {other} {year}"));
@@ -83,6 +103,11 @@ fn with_date(text: &str, today: i64) -> Vec<String> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Formats a number of days since 1970.
+fn date(day: i64) -> String {
+    Timestamp(day * DAY_MS).to_string().chars().take("2026-12-01".len()).collect()
 }
 
 /// Parses a date or a time, which is in `zone` unless it has its own.
@@ -143,6 +168,8 @@ mod tests {
                 "2026-12-29T13:00:00Z 0h",
             ),
             (&["2026-12-29T13:00:00Z", "2026-12-29 08:00 -05:00", "yesterday 13:00 UTC"], "2026-12-29T13:00:00Z 0h"),
+            (&["Tuesday, 29 Dec, 2 pm", "Dec 29, 08:00:00 GMT-5"], "2026-12-29T13:00:00Z 0h"),
+            (&["2 pm"], "2026-12-30T13:00:00Z 0h"),
             (&["today", "Wednesday"], "2026-12-29T23:00:00Z 24h"),
             (&["00:10", "20m ago"], "2026-12-29T23:10:00Z 0h"),
             (&["last Wednesday"], "2026-12-22T23:00:00Z 24h"),
@@ -157,5 +184,6 @@ mod tests {
         for text in ["01/02/2026", "last", "last week", "soon", "2026-02-30", "2h", "é é"] {
             assert!(in_berlin(text).is_err(), "{text}");
         }
+        assert!(in_berlin("29 Dec, 22:00:00 CET").unwrap_err().contains("zone names are ambiguous"));
     }
 }

@@ -79,13 +79,14 @@ pub(crate) fn message(error: &Error) -> String {
 /// Says where history begins, and how to keep more.
 pub(crate) fn short_history(begins: Timestamp) -> String {
     format!(
-        "History begins at {begins}, so earlier access cannot be shown. By default, one day is kept. To keep more from now on, have \
-         an operator raise the setting `history-retention-s` on every node, for example to `3024000` for 35 days."
+        "History begins at {begins}. If there was access before that, it is no longer recorded: by default, one day is kept. To keep \
+         more from now on, have an operator raise the setting `history-retention-s` on every node, for example to `3024000` for 35 days."
     )
 }
 
 /// Replaces flags with the labels of fields, and drops a remedy that needs the command line.
 pub(crate) fn reworded(text: &str) -> String {
+    let text = text.replace("as by `portcullis id escape`", "as in a URL");
     let mut result = String::new();
     // Where the last remedy began. Text in backticks is the user's, and begins none.
     let mut remedy = None;
@@ -140,6 +141,7 @@ mod tests {
             ("it requires a reason: provide one with `--reason`", "it requires a reason: provide one with “Reason”"),
             ("use `--justification text` or a pattern", "use `text` as “Justification” or a pattern"),
             ("grant `a: b` does not exist: see `grants list`", "grant `a: b` does not exist"),
+            ("with other characters escaped as by `portcullis id escape`", "with other characters escaped as in a URL"),
             ("`role x` is not an ID: use letters", "`role x` is not an ID: use letters"),
         ] {
             assert_eq!(reworded(text), expected);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use portcullis_eval::ExplainedStep;
+use portcullis_eval::{ExplainedStep, Statement};
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::elevation::effective_permissions;
 use portcullis_model::{Contextual, Permission, PermissionPattern, RoleId, TenantId};
 use portcullis_node::{CheckQuery, Right};
-use portcullis_schema::{Edition, Shared};
+use portcullis_schema::{Edition, Schema, Shared};
 use portcullis_wire::{self as wire, v1};
 
 use crate::authorization::{explain_in_steps, explanation, question};
@@ -28,7 +28,11 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let explained = explain_in_steps(&call, Contextual::default()).await?;
         let roles = roles_with(&call, &tenant, &question(call.message.item.as_ref())?).await?;
-        Ok(explained.map(|(response, steps)| Explained { response, steps, roles }))
+        let schema = call.published_schema(&tenant);
+        Ok(explained.map(|(response, mut steps)| {
+            use_stored_names(schema.as_ref(), &mut steps);
+            Explained { response, steps, roles }
+        }))
     }
 
     /// Explains a check on the current data as if `schema` had been written. It needs the rights for that write, and fails as the
@@ -53,6 +57,20 @@ impl Service {
         let why = call.node.checks().explain_with_schema(&tenant, schema, question, call.deadline).await;
         let why = why.map_err(|problem| call.record_failure(error::decide(&problem)))?;
         Ok(Explained { response: explanation(&why), steps: why.steps, roles })
+    }
+}
+
+/// Names each relation of an OpenFGA model as its relationships do.
+pub(crate) fn use_stored_names(schema: Option<&Schema>, steps: &mut [ExplainedStep]) {
+    let Some(schema) = schema else { return };
+    for step in steps {
+        if let Statement::Member { userset, .. }
+        | Statement::Has { userset, .. }
+        | Statement::Arrow { from: userset, .. } = &mut step.statement
+        {
+            let stored = schema.stored_name(userset).to_owned();
+            *userset = stored.into();
+        }
     }
 }
 

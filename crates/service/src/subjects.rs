@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
-use portcullis_model::{GrantFilter, Object, Permission, Subject, limit};
+use portcullis_model::{GrantFilter, Object, Permission, Subject, escape_id, limit};
 use portcullis_node::{FoundNames, HeldAccess};
 use portcullis_wire::v1::report_access_request::About;
 use portcullis_wire::{self as wire, v1};
 
+use crate::explanations::use_stored_names;
 use crate::reports::access::{permissions, shown};
 use crate::{Call, Error, Request, Service, error, grants};
 
@@ -24,7 +25,9 @@ impl Service {
     pub async fn find_names(&self, request: Request<v1::ListRolesRequest>, part: &str) -> Result<FoundNames, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let found = call.node.checks().find_names(&tenant, part, call.message.page_size as usize, call.deadline).await;
+        // IDs are stored escaped, and `part` may be either.
+        let part = if part.contains('%') { part.to_owned() } else { escape_id(part).into_owned() };
+        let found = call.node.checks().find_names(&tenant, &part, call.message.page_size as usize, call.deadline).await;
         found.map_err(|problem| call.record_failure(error::decide(&problem)))
     }
 
@@ -71,7 +74,8 @@ impl Service {
         let roles = call.node.reads().roles(&source, &tenant, None, usize::MAX)?.found.items;
         let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
         let mut sought = Vec::new();
-        for (object_type, names) in permissions(call.published_schema(&tenant).as_ref(), &roles) {
+        let schema = call.published_schema(&tenant);
+        for (object_type, names) in permissions(schema.as_ref(), &roles) {
             for name in names {
                 sought.push(Permission {
                     object_type: wire::field("type", &object_type)?,
@@ -80,7 +84,10 @@ impl Service {
             }
         }
         let found = call.node.checks().held_access(&tenant, subject, sought, range, call.deadline).await;
-        let found = found.map_err(|problem| call.record_failure(error::decide(&problem)))?;
+        let mut found = found.map_err(|problem| call.record_failure(error::decide(&problem)))?;
+        for access in &mut found {
+            use_stored_names(schema.as_ref(), &mut access.steps);
+        }
         Ok(found.into_iter().map(|access| (shown(access.permission.name.as_str()), access)).collect())
     }
 }

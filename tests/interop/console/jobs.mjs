@@ -76,7 +76,7 @@ async function reviewer(t) {
   await t.cli('access-review', 'create', 'archive', '--role', 'archivist', '--reviewer', 'group:leads#member', '--due', '7d', '--reason', 'Yearly');
   const bob = await t.signIn('bob', t.url('/ui/approvals/review?id=archive'));
   await shows(bob, 'Your own access');
-  await bob.getByLabel('Scope contains').fill('old');
+  await bob.getByLabel('Scope contains').fill(':old');
   await bob.getByLabel('Sort by').selectOption('newest');
   await button(bob, 'Filter').click();
   await button(bob, 'Revoke all 30 that match').waitFor();
@@ -111,6 +111,7 @@ async function responder(t) {
   assert.match(await card(page, 'All access').innerText(), /database:sandbox.*through group:engineering#member/s);
   assert.match(await card(page, 'Open requests').innerText(), /folder:finance.*Pending/s);
   assert.ok((await card(page, 'API keys').innerText()).includes(key.split('_')[1]));
+  await card(page, 'API keys').getByText('Not limited').waitFor();
   const allowed = await card(page, 'All access').getByText('Allowed', { exact: true }).count();
   await link(page, 'Lock').click();
   await button(page, 'Lock').click();

@@ -37,12 +37,13 @@ export default async function (t) {
   });
   await t.step('a lost answer is shown as unknown, and neither a retry nor a double click acts twice', async () => {
     const loseAnswer = (route) => route.fetch().then(() => route.abort());
-    await erin.route(t.url('/ui/request', leader), loseAnswer, { times: 1 });
-    await button(erin, 'Request access').click();
-    await erin.getByText('The outcome is unknown.').waitFor();
     const headers = { 'portcullis-fragment': 'another-key' };
     const overload = (route) => route.fulfill({ status: 429, headers, body: '<div class="notice bad">Overloaded</div>' });
-    await erin.route(t.url('/ui/request', leader), overload, { times: 1 });
+    // One route serves both, because the removal of a used-up route races with the next one.
+    const faults = [loseAnswer, overload];
+    await erin.route(t.url('/ui/request', leader), (route) => faults.shift()?.(route) ?? route.continue());
+    await button(erin, 'Request access').click();
+    await erin.getByText('The outcome is unknown.').waitFor();
     await button(erin, 'Request access').click();
     await erin.getByText('Overloaded').waitFor();
     assert.equal(await erin.getByText('The outcome is unknown.').count(), 1);

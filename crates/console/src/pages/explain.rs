@@ -136,7 +136,7 @@ pub(super) fn reasons(cx: &Context, item: &v1::CheckItem, explained: &Explained)
     let steps = steps::nest(&explained.steps);
     let title = if found.decision() == Decision::Allow { "Path" } else { "What was tried" };
     html! {
-        @if found.decision() == Decision::Deny { (missing::card(cx, item, &steps, &explained.roles)) }
+        @if found.decision() == Decision::Deny { (missing::card(cx, item, &steps, explained)) }
         (ui::card(title, &graph::draw(cx, &steps::tree(item, found.decision(), &steps))))
         @if found.truncated { (ui::notice(Tone::Info, &html! { "The explanation is too long to show in full. The decision is exact." })) }
         details.card { summary { "Steps as text" } pre.code tabindex="0" { (found.steps.join("\n")) } }

@@ -118,7 +118,8 @@ async fn summary(
         .await?
         .map_err(|problems| Error::without_reason(Code::Internal, problems.to_string()))?;
     if stored.version > 0 && old == *new {
-        return Ok(ui::notice(Tone::Info, &html! { "Nothing would change." }));
+        let unchanged = ui::notice(Tone::Info, &html! { "Nothing would change." });
+        return Ok(refused.map_or(unchanged, |error| refusal(cx, error)));
     }
     let changes = diff(&old, new);
     let warnings = role_warnings(cx, new).await?;

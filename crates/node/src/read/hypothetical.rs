@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use portcullis_eval::{self as eval, Budget, ExplainedStep, Query, ResourceQuery, Verdict};
+use portcullis_eval::{self as eval, Budget, ExplainedStep, Query, ResourceQuery, Statement, Verdict};
 use portcullis_model::{Clock, Context, Object, Permission, Subject, TenantId, limit};
 use portcullis_schema::Schema;
 use portcullis_storage::state::{Stored, View};
@@ -33,6 +33,8 @@ pub struct HeldAccess {
     pub steps: Vec<ExplainedStep>,
     /// Whether a lock or a deactivation denies it.
     pub is_locked: bool,
+    /// The targets of the locks that deny it, or may.
+    pub locks: Vec<Arc<str>>,
 }
 
 impl Checks<'_> {
@@ -138,13 +140,20 @@ impl Search<'_> {
         let query = Query { subject: self.subject, permission: &permission.name, resource: &resource };
         let why = over!(self.unlocked, None, |snapshot| eval::explain(snapshot, query, now, budget))?;
         let pair = (self.subject, &resource);
-        let is_locked = over!(self.actual, None, |snapshot| eval::locked(snapshot, pair, now, budget))?.lower;
-        Ok(HeldAccess {
-            resource,
-            permission: permission.clone(),
-            missing: why.outcome.missing,
-            steps: why.steps,
-            is_locked,
-        })
+        let locked = over!(self.actual, None, |snapshot| eval::locked(snapshot, pair, now, budget))?;
+        let mut missing = why.outcome.missing;
+        let mut locks = Vec::new();
+        if locked.upper {
+            let actual = over!(self.actual, None, |snapshot| eval::explain(snapshot, query, now, budget))?;
+            // A lock on a group covers a conditional member only if the condition holds.
+            missing.extend(actual.outcome.missing);
+            for step in actual.steps {
+                if let Statement::Lock { target, .. } = step.statement {
+                    locks.push(target);
+                }
+            }
+        }
+        let permission = permission.clone();
+        Ok(HeldAccess { resource, permission, missing, steps: why.steps, is_locked: locked.lower, locks })
     }
 }

@@ -32,6 +32,8 @@ pub(crate) struct Renew {
 }
 
 pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, duration }: Renew) -> anyhow::Result<()> {
+    // A retry finds the end where its first attempt moved it.
+    let may_be_retry = own_grant.write.idempotency_key.is_some();
     let (tenant, id, options) = parts(own_grant);
     let duration = duration.map(wire_duration).transpose()?;
     // Only the warning needs this, and a caller may renew a grant that it cannot read.
@@ -43,7 +45,7 @@ pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, du
         None => {
             let is_unchanged = earlier_end.is_some() && answer.grant.as_ref().and_then(end) == earlier_end;
             print(output, answer.grant);
-            if is_unchanged {
+            if is_unchanged && !may_be_retry {
                 output::warnings(&[
                     "the end did not move: a renewal counts from now, and never shortens a grant".to_owned()
                 ]);

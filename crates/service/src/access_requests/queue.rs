@@ -168,7 +168,11 @@ fn obstacle(
     let reads = node.reads();
     let entitlement = reads.entitlement(source, tenant, &request.entitlement)?.found;
     let beneficiary = Subject::Object(request.beneficiary.clone());
-    Ok(if entitlement.is_none_or(|entitlement| entitlement.modified != request.entitlement_version) {
+    // A change after the cancellation was not its cause.
+    let is_outdated = entitlement.is_none_or(|entitlement| {
+        entitlement.modified != request.entitlement_version && (is_pending || entitlement.modified <= request.modified)
+    });
+    Ok(if is_outdated {
         Some(Obstacle::EntitlementChanged)
     } else if !is_pending {
         None

@@ -104,6 +104,7 @@ async fn a_reviewer_decides_all_that_match_and_never_its_own() -> anyhow::Result
     let rest = matching("").await?;
     let keep = [("id", "q"), ("decision", "keep-all"), ("matching", &rest), ("reason", "=1+1")];
     assert_shows(&bob.submit(REVIEW, &keep).await?, &["Kept 81 grants"]);
+    assert_shows(&bob.submit(REVIEW, &keep).await?, &["decided already"]);
     assert!(!bob.get("/ui/approvals").await?.body.contains("review?id=q"), "only his own grant is left");
 
     let csv = bob.get("/ui/approvals/review.csv?id=q").await?.body;
@@ -139,6 +140,79 @@ async fn a_responder_sees_all_access_of_a_person_and_what_a_lock_holds_back() ->
             "{page:?}"
         );
     }
+    Ok(())
+}
+
+/// Starts a node whose schema has caveats and exclusions.
+async fn conditional(relationships: &str) -> anyhow::Result<(Dev, Browser)> {
+    const SCHEMA: &str = "
+        caveat gate(open bool) { open }
+        definition user {}
+        definition group { relation member: user | user with gate }
+        definition folder {}
+        definition doc {
+            relation parent: folder
+            relation viewer: user | user with gate
+            relation banned: user
+            relation pardoned: user
+            permission view = viewer - (banned - pardoned)
+            permission other = nil
+        }";
+    let dev = Dev::start(&["--nodes", "1"]).await?;
+    let file = dev.folder().join("schema.zed");
+    std::fs::write(&file, SCHEMA)?;
+    run(&dev, &format!("schema write {}", file.display())).await?;
+    run(&dev, &format!("relationship touch {relationships}")).await?;
+    let admin = Browser::acting_as(&dev.nodes[0].http, "user:admin").await?;
+    Ok((dev, admin))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_person_names_each_lock_and_only_true_sources() -> anyhow::Result<()> {
+    let relationships = "doc:a#viewer@user:ann group:g#member@user:ann[gate] doc:b#parent@folder:f doc:b#viewer@user:ben \
+                         doc:c#viewer@user:cat doc:c#banned@user:cat doc:c#pardoned@user:cat doc:d#viewer@user:j%C3%BCrgen[gate]";
+    let (dev, admin) = conditional(relationships).await?;
+    run(&dev, "lock add group:g#member --reason r").await?;
+    run(&dev, "lock add folder:f --reason r").await?;
+    run(&dev, "role create unrelated --permission doc#other").await?;
+    run(&dev, "grant user:j%C3%BCrgen unrelated doc:d").await?;
+    let row = async |who: &str| {
+        let page = admin.get(&format!("/ui/access?q={who}")).await?;
+        let rows = between(&page, "All access", "</table>")?;
+        anyhow::Ok(rows.split("<tr>").find(|row| row.contains(">view<")).unwrap_or_default().to_owned())
+    };
+    for (who, shown, absent) in [
+        ("user:ann", [">Conditional<", "group:g#member"], ">Allowed<"),
+        ("user:ben", [">Held back<", "folder:f"], ">Allowed<"),
+        ("user:cat", [">Allowed<", "doc:c#viewer"], "doc:c#banned"),
+        ("user:j%25C3%25BCrgen", [">Conditional<", "doc:d#viewer"], "unrelated"),
+    ] {
+        let row = row(who).await?;
+        assert!(shown.iter().all(|text| row.contains(text)) && !row.contains(absent), "{who}: {row}");
+    }
+    let report = admin.get("/ui/audit/reports?report=resource&about=doc:b").await?;
+    assert_shows(&report, &["No access is in force", "a lock on a parent"]);
+    assert_shows(&admin.get("/ui/access?q=j%C3%BCrg").await?, &["user:j%C3%BCrgen"]);
+
+    run(&dev, "tenant quota default --checks-per-s 1").await?;
+    for _ in 0..3 {
+        assert_shows(&admin.get("/ui/access?q=user:unknown").await?, &["/ui/access/lock?target="]);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_tells_a_condition_from_a_missing_relationship() -> anyhow::Result<()> {
+    let (dev, admin) = conditional("doc:a#viewer@user:ann[gate] group:g#member@user:ben[gate]").await?;
+    run(&dev, "lock add group:g#member --reason r").await?;
+    let missing = async |query: &str| {
+        let page = admin.get(&format!("/ui/explain?permission=view&resource=doc:a&{query}")).await?;
+        between(&page, "What is missing", "</section>").map(str::to_owned)
+    };
+    let found = missing("subject=user:ann&context=%7B%22open%22:false%7D").await?;
+    assert!(found.contains("A condition") && !found.contains("is not in"), "{found}");
+    let found = missing("subject=user:ben").await?;
+    assert!(found.contains("may deny") && found.contains("is not in"), "{found}");
     Ok(())
 }
 

@@ -49,6 +49,22 @@ async fn renewals_and_approvals_state_their_result() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_renewal_does_not_deny_its_effect() -> anyhow::Result<()> {
+    let dev = Dev::start(&SAMPLE).await?;
+    let alice = user(&dev, "alice").await?;
+    let ends = hidden(&alice.get("/ui/").await?, "ends")?;
+    let form = [("id", "alice-orders"), ("ends", ends.as_str()), ("duration", "3h"), ("_key", "once")];
+    for says in ["was renewed", "Your access now ends at <time"] {
+        assert_shows(&alice.submit("/ui/grants/renew", &form).await?, &[says]);
+    }
+    for _ in 0..2 {
+        let printed = warnings(&dev, "--as user:alice renew alice-orders --for 210m --idempotency-key k").await?;
+        assert!(!printed.contains("did not move"), "{printed}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approval_applies_to_the_permissions_that_were_shown() -> anyhow::Result<()> {
     let dev = Dev::start(&SAMPLE).await?;
     let bob = user(&dev, "bob").await?;
@@ -82,7 +98,10 @@ async fn an_approval_applies_to_the_permissions_that_were_shown() -> anyhow::Res
 async fn a_request_that_cannot_be_approved_is_not_shown_as_pending() -> anyhow::Result<()> {
     let dev = Dev::start(&SAMPLE).await?;
     let (alice, erin, bob) = (user(&dev, "alice").await?, user(&dev, "erin").await?, user(&dev, "bob").await?);
+    run(&dev, "--as user:erin request create finance-documents --id unwanted --reason r").await?;
+    run(&dev, "--as user:admin request cancel unwanted --reason r").await?;
     run(&dev, "entitlement edit finance-documents --max 7h").await?;
+    assert!(!erin.get("/ui/approvals/request?id=unwanted").await?.body.contains("has been changed"));
     assert!(run(&dev, "request get alice-budget").await?.contains("CANCELLED"));
     assert_shows(&alice.get("/ui/approvals/request?id=alice-budget").await?, &["Cancelled", "must be requested again"]);
     assert!(!alice.get("/ui/").await?.body.contains("Waiting for approval"));
@@ -128,6 +147,7 @@ async fn requests_are_in_order_across_pages_and_dates_are_whole_days() -> anyhow
     };
     assert_shows(&records("yesterday", "today").await?, &["CreateGrant"]);
     assert_eq!(records("2020-01-01 09:00", "31.1.2020").await?.body.lines().count(), 1);
+    records("2026-12-02", "2026-12-01").await?.assert_refused(400, "swap them");
     records("01/02/2026", "").await?.assert_refused(400, "ambiguous");
     assert_shows(&bob.get("/ui/audit?zone=Pacific/Auckland").await?, &["Since (Pacific/Auckland)"]);
     assert_shows(&bob.get("/ui/audit").await?, &["Since (UTC)"]);

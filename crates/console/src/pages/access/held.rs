@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use portcullis_model::Object;
-use portcullis_service::{Error, HeldAccess, Statement};
+use portcullis_service::{Error, ExplainedStep, Flaw, HeldAccess, Statement, Truth};
 use portcullis_wire::v1;
 use v1::report_access_request::About;
 
@@ -54,8 +54,8 @@ fn row(cx: &Context, who: &str, permission: &str, access: &HeldAccess) -> Markup
             td { (name_link(cx, &resource)) }
             td { (ui::id(permission)) }
             td {
-                @for step in &access.steps {
-                    @match &step.statement {
+                @for statement in contributing(&access.steps) {
+                    @match statement {
                         Statement::Grant { grant, .. } => div {
                             a href=(record_url(cx, "grant", grant.id.as_str())) { "Grant of " (grant.role) }
                             " on " (ui::id(&grant.scope)) (through(&grant.subject))
@@ -70,8 +70,34 @@ fn row(cx: &Context, who: &str, permission: &str, access: &HeldAccess) -> Markup
                 @if access.is_locked { (ui::badge(Tone::Warn, "Held back")) }
                 @else if access.missing.is_empty() { (ui::badge(Tone::Good, "Allowed")) }
                 @else { (ui::badge(Tone::Info, "Conditional")) }
+                @for target in &access.locks { div.small.muted { "Lock on " (name_link(cx, target)) } }
             }
             td { a href=(cx.url("/ui/explain", &check)) { "Explain" span.sr-only { " " (permission) " on " (resource) } } }
         }
     }
+}
+
+/// Returns the statements of an explanation without those about exclusions, and about branches and grants that give nothing.
+fn contributing(steps: &[ExplainedStep]) -> Vec<&Statement> {
+    let mut found = Vec::new();
+    let mut skipped_depth = usize::MAX;
+    for ExplainedStep { depth, statement } in steps {
+        if *depth > skipped_depth {
+            continue;
+        }
+        let gives_nothing = matches!(
+            statement,
+            Statement::Excluding
+                | Statement::Member { truth: Truth::Fails, .. }
+                | Statement::Granted(Truth::Fails)
+                | Statement::Grant { flaw: Some(Flaw::Lacks(_)), .. }
+        );
+        if gives_nothing {
+            skipped_depth = *depth;
+        } else {
+            skipped_depth = usize::MAX;
+            found.push(statement);
+        }
+    }
+    found
 }

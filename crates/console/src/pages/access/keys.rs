@@ -8,6 +8,8 @@ use crate::{Context, Outcome, Page, ui};
 
 pub(super) const PATH: &str = "/ui/access/keys";
 const TITLE: &str = "API keys";
+/// A key with this role may do all that its subject may, which does not make the subject an administrator.
+const UNLIMITED: &str = "admin";
 
 pub(super) async fn show(cx: &Context) -> Outcome {
     let subject = cx.required("subject")?;
@@ -56,7 +58,7 @@ async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Err
         @for key in &keys {
             tr {
                 td { (ui::id(&key.id)) span.muted.small { " secret " (key.secret) } }
-                td { (key.role) }
+                td { @if key.role == UNLIMITED { span.muted { "Not limited" } } @else { (key.role) } }
                 td { (ui::time(key.created_at.as_ref())) }
                 td { (or(key.last_used_at.as_ref(), "Not known")) }
                 td { (or(key.expires.as_ref(), "Never")) }

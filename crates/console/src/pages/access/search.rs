@@ -31,7 +31,9 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
     };
     let related = related::cards(cx, &subject, true).await?;
     // A name that nothing uses may be the start of another.
-    let similar = if related.is_none() { matches(cx, name).await? } else { None };
+    let similar = if related.is_none() { matches(cx, name).await } else { Ok(None) };
+    // The button to lock must not depend on the tenant's quota of checks.
+    let similar = similar.unwrap_or_else(|error| Some(ui::problem(&error)));
     let body = html! {
         div.stack {
             (search_field(cx, name))

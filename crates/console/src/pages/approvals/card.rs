@@ -52,7 +52,7 @@ pub(super) async fn render(cx: &Context, standing: &RequestStanding, controls: &
         request.requested_by.as_ref().is_some_and(|by| by.caller == request.beneficiary && by.on_behalf_of.is_empty());
     let facts = ui::facts(&[
         ("Duration", html! { strong { (ui::duration(request.duration.as_ref())) } }),
-        ("Longest with renewals", html! { (ui::duration(request.max_total.as_ref())) }),
+        ("Longest without a new review", html! { (ui::duration(request.max_total.as_ref())) }),
         (
             "Ticket",
             if request.ticket.is_empty() {
@@ -66,6 +66,7 @@ pub(super) async fn render(cx: &Context, standing: &RequestStanding, controls: &
         ("Requested", ui::time(request.requested_at.as_ref())),
         ("Requested by", ui::actor(request.requested_by.as_ref().filter(|_| !is_for_self))),
         ("Starts", ui::time(request.start.as_ref())),
+        ("Closed", ui::time(request.closed_at.as_ref().filter(|_| request.state() != State::Approved))),
         ("Request expires", ui::countdown(request.expires.as_ref().filter(|_| is_pending))),
         ("Permissions", ui::ids(&request.role_permissions)),
         ("Reviews so far", reviews(&request.reviews)),
@@ -99,7 +100,7 @@ fn explain(cx: &Context, request: &AccessRequest, obstacle: Obstacle) -> Markup 
     let text = html! {
         (why)
         @if obstacle.is_final() {
-            " The access must be requested again. "
+            " If the access is still needed, it must be requested again. "
             @if request.beneficiary == cx.subject { a href=(cx.url(HOME, &[])) { "See what you may request" } }
         } @else { " It cannot be approved unless an administrator changes that." }
     };

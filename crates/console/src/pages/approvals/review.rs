@@ -90,6 +90,11 @@ pub(super) async fn decide(cx: &Context) -> Outcome {
     let fate = if decision.starts_with("keep") { Fate::Keep } else { Fate::Revoke };
     let is_all = decision.ends_with("-all");
     let grants = if is_all { all_matching(cx).await? } else { cx.params("grant") };
+    // A form that is sent again finds its grants decided.
+    if grants.is_empty() && is_all {
+        let text = "All of these grants have been decided already, or have ended. Nothing more was decided.";
+        return Ok(Reply::Redirect(url(cx), Tone::Info, text.to_owned()));
+    }
     if grants.is_empty() {
         return Err(error::invalid("grant", "nothing is selected: select at least one grant"));
     }
@@ -130,7 +135,7 @@ async fn all_matching(cx: &Context) -> Result<Vec<String>, Error> {
     let matching = filter::matching(cx, &sheet.rows)?;
     let open: Vec<&str> =
         matching.iter().filter(|entry| entry.is_open()).map(|entry| entry.grant.id.as_str()).collect();
-    if digest(&open) != cx.param(MATCHING) {
+    if !open.is_empty() && digest(&open) != cx.param(MATCHING) {
         let problem = "some of these grants have been decided or have ended since this page was loaded, so nothing more was decided: reload it";
         return Err(Error::without_reason(Code::FailedPrecondition, problem));
     }
@@ -140,8 +145,9 @@ async fn all_matching(cx: &Context) -> Result<Vec<String>, Error> {
 async fn confirmation(cx: &Context, grants: &[String], is_all: bool) -> Outcome {
     let sheet = read(cx).await?;
     let chosen: std::collections::BTreeSet<&String> = grants.iter().collect();
-    let entries = filter::entries(&sheet.rows).filter(|entry| chosen.contains(&entry.grant.id));
-    let rows = html! { @for entry in entries.take(CONFIRMED_SHOWN) { (row(&entry, false)) } };
+    let mut entries: Vec<_> = filter::entries(&sheet.rows).filter(|entry| chosen.contains(&entry.grant.id)).collect();
+    entries.sort_by_key(|entry| (&entry.grant.subject, &entry.grant.role, &entry.grant.scope));
+    let rows = html! { @for entry in entries.iter().take(CONFIRMED_SHOWN) { (row(entry, false)) } };
     let title = format!("Revoke {}", counted(chosen.len(), "grant"));
     let fields = html! {
         (kept_fields(cx))

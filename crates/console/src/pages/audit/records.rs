@@ -78,11 +78,11 @@ fn period(cx: &Context) -> Result<(Option<Timestamp>, Option<Timestamp>), Error>
     let since = times::field(cx, "since")?.map(|span| span.start);
     // An empty field and `now` are both `None`, but only the empty one starts at the beginning.
     let since = since.or_else(|| (!cx.param("since").is_empty()).then(|| cx.service.wall_time()));
-    let until = times::field(cx, "until")?.map(|span| span.end);
-    if since.zip(until).is_some_and(|(since, until)| since > until) {
+    let until = times::field(cx, "until")?;
+    if since.zip(until).is_some_and(|(since, until)| since > until.last()) {
         return Err(error::invalid("until", "the end is before the start: swap them"));
     }
-    Ok((since, until))
+    Ok((since, until.map(|span| span.end)))
 }
 
 pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::AuditRecord, Error> {

@@ -81,11 +81,8 @@ fn form(cx: &Context, (name, title, _, argument): &Kind, value: &str) -> Markup 
 async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
     let Report { columns, mut rows } = Box::pin(run(cx, kind)).await?;
     let about = cx.param("about");
-    let locked = if matches!(kind.0, "subject" | "resource") {
-        Box::pin(restrictions(cx, about)).await?
-    } else {
-        Markup::default()
-    };
+    let is_of_access = matches!(kind.0, "subject" | "resource");
+    let locked = if is_of_access { Box::pin(restrictions(cx, about)).await? } else { Markup::default() };
     let skip = offset(cx)?;
     let end = skip.saturating_add(ui::PAGE_SIZE as usize);
     let mut seen = 0;
@@ -106,8 +103,11 @@ async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
             (locked)
             @if kind.0 == "subject" {
                 p.muted { "The report omits access that a lock denies. " a href=(cx.url("/ui/access", &[("q", about)])) { "See all access, with its source" } "." }
+            } @else if is_of_access {
+                p.muted { "The report omits access that a lock denies, also a lock on a parent. " a href=(cx.url("/ui/access/locks", &[])) { "See the locks" } "." }
             }
             @if seen == 0 && !locked.0.is_empty() { (ui::empty("No access is in force", "A lock or a deactivation applies, as shown above.")) }
+            @else if seen == 0 && is_of_access { (ui::empty("No access is in force", "There is none, or locks deny all of it.")) }
             @else if seen == 0 { (ui::empty("Nothing to report", "No record matches.")) }
             @else if seen <= skip { (ui::empty("This page is past the end of the report", "")) }
             @else { (ui::card("", &ui::table(kind.1, columns, &rows))) }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use portcullis_model::RoleId;
-use portcullis_service::{Statement, Truth};
+use portcullis_service::{Explained, Statement, Truth};
 use portcullis_wire::v1;
 
 use super::steps::Step;
@@ -12,21 +12,31 @@ use crate::{Context, ui};
 /// The number of roles that are named.
 const ROLES_SHOWN: usize = 10;
 
-/// `roles` are those that include the permission.
-pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[Step<'_>], roles: &[RoleId]) -> Markup {
+pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[Step<'_>], explained: &Explained) -> Markup {
+    let roles = explained.roles.as_slice();
     let mut findings = Findings { cx, item, roles, lines: Vec::new() };
     findings.visit(steps, &item.resource);
     let body = html! {
         @if !findings.lines.is_empty() { ul.changes { @for line in &findings.lines { li { (line) } } } }
         @else if roles.is_empty() { p { "No role includes this permission, and no relation leads to it from this resource." } }
         @else { p { "No relation or grant leads to this permission from this resource." } }
+        @if has_no_parent(explained) { p.muted { (name_link(cx, &item.resource)) " has no parent from which it inherits access." } }
     };
     ui::card("What is missing", &body)
+}
+
+/// Returns whether neither the search for grants nor an arrow led away from the resource.
+fn has_no_parent(explained: &Explained) -> bool {
+    let statements = || explained.steps.iter().map(|step| &step.statement);
+    !explained.response.truncated
+        && statements().any(|one| matches!(one, Statement::Scopes(scopes) if scopes.len() == 1))
+        && !statements().any(|one| matches!(one, Statement::Arrow { .. } | Statement::ArrowTooWide { .. }))
 }
 
 struct Findings<'a> {
     cx: &'a Context,
     item: &'a v1::CheckItem,
+    /// The roles that include the permission.
     roles: &'a [RoleId],
     lines: Vec<Markup>,
 }
@@ -36,13 +46,19 @@ impl Findings<'_> {
     fn visit(&mut self, steps: &[Step<'_>], parent: &str) {
         let cx = self.cx;
         let subject = ui::id(&self.item.subject);
+        let is_related = steps.iter().any(|step| matches!(step.statement, Statement::Has { .. }));
         for step in steps {
             match step.statement {
-                Statement::Lock { target, .. } => {
-                    self.add(html! { "A lock on " (name_link(cx, target)) " denies the access." });
+                Statement::Lock { target, truth, .. } => {
+                    let verb = if *truth == Truth::Holds { "denies" } else { "may deny" };
+                    self.add(html! { "A lock on " (name_link(cx, target)) " " (verb) " the access." });
                 }
                 Statement::Deactivated { .. } => self.add(html! { (subject) " is deactivated." }),
-                Statement::NoSubjects | Statement::NotAmong(_) => {
+                Statement::Has { userset, subject: holder, qualifier } => self.add(unmet(userset, holder, qualifier)),
+                Statement::Arrow { from, to, qualifier } if !qualifier.is_empty() && holds(&step.below) => {
+                    self.add(unmet(from, to, qualifier));
+                }
+                Statement::NoSubjects | Statement::NotAmong(_) if !is_related => {
                     self.add(html! { "A relationship: " (subject) " is not in " (name_link(cx, parent)) "." });
                 }
                 Statement::NotGranted { permission, .. } => {
@@ -89,4 +105,14 @@ impl Findings<'_> {
             self.lines.push(line);
         }
     }
+}
+
+fn holds(steps: &[Step<'_>]) -> bool {
+    steps.iter().any(|step| matches!(step.statement, Statement::Member { truth: Truth::Holds, .. }))
+}
+
+/// Describes a relationship that would lead to the subject, if it applied.
+fn unmet(userset: &str, subject: &str, qualifier: &str) -> Markup {
+    let relationship = ui::id(&format!("{userset}@{subject}{qualifier}"));
+    html! { "A condition: " (relationship) " exists, and applies only while its caveat holds and it has not expired." }
 }

@@ -68,8 +68,14 @@ fn vertex(edge: &str, name: &str) -> Vertex {
 
 /// Returns the search for a grant, if it found none that certainly applies.
 fn tried_grants(steps: &[Step<'_>]) -> Option<Vertex> {
-    let is_search = |one: &&Statement| matches!(one, Statement::Holders(_) | Statement::Scopes(_) | Statement::NoGrant);
-    let notes: Vec<String> = statements(steps).filter(is_search).map(ToString::to_string).collect();
+    let note = |statement: &Statement| match statement {
+        // With a schema, the steps do not list the subject's groups.
+        Statement::Holders(names) => Some(format!("to {} or any group of the subject", names.join(", "))),
+        Statement::Scopes(names) => Some(format!("on {}", names.join(", "))),
+        Statement::NoGrant => Some("there is none".to_owned()),
+        _ => None,
+    };
+    let notes: Vec<String> = statements(steps).filter_map(note).collect();
     let children: Vec<Vertex> = statements(steps).filter_map(grant).collect();
     let effect = if children.iter().any(|one| one.effect == Effect::Depends) { Effect::Depends } else { Effect::Fails };
     (!notes.is_empty()).then(|| Vertex { notes, effect, children, ..vertex("through", "grants") })

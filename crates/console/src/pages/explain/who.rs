@@ -119,8 +119,8 @@ pub(super) async fn csv(cx: &Context) -> Outcome {
 async fn ask(cx: &Context) -> Result<Answer, Error> {
     let now = cx.service.wall_time();
     let typed_until = times::field(cx, "until")?;
-    // A day ends with its last millisecond, and today ends now.
-    let last = typed_until.map(|span| span.start.max(span.end.minus_ms(1))).filter(|last| *last < now);
+    // Today ends now.
+    let last = typed_until.map(times::Span::last).filter(|last| *last < now);
     let until = last.unwrap_or(now);
     let asked_from = match (times::field(cx, "from")?, typed_until) {
         (Some(span), _) => span.start,

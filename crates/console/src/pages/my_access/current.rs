@@ -14,6 +14,8 @@ pub(super) const RENEW: &str = "/ui/grants/renew";
 pub(super) const RELINQUISH: &str = "/ui/grants/relinquish";
 /// How much sooner than asked a renewal may end because of the clock's error and the time that the write takes, in seconds.
 const SLACK_S: i64 = 30;
+/// The form field that holds the end which the page showed.
+const SHOWN_END: &str = "ends";
 
 pub(super) async fn direct(cx: &Context) -> Result<Markup, Error> {
     let found = grants(cx).await?;
@@ -106,6 +108,7 @@ pub(crate) fn controls(cx: &Context, grant: &v1::Grant) -> Markup {
     let is_renewable = is_own && seconds(grant.renewable_until.as_ref()) > seconds(ui::grant_end(grant).as_ref());
     let renewal = html! {
         (id)
+        (ui::hidden(SHOWN_END, &ui::time_text(ui::grant_end(grant).as_ref())))
         (ui::field("Duration from now", "duration", "").placeholder("The longest allowed").hint("It is not added to the time that is left."))
         (ui::field("Reason", "reason", ""))
         p.muted { "It now ends at " (ui::time(ui::grant_end(grant).as_ref())) ", and can last until " (ui::time(grant.renewable_until.as_ref())) " at the latest." }
@@ -138,8 +141,11 @@ pub(super) async fn renew(cx: &Context) -> Outcome {
     }
     let asked_s = duration.map(|duration| (cx.service.wall_time().0 / 1_000).saturating_add(duration.seconds));
     let is_cut = after.zip(asked_s).is_some_and(|(after, asked_s)| after.seconds + SLACK_S < asked_s);
+    let was_shown = cx.param(SHOWN_END).is_empty() || cx.param(SHOWN_END) == end;
     let (tone, text) = match before {
         None => (Tone::Info, format!("The access ends at {end}.")),
+        // The end has moved since the page was shown, as it has when this form is sent again.
+        _ if before == after && !was_shown => (Tone::Info, format!("Your access now ends at {end}.")),
         _ if before == after && is_cut => {
             (Tone::Warn, format!("Your access still ends at {end}, because its entitlement allows no more now."))
         }
