@@ -79,6 +79,7 @@ async fn the_console_shows_a_store() -> anyhow::Result<()> {
     for (page, texts) in [
         ("access?q=doc:a", &["user:ann", "user:olga", "banned"][..]),
         ("access?q=user:bob", &["group:eng"]),
+        ("access?q=user:ann", &["doc:a#viewer<"]),
         ("explain?subject=user:olga&permission=can_view&resource=doc:a", &["owner"]),
         ("explain/who?permission=can_view&resource=doc:a", &["user:ann", "user:olga"]),
         ("schema?", &["can_view"]),
