@@ -229,9 +229,9 @@ impl Session {
             self.land(Incoming { id: oldest.id, error, ..Incoming::default() });
         }
         for flight in std::mem::take(&mut self.unjudged) {
-            match flight.landed.get().filter(|landing| self.has_read(&landing.last)) {
-                Some(landing) => self.judge(&flight, landing),
-                None => self.unjudged.push(flight),
+            if !flight.landed.get().is_some_and(|landing| self.has_read(&landing.last) && self.judge(&flight, landing))
+            {
+                self.unjudged.push(flight);
             }
         }
         Ok(())

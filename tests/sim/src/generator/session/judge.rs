@@ -14,19 +14,28 @@ use crate::generator::checks::{self, Answered, Applied};
 use crate::generator::ledger::{Ledger, State, is_bookkeeping};
 use crate::generator::shards::{self, Revisions};
 
+/// How long after its acknowledgement a write may become visible, which is longer than any faults last.
+const VISIBLE_AFTER_MAX: Duration = Duration::from_secs(25);
+
 impl Session {
     pub(super) fn has_read(&self, revisions: &Revisions) -> bool {
         revisions.iter().all(|(group, revision)| self.ledgers.get(group).is_some_and(|it| it.revision >= *revision))
     }
 
-    /// A call breaks a rule if it does so in every shard that may have answered it.
-    pub(super) fn judge(&mut self, flight: &Flight, landing: &Landing) {
-        let Landing { reply, last, .. } = landing;
+    /// A call breaks a rule if it does so in every shard that may have answered it. Returns `false` if it is too early to tell.
+    pub(super) fn judge(&mut self, flight: &Flight, landing: &Landing) -> bool {
+        let (reply, method) = (&landing.reply, flight.call.method);
+        // A write may be acknowledged before any node shows it, and OpenFGA's responses do not name its revision.
+        let lacks_revision = method.is_openfga() && method.is_write && reply.error.is_none();
+        let last = &if lacks_revision { self.revisions() } else { landing.last.clone() };
         let candidates = shards::candidates(&self.ledgers, &flight.call, reply, &flight.first, last);
-        let mut verdicts = candidates.iter().map(|group| self.judge_in(*group, flight, landing));
+        let mut verdicts = candidates.iter().map(|group| self.judge_in(*group, flight, landing, last));
         let mut broken = verdicts.next().unwrap_or_default();
         for other in verdicts {
             broken.retain(|(rule, _)| other.iter().any(|(same, _)| same == rule));
+        }
+        if lacks_revision && !broken.is_empty() && self.world.now() < landing.returned + VISIBLE_AFTER_MAX {
+            return false;
         }
         if let Some(written) = reply.revision().filter(|_| candidates == [ROOT_GROUP] && is_acknowledged(reply)) {
             let replicas = self.world.hosts[&1].node().map(|node| node.process().replicas()).unwrap_or_default();
@@ -38,9 +47,16 @@ impl Session {
             let detail = format!("{problem}: call {}, at revisions {:?} to {last:?}", flight.id, flight.first);
             self.found(rule, &flight.call.method.path, detail);
         }
+        true
     }
 
-    fn judge_in(&self, group: GroupId, flight: &Flight, landing: &Landing) -> Vec<(&'static str, anyhow::Error)> {
+    fn judge_in(
+        &self,
+        group: GroupId,
+        flight: &Flight,
+        landing: &Landing,
+        last: &Revisions,
+    ) -> Vec<(&'static str, anyhow::Error)> {
         let earlier = flight.repeats.as_ref().map(|earlier| earlier.reply());
         // The repetition of a tenant's deletion is answered by the root.
         if earlier.and_then(shards::named_by).is_some_and(|other| other != group) {
@@ -52,7 +68,7 @@ impl Session {
             reply: &landing.reply,
             earlier,
             ledger: &self.ledgers[&group],
-            revisions: (at(&flight.first), at(&landing.last)),
+            revisions: (at(&flight.first), at(last)),
             // A node treats something as ended once its own clock, which may be ahead, is within its error bound of the end.
             times: (
                 wall_ms(flight.invoked),
