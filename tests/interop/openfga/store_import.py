@@ -170,7 +170,7 @@ def finish(process: subprocess.Popen, status: int = 0) -> tuple[dict[str, int], 
     """Returns the counts that an import printed, and its standard error."""
     output, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == status, f"status {process.returncode}: {output}{errors}"
-    printed = json.loads(output.lower() or "{}")
+    printed = json.loads(output or "{}")
     return {name: int(count) for name, count in printed.items() if name != "store"}, errors
 
 
@@ -196,8 +196,8 @@ def models_tuples_and_assertions(importer: Importer) -> None:
     odd = [key(f"doc:{name}", "viewer", f"user:{name}") for name in ODD_IDS]
     store.write(*odd)
 
-    counts = importer.copy(store, "--compare=50")
-    assert counts == {"models": 3, "tuples": 7 + len(odd), "changes": 0, "compared": 50, "different": 0}, counts
+    counts = importer.copy(store, "--compare=20")
+    assert counts == {"models": 3, "tuples": 7 + len(odd), "changes": 0, "compared": 20, "different": 0}, counts
     users = ["bob", "cat", "dan", "eve", "fay"]
     questions = [key(f"doc:{name}", "canView", f"user:{user}") for name in ("a", "open") for user in users] + odd
     answers = set()
@@ -229,7 +229,8 @@ def overwrite(importer: Importer) -> None:
     before = copy.content()
     assert_refused(importer.start_copy(store), "exists here", "--overwrite")
     assert copy.content() == before
-    assert importer.copy(store, "--overwrite")["tuples"] == 2
+    counts = importer.copy(store, "--overwrite")
+    assert (counts["tuples"], counts["changes"]) == (2, 4), counts
     # Checks would use a model that the source lacks.
     copy.add_model([EVERYONE])
     assert_refused(importer.start_copy(store, "--overwrite"), "newest model here")
@@ -243,7 +244,7 @@ def compare(importer: Importer) -> None:
     # An import makes the tuples equal, but leaves locks alone.
     importer.target.dev.run(f"--tenant={store.id} lock add user:ann --reason=test")
     counts, errors = finish(importer.start_copy(store, "--overwrite", "--compare=60"), status=1)
-    assert 0 < counts["different"] < counts["compared"] == 60, counts
+    assert 0 < counts["different"] < counts["compared"] < 60, counts
     assert "@user:ann` is allowed at the source, and denied here" in errors and "user:bob" not in errors, errors
 
 

@@ -5,10 +5,10 @@
 
 use portcullis_machine::Refusal;
 use portcullis_machine::openfga::Refusal as StoreRefusal;
-use portcullis_model::Ulid;
-use portcullis_openfga::{CODE_HEADER, Code, Error};
+use portcullis_model::{Relationship, Ulid};
+use portcullis_openfga::{CODE_HEADER, Code, Error, name, tuple};
 use portcullis_service as service;
-use portcullis_service::error::Cause;
+use portcullis_service::error::{Cause, Details};
 use portcullis_transport::STATUS_OVERRIDE;
 use portcullis_wire::Message;
 use tonic::Status;
@@ -47,7 +47,7 @@ impl From<Failure> for Status {
                 None => return status::of(error),
             },
         };
-        let mut status = status::of(error);
+        let mut status = status::of(error.with(|details| details.message = in_their_terms(details)));
         status.metadata_mut().insert(CODE_HEADER, MetadataValue::from_static(code.name()));
         if is_numeric {
             // Go's gRPC reports an internal error if the details have another code. The later of two values of a field applies.
@@ -59,6 +59,24 @@ impl From<Failure> for Status {
         }
         status
     }
+}
+
+/// Returns a message with the names that the caller knows, and with a remedy that its API has.
+fn in_their_terms(details: &Details) -> String {
+    if let Some(Cause::Refused(Refusal::RelationshipExists(relationship))) = &details.cause {
+        let key = tuple::key(&Relationship::clone(relationship).into());
+        return format!(
+            "cannot write a tuple which already exists: `{}#{}@{}`; set `on_duplicate` to `ignore` if that is expected",
+            key.object, key.relation, key.user
+        );
+    }
+    let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+    let words = details.message.split_inclusive(|letter| !is_in_name(letter));
+    let unescaped = words.map(|word| {
+        let (name, end) = word.split_at(word.trim_end_matches(|letter| !is_in_name(letter)).len());
+        [&name::unescape(name), end].concat()
+    });
+    unescaped.collect()
 }
 
 pub(super) fn model_missing(id: Option<&Ulid>) -> Error {

@@ -65,7 +65,7 @@ pub(crate) async fn run(client: &Client, output: Output, Command::Import(flags):
     };
     let counts = [copy.models.len(), copy.tuples.len(), copy.changes, compared.checks, compared.differences.len()];
     let row = [source.store.id.clone()].into_iter().chain(counts.map(|count| count.to_string())).collect();
-    output::rows(output, &["STORE", "MODELS", "TUPLES", "CHANGES", "COMPARED", "DIFFERENT"], &[row]);
+    output::rows(output, &["store", "models", "tuples", "changes", "compared", "different"], &[row]);
     output::warnings(&compared.differences);
     Ok(if compared.differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -86,7 +86,7 @@ async fn follow(copy: &mut Copy<'_>) -> anyhow::Result<()> {
         };
         if is_last {
             // A source may list a change late, or never if its transaction commits out of order.
-            return copy.reconcile().await;
+            return anyhow::Context::context(copy.reconcile().await, "the copy is unverified; repeat with --overwrite");
         }
         if let Err(error) = copy.catch_up().await {
             output::warnings(&[format!("{error:#}; retrying")]);

@@ -80,6 +80,20 @@ def condition_does_not_decide(case: Case) -> bool:
     return failed and case.ours.ok and case.differs_only_in_errors()
 
 
+def condition_is_on_the_way(case: Case) -> bool:
+    """OpenFGA reads no tuple if its graph has no path to the filter, and that graph omits some operands."""
+    is_empty = case.call.method == "ListUsers" and case.theirs.ok and not case.theirs.body["users"]
+    return is_empty and case.we_say("cannot be evaluated|missing context parameters")
+
+
+def nested_groups_stop_at_the_same_depth(case: Case) -> bool:
+    return '"group:25"' in str(case.call) and case.we_say("maximum depth") and case.differs_only_in_errors()
+
+
+def openfga_fails_internally(case: Case) -> bool:
+    return case.call.method in EVALUATIONS and case.theirs.status == 500 and "\\u0001" in str(case.call)
+
+
 def model_is_validated_differently(case: Case) -> bool:
     if case.call.method != "WriteAuthorizationModel":
         return False
@@ -165,6 +179,9 @@ ACCEPTED: list[tuple[Callable[[Case], bool], str]] = [
     (malformed_name_is_refused, "a malformed name in a deletion or in ListUsers is refused"),
     (inexact_double_is_accepted, "a double takes any decimal string"),
     (condition_does_not_decide, "a condition that does not decide the answer is no error"),
+    (condition_is_on_the_way, "ListUsers fails at an undecided condition on the way to a user"),
+    (nested_groups_stop_at_the_same_depth, "nested groups have the limit of any other chain"),
+    (openfga_fails_internally, "a control character in the name of a parameter is no internal error"),
     (model_is_validated_differently, "a few conditions and source information are validated differently"),
     (empty_context_is_absent, "an empty context equals an absent one"),
     (only_the_filtered_kind_is_listed, "ListUsers lists only the kind of user that the filter names"),

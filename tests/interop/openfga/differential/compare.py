@@ -139,6 +139,8 @@ def listed(call: Call, answer: Answer) -> set[str]:
             return {line["result"]["object"] for line in answer.body["lines"]}
         case "ListUsers":
             users = answer.body.get("users", ())
+            if call.body["user_filters"][0].get("relation"):
+                users = [user for user in users if "userset" in user]
             return {form.format(**user[name]) for user in users for name, form in forms.items() if user.get(name)}
     return set()
 

@@ -14,6 +14,8 @@ use super::source::Refused;
 
 /// How many tuples lead at most from the object of a check to its user.
 const STEPS_MAX: usize = 4;
+/// How many draws are made at most for each check.
+const DRAWS_MAX: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Compared {
@@ -60,11 +62,13 @@ fn questions(copy: &Copy<'_>, count: usize) -> Vec<v1::TupleKey> {
         }
         let members: Vec<_> = model.definition(&first.resource.object_type)?.members().collect();
         let relation = model.stored_name(members.choose(rng)?.name()).parse().ok()?;
-        Some(tuple::key(
-            &Relationship { resource: first.resource.clone(), relation, subject: last.subject.clone() }.into(),
-        ))
+        Some(Relationship { resource: first.resource.clone(), relation, subject: last.subject.clone() })
     };
-    (0..count).filter_map(|_| question()).collect()
+    // A small store has fewer different checks than were asked for.
+    let mut asked = std::collections::BTreeSet::new();
+    let different =
+        (0..count.saturating_mul(DRAWS_MAX)).filter_map(|_| question()).filter(|it| asked.insert(it.clone()));
+    different.take(count).map(|relationship| tuple::key(&relationship.into())).collect()
 }
 
 /// Returns the answers of the source and of the copy.

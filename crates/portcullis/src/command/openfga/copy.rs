@@ -28,7 +28,7 @@ pub(super) struct Copy<'a> {
     pub(super) models: Vec<(Ulid, Schema)>,
     /// The tuples that are here.
     pub(super) tuples: Tuples,
-    /// The number of tuples that changed after the first copy.
+    /// The number of tuples that changed after the first copy, which may be that of an earlier import.
     pub(super) changes: usize,
     /// Where the changes of the source continue: after a token, or else from a time.
     token: String,
@@ -44,7 +44,9 @@ impl<'a> Copy<'a> {
             translated(&model)?;
         }
         let v1::GetStoreResponse { id, name, .. } = &source.store;
-        match client.openfga().get_store(v1::GetStoreRequest { store_id: id.clone() }).await {
+        let existing = client.openfga().get_store(v1::GetStoreRequest { store_id: id.clone() }).await;
+        let is_new = existing.is_err();
+        match existing {
             Ok(_) => ensure!(
                 may_overwrite,
                 "the store {id} exists here: pass --overwrite to replace its tuples with the source's"
@@ -59,7 +61,9 @@ impl<'a> Copy<'a> {
             Err(error) => return Err(error.into()),
         }
         copy.reconcile().await?;
-        copy.changes = 0;
+        if is_new {
+            copy.changes = 0;
+        }
         Ok(copy)
     }
 

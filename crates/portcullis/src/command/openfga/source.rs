@@ -111,10 +111,22 @@ impl Source {
                 Ok((429 | 500.., _)) | Err(_) if attempts < ATTEMPTS_MAX => {
                     tokio::time::sleep(Duration::from_millis(100) * 2_u32.pow(attempts)).await;
                 }
+                Ok((404, body)) => {
+                    let remedy = "give --from the server's URL without a path, and --store the ID of one of its stores";
+                    return Err(Refused { status: 404, body })
+                        .with_context(|| format!("`{url}` is not found: {remedy}"));
+                }
                 Ok((status, body)) => {
                     return Err(Refused { status, body }).with_context(|| format!("cannot read `{url}`"));
                 }
-                Err(error) => return Err(error).with_context(|| format!("cannot reach `{url}`: check --from")),
+                Err(error) => {
+                    let remedy = if error.to_string().contains("certificate") {
+                        "give the authority that signed its certificate with --from-ca-file"
+                    } else {
+                        "check --from, which needs the scheme and the port of the HTTP API"
+                    };
+                    return Err(error).with_context(|| format!("cannot reach `{url}`: {remedy}"));
+                }
             }
         }
     }
