@@ -1,6 +1,6 @@
 //! Editions of the schema and caveat languages.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 /// The languages as a cluster version defines them: which syntax is accepted, and how problems are worded.
 ///

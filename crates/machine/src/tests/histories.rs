@@ -1,6 +1,7 @@
 //! Generates and runs random histories: commands of all kinds over a small set of names.
 
 mod stores;
+mod webhooks;
 
 use std::fmt::Debug;
 use std::num::NonZeroU64;
@@ -9,9 +10,9 @@ use std::time::Duration;
 
 use portcullis_lease::Roster;
 use portcullis_model::{
-    Actor, Alert, AlertRule, Authority, ClusterId, DeadLetter, EventKind, EventPlace, Fingerprint, GrantFilter,
-    GrantId, IdempotencyKey, JoinTokenId, LockId, NodeId, Object, Quota, Reason, Relationship, RelationshipFilter,
-    Revision, RoleId, Subject, TenantId, Timestamp, TupleFilter, Verified, WebhookId,
+    Actor, Alert, AlertRule, Authority, ClusterId, Fingerprint, GrantFilter, GrantId, IdempotencyKey, JoinTokenId,
+    LockId, NodeId, Object, Quota, Reason, Relationship, RelationshipFilter, Revision, RoleId, Subject, TenantId,
+    Timestamp, TupleFilter, Verified,
 };
 use proptest::collection::{btree_set, vec};
 use proptest::option::weighted;
@@ -20,12 +21,11 @@ use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
 use crate::command::{
     AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteObject, DeleteRelationships, DeleteRole,
-    DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart,
-    End, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries, RaiseAlert,
-    RaiseVersion, RedeliverEvents, ReplaceSubjects, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
-    RotateSigningKey, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead,
-    WriteRelationships, WriteSchema,
+    CreateLock, CreateRole, CreateTenant, DeleteLock, DeleteObject, DeleteRelationships, DeleteRole, DeleteTenant,
+    DeleteTuples, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, ExpireGrants, ExpireLocks,
+    ExpireRelationships, Initialise, InstallAuthority, RaiseAlert, RaiseVersion, ReplaceSubjects, RetireNode,
+    RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetNotBefore, SetRisk, SettleLeases, StartGrants,
+    Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use crate::elevation::{Elevation, RoleContents, WriteRole};
 use crate::memory::Memory;
@@ -364,7 +364,7 @@ fn plain() -> impl Strategy<Value = Command> {
         1 => node().prop_map(|node| Command::RetireNode(RetireNode { node })),
         1 => configure_leases(),
         5 => trust(),
-        6 => webhook(),
+        6 => webhooks::webhook(),
         1 => prop_oneof![2 => Just(0), 1 => 0..40_u64]
             .prop_map(|changed_at| Command::SettleLeases(SettleLeases { changed_at })),
         1 => (1..90_u64).prop_map(|floor| Command::CompactHistory(CompactHistory { floor: Revision(floor) })),
@@ -400,33 +400,6 @@ fn plain() -> impl Strategy<Value = Command> {
         1 => vec((tenant(), named(&RELATIONSHIPS[..5]), named(&["2027-01-15T08:00:30Z"])), 1..3).prop_map(|due| {
             let due = due.into_iter().map(|(tenant, relationship, expires)| DueRelationship { tenant, relationship, expires });
             Command::ExpireRelationships(ExpireRelationships { due: due.collect() })
-        }),
-    ]
-}
-
-/// Generates webhook commands, with few ids so that they collide.
-fn webhook() -> impl Strategy<Value = Command> {
-    let id = || named::<WebhookId>(&["h1", "h2"]);
-    let place =
-        || (1..90_u64, 0..2_u32).prop_map(|(revision, effect)| EventPlace { revision: Revision(revision), effect });
-    let letter = (place(), any::<bool>()).prop_map(|(place, is_given_up)| {
-        let kind = EventKind::GrantCreated;
-        let error = "it answered 500".to_owned();
-        (place, is_given_up.then_some(DeadLetter { place, kind, attempts: 3, error, at: START_TIME, is_due: false }))
-    });
-    let letters = vec(letter, 0..3).prop_map(|letters| letters.into_iter().collect());
-    prop_oneof![
-        3 => id().prop_map(|id| {
-            let url = "https://example.org/hook".parse().unwrap();
-            Command::CreateWebhook(Box::new(CreateWebhook { id, url, events: [].into(), confirms: false, sealed_secret: vec![1] }))
-        }),
-        1 => id().prop_map(|id| Command::DeleteWebhook(DeleteWebhook { id })),
-        2 => (id(), btree_set((1..90_u64).prop_map(Revision), 0..2))
-            .prop_map(|(id, revisions)| Command::RedeliverEvents(RedeliverEvents { id, revisions })),
-        // The real creation revision is filled in later from the state.
-        3 => (id(), 1..90_u64, place(), letters).prop_map(|(id, created, upto, letters)| {
-            let deliveries = Deliveries { created: Revision(created), upto, letters };
-            Command::NoteDeliveries(NoteDeliveries { webhooks: [((TenantId::default_tenant(), id), deliveries)].into() })
         }),
     ]
 }

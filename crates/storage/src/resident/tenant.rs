@@ -5,6 +5,7 @@ mod models;
 mod release;
 mod routes;
 mod scan;
+mod sets;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use portcullis_model::{
 };
 use portcullis_schema::Schema;
 
+use self::sets::{count, insert, items, remove};
 use super::Map;
 use super::deactivations::Deactivations;
 use super::hash_index::{Hash, HashIndex};
@@ -427,40 +429,6 @@ impl TenantIndex {
     pub(crate) fn types_end(&self) -> u32 {
         self.names.types_end()
     }
-}
-
-trait Key: Copy + Eq + std::hash::Hash {}
-
-impl Key for NodeKey {}
-impl Key for ObjectKey {}
-
-/// Adds an item to a node's set; returns whether it is new.
-fn insert<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: T) -> bool {
-    if let Some(set) = sets.get_mut(&node) {
-        return set.insert(item);
-    }
-    let mut set = Set::default();
-    set.insert(item);
-    sets.insert(node, set);
-    true
-}
-
-/// Removes an item from a node's set, and removes the set if it becomes empty.
-fn remove<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: &T) -> bool {
-    let Some(set) = sets.get_mut(&node) else { return false };
-    let removed = set.remove(item);
-    if set.len() == 0 {
-        sets.remove(&node);
-    }
-    removed
-}
-
-fn items<K: Key, T: Clone + Ord>(sets: &Map<K, Set<T>>, node: K) -> set::Iter<'_, T> {
-    sets.get(&node).map_or_else(set::Iter::empty, Set::iter)
-}
-
-fn count<K: Key, T: Clone + Ord>(sets: &Map<K, Set<T>>, node: K) -> usize {
-    sets.get(&node).map_or(0, Set::len)
 }
 
 impl Snapshot for TenantIndex {
