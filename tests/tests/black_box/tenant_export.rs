@@ -109,7 +109,7 @@ async fn a_tenant_round_trips_and_behaves_as_before() -> anyhow::Result<()> {
         assert_eq!(run(&target, &format!("check|{asked}|doc:a")).await.status, Some(status), "{asked}");
     }
     assert_fails(&target, "--as|user:olga|request|create|cool|--reason|again", "cool").await;
-    assert_fails(&target, "--as|user:lena|review|approve|stale", "changed").await;
+    assert_fails(&target, "--as|user:lena|review|approve|stale", "already cancelled").await;
     assert_fails(&target, "grant|user:max|payer|doc:a", "apart").await;
     run(&target, "--as|user:leo|review|approve|half").await.done();
     assert_eq!(run(&target, "check|user:olga|own|doc:a").await.status, Some(0));
