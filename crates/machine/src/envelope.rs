@@ -119,6 +119,8 @@ pub mod since {
     pub const UNIFORM_ELEVATION: u32 = 10;
     /// Changing or deleting an entitlement cancels its pending requests.
     pub const OUTDATED_REQUESTS: u32 = 10;
+    /// Under every entitlement, a permission that the role gains discards the earlier approvals.
+    pub const APPROVED_PERMISSIONS: u32 = 10;
     /// An import checks the reviews of requests, the constraints of grants and the counts of access reviews.
     pub const CONSISTENT_IMPORTS: u32 = 10;
     /// A request can ask that its grant lapse without keep-alives.

@@ -145,7 +145,7 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     fn has_strict_entitlements(&self, tenant: &TenantId) -> Read<bool>;
     /// The strict entitlements of a tenant, in the order of their ids.
     fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>>;
-    /// The additional state of a request under a strict entitlement, if it has any.
+    /// The additional state of a request, if it has any.
     fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>>;
     fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>>;
     /// The keep-alive interval that a request asked for while it was pending.

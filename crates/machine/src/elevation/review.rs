@@ -87,7 +87,13 @@ impl ReviewRequest {
                 Some(rules) => rules.is_strict,
                 None => context.state.is_strict(context.tenant, &request.entitlement)?,
             };
-        let recorded = is_strict.then(|| strict::revalidate(context, &mut request, steps, strict_state)).transpose()?;
+        let binds_permissions = is_strict
+            || self.verdict == Verdict::Approve && !is_judgement && context.version >= since::APPROVED_PERMISSIONS;
+        let recorded =
+            binds_permissions.then(|| strict::discard_outgrown(context, &mut request, strict_state)).transpose()?;
+        if is_strict {
+            strict::revalidate(context, &mut request, steps)?;
+        }
         let review = self.review(context, &request, steps, awaited)?;
         if is_strict && let Some(who) = strict::approved_already(context, &request, context.actor)? {
             return Err(Refusal::CallerApproved { who, request: request.id }.into());
@@ -102,6 +108,8 @@ impl ReviewRequest {
         let limited = terms.limit(context, &request, limit_ms.into_iter().chain(self.shorter_ms).min());
         let conclusion = Conclusion { context, entitlement: entitlement.as_ref(), request: &request, terms, renews };
         let (state, mut effects) = self.conclude(&conclusion, steps)?;
+        // Only a further approval reads the record. Strict entitlements have always stored it.
+        let recorded = recorded.filter(|_| is_strict || state == RequestState::Pending);
         effects.extend(recorded.into_iter().chain(limited));
         Ok(decided(context, AccessRequest { state, ..request }, effects))
     }

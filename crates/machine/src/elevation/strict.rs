@@ -1,5 +1,5 @@
 //! The approval rules of strict entitlements: an approval counts only while it could still be given, only for the permissions that the
-//! role had at the time, and only once for each caller.
+//! role had at the time, and only once for each caller. From cluster version 10, the rule about permissions applies to every entitlement.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{Put, locked};
 use crate::command::{Context, Stop};
 use crate::{Effect, Read, State};
 
-/// The additional state of a request under a strict entitlement.
+/// The additional state of a request that is under a strict entitlement, or that has some of its approvals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrictRequest {
     pub request: RequestId,
@@ -60,24 +60,37 @@ pub fn effective_permissions<E>(
     Ok(permissions)
 }
 
-/// Discards the approvals that are no longer valid, before another is added. Returns the effect that records which permissions are
-/// being approved.
-pub(super) fn revalidate<S: State>(
+/// Discards the approvals that were not given for all of the role's present permissions, before another is added. Returns the effect
+/// that records which permissions are being approved.
+///
+/// Comparing at this moment covers every way in which a role can grow. An approval without a record, from cluster version 9 or from an
+/// import, is discarded too, because nothing shows what it was given for.
+pub(super) fn discard_outgrown<S: State>(
     context: &Context<'_, S>,
     request: &mut AccessRequest,
-    steps: &[Step],
     state: StrictRequest,
-) -> Result<Effect, Stop> {
+) -> Read<Effect> {
     let permissions = effective_permissions(&request.role, |role| context.state.role(context.tenant, role))?;
     let was_approved = |permission: &PermissionPattern| {
         state.permissions.contains(permission)
             || state.permissions.contains(&PermissionPattern::All(permission.object_type().clone()))
     };
     // The review of emergency access is about past use, which a later change of the role does not affect.
-    let is_same_role = request.awaits_judgement() || permissions.iter().all(was_approved);
+    if !request.awaits_judgement() && !permissions.iter().all(was_approved) {
+        request.reviews.retain(|review| review.verdict != Verdict::Approve);
+    }
+    Ok(StrictRequest { permissions, ..state }.put(context))
+}
+
+/// Discards the approvals that could not be given now, before another is added.
+pub(super) fn revalidate<S: State>(
+    context: &Context<'_, S>,
+    request: &mut AccessRequest,
+    steps: &[Step],
+) -> Result<(), Stop> {
     for mut review in std::mem::take(&mut request.reviews) {
         if review.verdict == Verdict::Approve {
-            let matching = if is_same_role { still_matching(context, &review, steps)? } else { Vec::new() };
+            let matching = still_matching(context, &review, steps)?;
             review.counts_for.retain(|rule| matching.contains(rule));
             if review.counts_for.is_empty() || approved_already(context, request, &review.by)?.is_some() {
                 continue;
@@ -85,7 +98,7 @@ pub(super) fn revalidate<S: State>(
         }
         request.reviews.push(review);
     }
-    Ok(StrictRequest { permissions, ..state }.put(context))
+    Ok(())
 }
 
 /// Returns the rules of its step that a review would satisfy if it were given now.

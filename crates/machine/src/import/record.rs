@@ -73,7 +73,7 @@ pub struct GrantRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRecord {
     pub request: AccessRequest,
-    /// Its state under a strict entitlement, if it has any.
+    /// Its approved permissions and its renewals, if it has any.
     pub strict: Option<StrictRequest>,
     /// Whether its entitlement has been changed or deleted since it was made.
     pub entitlement_changed: bool,

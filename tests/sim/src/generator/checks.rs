@@ -46,6 +46,7 @@ const OF_CHANGES: &[ChangeRule] = &[
     ("cool-downs and holders count the time of holding", elevation::counts_time_of_holding),
     ("a reviewer's limit stays", elevation::limit_stays),
     ("only a request's own reviewers review it", elevation::is_reviewed_by_reviewers),
+    ("an approval covers the role's permissions", elevation::approvals_cover_role),
     ("nobody certifies their own grant", elevation::is_not_self_certified),
 ];
 

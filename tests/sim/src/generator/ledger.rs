@@ -45,6 +45,8 @@ pub(super) struct Request {
     pub(super) made_under: Option<Arc<Entitlement>>,
     /// Whether a reviewer has ever shortened the duration.
     pub(super) was_shortened: bool,
+    /// For each review, the role's permissions when it first appeared.
+    pub(super) reviewed_for: Vec<Arc<BTreeSet<String>>>,
 }
 
 /// The states so far, each with the revision at which it began.
@@ -167,8 +169,8 @@ impl State {
                 self.facts.not_before.retain(|who, _| !last || *who != subject.to_string());
             }
             Effect::Elevation { tenant, put } => {
-                let is_imported = self.tenant(tenant.as_str()).is_importing;
-                Arc::make_mut(self.records.entry(tenant.to_string()).or_default()).apply(put, is_imported);
+                let facts = self.tenant(tenant.as_str());
+                Arc::make_mut(self.records.entry(tenant.to_string()).or_default()).apply(put, &facts);
             }
             // If decisions depend on a new effect, they differ from the model's until it is added here.
             _ => {}
@@ -217,7 +219,7 @@ impl Records {
         self.requests.values().any(|request| request.record.is_open()) || self.reviews.values().any(|is_open| *is_open)
     }
 
-    fn apply(&mut self, put: &Put, is_imported: bool) {
+    fn apply(&mut self, put: &Put, facts: &model::Tenant) {
         match put {
             Put::Entitlement(new) => drop(self.entitlements.insert(new.id.to_string(), Arc::from(new.clone()))),
             Put::NoEntitlement(id) => drop(self.entitlements.remove(id.as_str())),
@@ -230,11 +232,19 @@ impl Records {
                     old.is_some_and(|old| old.was_shortened || request.duration_ms < old.record.duration_ms);
                 let made_under = match old {
                     Some(old) => old.made_under.clone(),
-                    None => self.entitlements.get(request.entitlement.as_str()).filter(|_| !is_imported).cloned(),
+                    None => {
+                        self.entitlements.get(request.entitlement.as_str()).filter(|_| !facts.is_importing).cloned()
+                    }
                 };
+                let permissions = |review| {
+                    let known =
+                        old.and_then(|old| old.record.reviews.iter().zip(&old.reviewed_for).find(|it| it.0 == review));
+                    known.map_or_else(|| Arc::new(facts.permissions_of(request.role.as_str())), |it| Arc::clone(it.1))
+                };
+                let reviewed_for = request.reviews.iter().map(permissions).collect();
                 self.requests.insert(
                     request.id.to_string(),
-                    Request { record: Arc::from(request.clone()), made_under, was_shortened },
+                    Request { record: Arc::from(request.clone()), made_under, was_shortened, reviewed_for },
                 );
             }
             _ => {}

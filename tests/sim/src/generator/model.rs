@@ -201,6 +201,13 @@ impl Tenant {
             || role.inherits.iter().any(|role| self.gives(role, object_type, permission))
     }
 
+    /// Returns the permissions that a role contains or inherits.
+    pub(super) fn permissions_of(&self, role: &str) -> BTreeSet<String> {
+        let Some(role) = self.roles.get(role) else { return BTreeSet::new() };
+        let inherited = role.inherits.iter().flat_map(|role| self.permissions_of(role));
+        role.permissions.iter().cloned().chain(inherited).collect()
+    }
+
     /// Returns the callers that a shard's copy of `system` blocks.
     pub(super) fn blocks(&self) -> impl Iterator<Item = &str> {
         self.locks.iter().filter(|(id, _)| id.starts_with(BLOCK_PREFIX)).map(|(_, lock)| lock.target.as_str())

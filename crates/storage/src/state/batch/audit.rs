@@ -204,6 +204,9 @@ fn elevated(put: &Put, names: &mut Names<'_, '_>) -> Result<String, StoreError> 
         Put::NotStrict(id) => format!("entitlement {id} is not strict"),
         Put::StrictRequest(state) => match &state.renews {
             Some(grant) => format!("access request {} renews grant {grant}", state.request),
+            None if names.version >= since::APPROVED_PERMISSIONS => {
+                format!("approval state of access request {}", state.request)
+            }
             None => format!("strict state of access request {}", state.request),
         },
         Put::Target(target) if target.error.is_some() => format!("target {} is failing", target.id),

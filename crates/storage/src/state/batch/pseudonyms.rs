@@ -24,6 +24,8 @@ pub(super) struct Names<'a, 'b> {
     salt: Option<Salt>,
     /// Before cluster version 10, the actor's types, which are treated as people. From then on, any object may be one.
     personal: Option<Vec<TypeName>>,
+    /// The cluster version of the change.
+    pub(super) version: u32,
 }
 
 impl<'a, 'b> Names<'a, 'b> {
@@ -31,7 +33,7 @@ impl<'a, 'b> Names<'a, 'b> {
         let Actor { caller, on_behalf_of, .. } = &change.actor;
         let personal = [Some(caller), on_behalf_of.as_ref()].into_iter().flatten().map(type_of).cloned().collect();
         let personal = (version < since::DECLARED_ERASURE).then_some(personal);
-        Self { batch, salt: (version >= since::PSEUDONYMS).then_some(change.salt), personal }
+        Self { batch, salt: (version >= since::PSEUDONYMS).then_some(change.salt), personal, version }
     }
 
     /// Returns the name for a caller. A node that acts on its own behalf is not pseudonymized.

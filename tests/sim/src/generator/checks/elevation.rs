@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::Put;
-use portcullis_model::{Entitlement, Narrowed, Policy, RequestState, Subject};
+use portcullis_model::{Entitlement, Narrowed, Policy, RequestState, Subject, Verdict};
 
 use super::writes::only_removes;
 use super::{Answered, Applied};
@@ -231,6 +231,30 @@ pub(super) fn is_reviewed_by_reviewers(applied: &Applied<'_>) -> Result<()> {
             "{who} reviewed `{}`",
             request.id
         );
+    }
+    Ok(())
+}
+
+pub(super) fn approvals_cover_role(applied: &Applied<'_>) -> Result<()> {
+    let Applied { change, before, after, .. } = applied;
+    let tenant = change.tenant.as_str();
+    for effect in change.effects.iter().filter(|_| change.command.name() == "ReviewAccessRequest") {
+        let Effect::Elevation { put: Put::Request(request), .. } = effect else { continue };
+        if request.is_emergency() || !matches!(request.state, RequestState::Approved { .. }) {
+            continue;
+        }
+        let records = after.records(tenant);
+        let reviews = request.reviews.iter().zip(&records.requests[request.id.as_str()].reviewed_for);
+        for (review, approved) in reviews.filter(|(review, _)| review.verdict == Verdict::Approve) {
+            for permission in before.tenant(tenant).permissions_of(request.role.as_str()) {
+                let all = format!("{}#*", permission.split('#').next().unwrap_or_default());
+                let (who, id) = (review.by.person(), &request.id);
+                ensure!(
+                    approved.contains(&permission) || approved.contains(&all),
+                    "{who} approved `{id}` without {permission}"
+                );
+            }
+        }
     }
     Ok(())
 }
