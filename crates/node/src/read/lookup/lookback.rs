@@ -109,6 +109,8 @@ pub struct Lookback {
     ended: VecDeque<AccessInterval>,
     /// Set while the permission has been undefined at every point so far.
     unknown: Option<CheckError>,
+    /// Whether a point so far had the permission. A tenant without a schema accepts any name, so there only a holder shows that.
+    was_defined: bool,
     is_done: bool,
     deadline: Instant,
 }
@@ -147,6 +149,7 @@ impl Checks<'_> {
             intervals: OpenIntervals::default(),
             ended: VecDeque::new(),
             unknown: None,
+            was_defined: false,
             is_done: false,
             deadline,
         };
@@ -319,15 +322,19 @@ impl Checks<'_> {
         let holders = match self.holders(lookback).await {
             // No subject has a permission before it is defined.
             Err(DecideError::Check(unknown @ CheckError::PermissionUnknown { .. })) => {
-                if lookback.evaluations == 1 {
+                if !lookback.was_defined {
                     lookback.unknown = Some(unknown);
                 }
                 BTreeMap::new()
             }
             Err(DecideError::Check(CheckError::TenantImporting(_))) => BTreeMap::new(),
             holders => {
+                let holders = holders?;
+                let mut schemas =
+                    lookback.view.resident.tenant(&lookback.tenant).into_iter().flat_map(|index| index.schemas());
+                lookback.was_defined |= !holders.is_empty() || schemas.next().is_some();
                 lookback.unknown = None;
-                holders?
+                holders
             }
         };
         lookback.ended.extend(lookback.intervals.advance(at, holders));
