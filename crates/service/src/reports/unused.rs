@@ -69,9 +69,10 @@ fn entitlements_unused(
     }
     let last = |entitlement: &v1::Entitlement| last_requested.get(entitlement.id.as_str()).copied();
     let unused = entitlements.iter().filter(|entitlement| last(entitlement).is_none_or(|last| last < since));
-    unused
-        .map(|entitlement| row("entitlement", &entitlement.id, last(entitlement), "it has never been requested"))
-        .collect()
+    let why = |last: Option<Timestamp>| {
+        if last.is_some() { "it was not requested in this period" } else { "it has never been requested" }
+    };
+    unused.map(|entitlement| row("entitlement", &entitlement.id, last(entitlement), why(last(entitlement)))).collect()
 }
 
 #[cfg(test)]
@@ -115,6 +116,7 @@ mod tests {
         let entitlements = ["new", "old", "never"].map(entitlement);
         let requests = [request("new", 3_000), request("new", 1_000), request("old", 1_000)];
         let unused = entitlements_unused(&entitlements, &requests, Timestamp(2_000));
+        assert!(unused.iter().all(|row| row.problem.contains("never") == (row.id == "never")));
         assert_eq!(described(unused), ["entitlement old 1970-01-01T00:00:01Z", "entitlement never -"]);
     }
 }
