@@ -125,10 +125,9 @@ impl<'c> Claims<'c> {
         let template = &self.issuer.subject;
         for claim in template.placeholders() {
             // If users can enter any address, an unverified one would let them impersonate its owner.
-            if claim == "email" && !self.is_email_verified() {
+            if self.text(claim)?.is_some() && claim == "email" && !self.is_email_verified() {
                 return Err(Error::EmailNotVerified);
             }
-            self.text(claim)?;
         }
         template.fill(|claim| self.text(claim).ok().flatten()).map_err(Error::Subject)
     }
