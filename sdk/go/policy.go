@@ -31,7 +31,7 @@ var (
 		"CheckContextual", "BatchCheckContextual", "LookupPermissionsContextual", "ExplainContextual")
 
 	readPrefixes = []string{"Get", "List", "Read", "Prove"}
-	otherReads   = set("Status", "StateHash", "WhoAmI", "LocateTenants")
+	otherReads   = set("Status", "StateHash", "WhoAmI", "LocateTenants", "ValidateSchema")
 
 	// These writes have options, but no stored outcome that a repetition could return. Most return a secret.
 	unkeyedWrites = set("CreateApiKey", "RotateApiKey", "CreateJoinToken", "CreateWebhook", "CreateSlackWebhook",
@@ -41,7 +41,7 @@ var (
 	otherRemovals   = set("WriteSchema", "WriteRoutes", "RelinquishGrant", "RetractReview", "ReviewAccessRequest",
 		"WithdrawAccessRequest", "CancelAccessRequest", "DecideAccessReview", "CompleteAccessReview", "CreateLock",
 		"OffboardSubject", "DeactivateSubject", "SetScim", "SetTransmitter", "SetRiskScore", "SetNotBefore",
-		"DropAuthority", "BlockCaller")
+		"DropAuthority", "BlockCaller", "ApproveAccessRequest")
 )
 
 // writeRequest is a request that can have an idempotency key.

@@ -79,6 +79,9 @@ services! {
         fn retract_review(v1::RetractReviewRequest) -> v1::RetractReviewResponse;
         fn withdraw_access_request(v1::WithdrawAccessRequestRequest) -> v1::WithdrawAccessRequestResponse;
         fn cancel_access_request(v1::CancelAccessRequestRequest) -> v1::CancelAccessRequestResponse;
+        fn get_request_standing(v1::GetAccessRequestRequest) -> v1::GetRequestStandingResponse;
+        fn list_request_standings(v1::ListAccessRequestsRequest) -> v1::ListRequestStandingsResponse => standings;
+        fn approve_access_request(v1::ApproveAccessRequestRequest) -> v1::ReviewAccessRequestResponse;
     }
     access_reviews_server::{AccessReviews, AccessReviewsServer} {
         fn create_access_review(v1::CreateAccessReviewRequest) -> v1::CreateAccessReviewResponse;
@@ -240,10 +243,14 @@ services! {
         type ReportUnusedStream = ReportFindingsResponse;
         type ReportOrphansStream = ReportFindingsResponse;
         type ReportAccessStream = ReportAccessResponse;
+        type ReportHeldAccessStream = ReportHeldAccessResponse;
+        type ReportPastAccessStream = ReportPastAccessResponse;
         fn report_grants(v1::ReportGrantsRequest) -> Messages<v1::ReportGrantsResponse>;
         fn report_unused(v1::ReportUnusedRequest) -> Messages<v1::ReportFindingsResponse>;
         fn report_orphans(v1::ReportOrphansRequest) -> Messages<v1::ReportFindingsResponse>;
         fn report_access(v1::ReportAccessRequest) -> Messages<v1::ReportAccessResponse>;
+        fn report_held_access(v1::ReportHeldAccessRequest) -> Messages<v1::ReportHeldAccessResponse>;
+        fn report_past_access(v1::LookupPastSubjectsRequest) -> Messages<v1::ReportPastAccessResponse>;
     }
     risk_scores_server::{RiskScores, RiskScoresServer} {
         fn set_risk_score(v1::SetRiskScoreRequest) -> v1::SetRiskScoreResponse;
@@ -262,6 +269,7 @@ services! {
     schemas_server::{Schemas, SchemasServer} {
         fn write_schema(v1::WriteSchemaRequest) -> v1::WriteSchemaResponse;
         fn read_schema(v1::ReadSchemaRequest) -> v1::ReadSchemaResponse;
+        fn validate_schema(v1::ValidateSchemaRequest) -> v1::ValidateSchemaResponse;
     }
     routes_server::{Routes, RoutesServer} {
         fn write_routes(v1::WriteRoutesRequest) -> v1::WriteRoutesResponse;

@@ -50,6 +50,7 @@ pub type Messages<T> = BoxStream<'static, Result<T, Error>>;
 #[macro_use]
 mod macros;
 
+mod approvals;
 mod audit;
 mod contextual;
 mod lookups;
@@ -191,6 +192,14 @@ impl Client {
         ///
         /// `SCHEMA_NOT_FOUND` if the tenant has none. Also the [common errors](Error#common-errors).
         read_schema: SchemasClient, ReadSchemaRequest => ReadSchemaResponse, call, tenant
+    );
+    method!(
+        /// Tests a draft of the schema against the stored relationships, and optionally a check with it. Changes nothing.
+        ///
+        /// # Errors
+        ///
+        /// Those of [`Client::write_schema`] and, with a check, the [evaluation errors](Error#evaluation-errors).
+        validate_schema: SchemasClient, ValidateSchemaRequest => ValidateSchemaResponse, call, tenant
     );
     method!(
         /// Creates a role.
@@ -544,7 +553,7 @@ impl Client {
         retract_review: AccessRequestsClient, RetractReviewRequest => RetractReviewResponse, remove, tenant, key
     );
     method!(
-        /// Approves or denies an access request.
+        /// Approves or denies an access request. To approve only what was shown, use [`Client::approve_access_request`].
         ///
         /// # Errors
         ///

@@ -65,6 +65,7 @@ pub use extend::{ExtendGrant, Extension};
 pub use external::{ChangeContract, RegisterExternal, RemoveExternal};
 pub(crate) use external::{contract_end, within_contract};
 pub use labelled::{GrantLabelled, RevokeLabelled};
+pub use locked::is_request_locked;
 pub(crate) use membership::lies_within;
 pub use membership::{Memberships, memberships};
 pub use preview::{Preview, preview};

@@ -168,6 +168,17 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         Ok(false)
     }
 
+    /// Returns the objects that may be above `inner`, as far as the limit on work allows.
+    pub fn ancestors(&self, inner: &Object) -> Read<BTreeSet<Object>> {
+        let found = std::cell::RefCell::new(BTreeSet::new());
+        let visit = |object: &Object| {
+            found.borrow_mut().extend((object != inner).then(|| object.clone()));
+            false
+        };
+        self.is_within(inner, &visit, Bound::Upper)?;
+        Ok(found.into_inner())
+    }
+
     /// Returns the first lock that may cover `who` as a subject.
     pub(crate) fn lock_on_subject<'l>(&self, locks: &'l [Lock], who: &Object) -> Read<Option<&'l Lock>> {
         let mut search = Search::new(self, who, Bound::Upper);

@@ -88,17 +88,9 @@ impl Service {
         request: Request<v1::ListAccessRequestsRequest>,
     ) -> Result<v1::ListAccessRequestsResponse, Error> {
         let call = Call::new(self, request).await?;
-        let message = &call.message;
-        let tenant = wire::tenant(&message.tenant)?;
-        let selection = Selection::parse(&call, &tenant).await?;
-        let flags = format!("{} {} {}", message.state, message.mine, message.to_review);
-        let list = paging::list("access-requests", &[tenant.as_str(), &message.entitlement, &flags]);
-        let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
-        call.require_tenant(&source, &tenant).await?;
-        let (requests, next) = selection.read(&call, &source, &tenant, after.as_deref(), max)?;
+        let Page { tenant, source, requests, next_page_token } = page(&call).await?;
         let show = |request: &AccessRequest| {
-            if message.to_review {
+            if call.message.to_review {
                 detailed(&call.node, &source, &tenant, request)
             } else {
                 Ok(wire::wire_access_request(request))
@@ -106,7 +98,7 @@ impl Service {
         };
         Ok(v1::ListAccessRequestsResponse {
             requests: requests.iter().map(show).collect::<Result<_, _>>()?,
-            next_page_token: paging::token(&call, &list, next.as_deref()),
+            next_page_token,
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }
@@ -169,6 +161,27 @@ impl Service {
     }
 }
 
+/// A page of requests in the order of their IDs, and where it was read.
+struct Page {
+    tenant: TenantId,
+    source: Source,
+    requests: Vec<AccessRequest>,
+    next_page_token: String,
+}
+
+async fn page(call: &Call<v1::ListAccessRequestsRequest>) -> Result<Page, Error> {
+    let message = &call.message;
+    let tenant = wire::tenant(&message.tenant)?;
+    let selection = Selection::parse(call, &tenant).await?;
+    let flags = format!("{} {} {}", message.state, message.mine, message.to_review);
+    let list = paging::list("access-requests", &[tenant.as_str(), &message.entitlement, &flags]);
+    let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
+    let source = call.source(message.consistency.as_ref()).await?;
+    call.require_tenant(&source, &tenant).await?;
+    let (requests, next) = selection.read(call, &source, &tenant, after.as_deref(), max)?;
+    Ok(Page { tenant, source, requests, next_page_token: paging::token(call, &list, next.as_deref()) })
+}
+
 /// Reads a request that the caller may see, and returns it with its source.
 async fn readable(
     call: &Call<v1::GetAccessRequestRequest>,
@@ -210,9 +223,11 @@ async fn review(
     let usable_for = usable_for(call, &tenant, &written).await;
     // A retry is answered with the first outcome, which may be older than the reviews that were read.
     let is_newer = modified < written.outcome.modified;
-    let mut warnings = if is_strict && is_newer { details::discarded(&reviews, &written.outcome) } else { Vec::new() };
+    let mut warnings = if is_newer { details::discarded(&reviews, &written.outcome, is_strict) } else { Vec::new() };
     if let Some(problem) = details::not_shorter(shorter_ms, duration_ms) {
-        warnings.push(format!("{problem}, so it limits only renewals"));
+        warnings.push(format!(
+            "{problem}, so it limits only renewals: an approval with the permissions' digest refuses this"
+        ));
     }
     let (request, position) = decided(call, &written);
     Ok(v1::ReviewAccessRequestResponse { request, position, usable_for, warnings })

@@ -14,6 +14,7 @@ use portcullis_wire::{self as wire, FieldError};
 
 use crate::call::{self, Call};
 use crate::check::Basis;
+use crate::explanations::use_stored_names;
 use crate::lookup::lookback;
 use crate::{Error, Guarded, Request, Service, Stream, error, lookup, size};
 
@@ -128,8 +129,9 @@ pub(crate) async fn explain_in_steps(
     let question = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let why = call.node.checks().explain(freshness, &tenant, &question, call.deadline).await;
-    let (why, served) = why.map_err(|error| call.record_failure(error::decide(&error)))?;
+    let (mut why, served) = why.map_err(|error| call.record_failure(error::decide(&error)))?;
     call.confirm_rights_at(served.view.revision).await?;
+    use_stored_names(call.published_schema(&tenant).as_ref(), &mut why.steps);
     let evaluation =
         v1::Evaluation { lease: Some(lease_used(&call.node, &served)), ..evaluation(call.basis(&tenant, &served)) };
     let response = v1::ExplainResponse { evaluation: Some(evaluation), ..explanation(&why) };

@@ -7,9 +7,10 @@ use portcullis_eval::{ExplainedStep, Statement};
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::elevation::effective_permissions;
 use portcullis_model::{Contextual, Permission, PermissionPattern, RoleId, TenantId};
-use portcullis_node::{CheckQuery, Right};
+use portcullis_node::CheckQuery;
 use portcullis_schema::{Edition, Schema, Shared};
 use portcullis_wire::{self as wire, v1};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::authorization::{explain_in_steps, explanation, question};
 use crate::{Call, Error, Guarded, Request, Service, error};
@@ -27,42 +28,55 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let explained = explain_in_steps(&call, Contextual::default()).await?;
-        let roles = roles_with(&call, &tenant, &question(call.message.item.as_ref())?).await?;
-        let schema = call.published_schema(&tenant);
-        Ok(explained.map(|(response, mut steps)| {
-            use_stored_names(schema.as_ref(), &mut steps);
-            Explained { response, steps, roles }
-        }))
+        let roles =
+            roles_with(&call, call.message.consistency.as_ref(), &tenant, &question(call.message.item.as_ref())?)
+                .await?;
+        Ok(explained.map(|(response, steps)| Explained { response, steps, roles }))
     }
 
-    /// Explains a check on the current data as if `schema` had been written. It needs the rights for that write, and fails as the
-    /// write would. The result decides no access, so it is neither guarded nor recorded.
-    pub async fn explain_draft(&self, request: Request<v1::ExplainRequest>, schema: &str) -> Result<Explained, Error> {
+    pub async fn validate_schema(
+        &self,
+        request: Request<v1::ValidateSchemaRequest>,
+    ) -> Result<v1::ValidateSchemaResponse, Error> {
+        if request.message.item.is_some() {
+            return Ok(v1::ValidateSchemaResponse { explanation: Some(self.explain_draft(request).await?.response) });
+        }
+        dry_run(&Call::new(self, request).await?).await?;
+        Ok(v1::ValidateSchemaResponse::default())
+    }
+
+    /// Explains a check on the current data as if the schema had been written, or fails as that write would. The result decides no
+    /// access, so it is neither guarded nor recorded.
+    pub async fn explain_draft(&self, request: Request<v1::ValidateSchemaRequest>) -> Result<Explained, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        if call.message.consistency.is_some() {
-            return Err(error::invalid("consistency", "a draft is checked against the current data: omit the field"));
-        }
         let question = question(call.message.item.as_ref())?;
-        call.require(&[Right::Define, Right::Escalate], &tenant).await?;
-        let text = schema.to_owned();
-        let write = call.write_request(tenant.clone(), None, WriteSchema { text: text.clone() }).await?;
-        call.dry_run(write.untyped()).await?;
-        // A large schema takes seconds to compile.
+        dry_run(&call).await?;
+        let text = call.message.schema.clone();
         let compile = move || Shared::compile(Edition::LATEST, &text).schema().map_err(ToString::to_string);
-        let compiled =
-            tokio::task::spawn_blocking(compile).await.map_err(|problem| Error::internal(problem.to_string()))?;
+        // A large schema takes seconds to compile. The simulation has one thread, and another would make it nondeterministic.
+        let compiled = match Handle::current().runtime_flavor() {
+            RuntimeFlavor::CurrentThread => Ok(compile()),
+            _ => tokio::task::spawn_blocking(compile).await,
+        };
+        let compiled = compiled.map_err(|problem| Error::internal(problem.to_string()))?;
         let schema = compiled.map_err(|problems| error::invalid("schema", &problems))?;
-        let roles = roles_with(&call, &tenant, &question).await?;
+        let roles = roles_with(&call, None, &tenant, &question).await?;
         let why = call.node.checks().explain_with_schema(&tenant, schema, question, call.deadline).await;
         let why = why.map_err(|problem| call.record_failure(error::decide(&problem)))?;
         Ok(Explained { response: explanation(&why), steps: why.steps, roles })
     }
 }
 
+async fn dry_run(call: &Call<v1::ValidateSchemaRequest>) -> Result<(), Error> {
+    let tenant = wire::tenant(&call.message.tenant)?;
+    let write = call.write_request(tenant, None, WriteSchema { text: call.message.schema.clone() }).await?;
+    call.dry_run(write.untyped()).await.map(drop)
+}
+
 /// Names each relation of an OpenFGA model as its relationships do.
 pub(crate) fn use_stored_names(schema: Option<&Schema>, steps: &mut [ExplainedStep]) {
-    let Some(schema) = schema else { return };
+    let Some(schema) = schema.filter(|schema| schema.is_model()) else { return };
     for step in steps {
         if let Statement::Member { userset, .. }
         | Statement::Has { userset, .. }
@@ -74,12 +88,13 @@ pub(crate) fn use_stored_names(schema: Option<&Schema>, steps: &mut [ExplainedSt
     }
 }
 
-async fn roles_with(
-    call: &Call<v1::ExplainRequest>,
+async fn roles_with<T: Sync>(
+    call: &Call<T>,
+    consistency: Option<&v1::Consistency>,
     tenant: &TenantId,
     question: &CheckQuery,
 ) -> Result<Vec<RoleId>, Error> {
-    let source = call.source(call.message.consistency.as_ref()).await?;
+    let source = call.source(consistency).await?;
     let roles = call.node.reads().roles(&source, tenant, None, usize::MAX)?.found.items;
     let roles: BTreeMap<&RoleId, _> = roles.iter().map(|role| (&role.id, role)).collect();
     let object_type = &question.resource.object_type;

@@ -83,7 +83,7 @@ impl Service {
     }
 }
 
-fn in_parts<T: wire::Message + 'static, R: Send + 'static>(
+pub(crate) fn in_parts<T: wire::Message + 'static, R: Send + 'static>(
     caller: &Call<()>,
     items: impl Future<Output = Result<Vec<T>, Error>> + Send + 'static,
     response: fn(Vec<T>) -> R,

@@ -2,14 +2,18 @@
 
 use std::ops::Range;
 
-use portcullis_model::{GrantFilter, Object, Permission, Subject, escape_id, limit};
+use portcullis_model::{GrantFilter, Object, Permission, Subject, TenantId, escape_id, limit};
 use portcullis_node::{FoundNames, HeldAccess};
-use portcullis_wire::v1::report_access_request::About;
 use portcullis_wire::{self as wire, v1};
 
+use crate::authorization::step_texts;
 use crate::explanations::use_stored_names;
 use crate::reports::access::{permissions, shown};
-use crate::{Call, Error, Request, Service, error, grants};
+use crate::reports::in_parts;
+use crate::{Call, Code, Error, Request, Service, Stream, error, grants};
+
+/// The maximum number of entries in a report of held access, which is kept in memory.
+const HELD_MAX: usize = 50_000;
 
 /// The groups of a subject, and the grants that it has through them.
 pub struct Groups {
@@ -18,6 +22,8 @@ pub struct Groups {
     /// Their live grants, up to the page size.
     pub grants: Vec<v1::Grant>,
     pub has_more_grants: bool,
+    /// The objects that may be above it as a resource.
+    pub ancestors: Vec<String>,
 }
 
 impl Service {
@@ -51,43 +57,88 @@ impl Service {
         let has_more_grants = found.len() > max;
         found.truncate(max);
         let names = groups.iter().map(ToString::to_string).collect();
-        Ok(Groups { names, grants: grants::shown(&call, &source, &tenant, &found).await?, has_more_grants })
+        let ancestors = reads.ancestors(&tenant, who)?.iter().map(ToString::to_string).collect();
+        Ok(Groups { names, ancestors, grants: grants::shown(&call, &source, &tenant, &found).await?, has_more_grants })
     }
 
     /// Lists a range of what [`Service::report_access`] reports for a subject now, and of what it would report without locks and
     /// deactivations. Each entry comes with its permission's name as the report shows it.
     pub async fn held_access(
         &self,
-        request: Request<v1::ReportAccessRequest>,
+        request: Request<v1::ReportHeldAccessRequest>,
         range: Range<usize>,
     ) -> Result<Vec<(String, HeldAccess)>, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant)?;
-        let (Some(About::Subject(subject)), None) = (&message.about, &message.consistency) else {
-            return Err(error::invalid(
-                "about",
-                "only the current access of a subject is listed: specify just a subject",
-            ));
-        };
-        let subject: Subject = wire::field("subject", subject)?;
-        let source = call.source(None).await?;
-        let roles = call.node.reads().roles(&source, &tenant, None, usize::MAX)?.found.items;
-        let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
-        let mut sought = Vec::new();
-        let schema = call.published_schema(&tenant);
-        for (object_type, names) in permissions(schema.as_ref(), &roles) {
-            for name in names {
-                sought.push(Permission {
-                    object_type: wire::field("type", &object_type)?,
-                    name: wire::field("permission", &name)?,
-                });
-            }
-        }
-        let found = call.node.checks().held_access(&tenant, subject, sought, range, call.deadline).await;
-        let mut found = found.map_err(|problem| call.record_failure(error::decide(&problem)))?;
-        for access in &mut found {
-            use_stored_names(schema.as_ref(), &mut access.steps);
-        }
-        Ok(found.into_iter().map(|access| (shown(access.permission.name.as_str()), access)).collect())
+        held(&call, &wire::tenant(&message.tenant)?, wire::field("subject", &message.subject)?, range).await
     }
+
+    pub async fn report_held_access(
+        &self,
+        request: Request<v1::ReportHeldAccessRequest>,
+    ) -> Result<Stream<v1::ReportHeldAccessResponse>, Error> {
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant)?;
+        let subject: Subject = wire::field("subject", &message.subject)?;
+        let caller = call.with(());
+        let report = async move {
+            let found = held(&call, &tenant, subject.clone(), 0..HELD_MAX + 1).await?;
+            if found.len() > HELD_MAX {
+                let message = format!(
+                    "`{subject}` has more than {HELD_MAX} permissions: list those in force with `report access`"
+                );
+                return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
+            }
+            let subject_type = match &subject {
+                Subject::Object(object) | Subject::Userset { object, .. } => &object.object_type,
+                Subject::Wildcard(subject_type) => subject_type,
+            };
+            // A grant may go to a type that the schema lacks, so only an empty result is suspect.
+            let schema = call.published_schema(&tenant);
+            if found.is_empty() && schema.is_some_and(|schema| schema.definition(subject_type).is_none()) {
+                return Err(error::type_unknown(subject_type));
+            }
+            Ok(found.into_iter().map(|(permission, access)| wire_held(permission, &access)).collect())
+        };
+        Ok(in_parts(&caller, report, |access| v1::ReportHeldAccessResponse { access }))
+    }
+}
+
+fn wire_held(permission: String, access: &HeldAccess) -> v1::HeldAccess {
+    let (steps, is_cut) = step_texts(&access.steps);
+    v1::HeldAccess {
+        resource: access.resource.to_string(),
+        permission,
+        held_back: access.is_locked,
+        lock_targets: access.locks.iter().map(ToString::to_string).collect(),
+        missing: access.missing.iter().map(ToString::to_string).collect(),
+        steps,
+        truncated: access.truncated || is_cut,
+    }
+}
+
+async fn held(
+    call: &Call<()>,
+    tenant: &TenantId,
+    subject: Subject,
+    range: Range<usize>,
+) -> Result<Vec<(String, HeldAccess)>, Error> {
+    let source = call.source(None).await?;
+    let roles = call.node.reads().roles(&source, tenant, None, usize::MAX)?.found.items;
+    let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
+    let mut sought = Vec::new();
+    let schema = call.published_schema(tenant);
+    for (object_type, names) in permissions(schema.as_ref(), &roles) {
+        for name in names {
+            sought.push(Permission {
+                object_type: wire::field("type", &object_type)?,
+                name: wire::field("permission", &name)?,
+            });
+        }
+    }
+    let found = call.node.checks().held_access(tenant, subject, sought, range, call.deadline).await;
+    let mut found = found.map_err(|problem| call.record_failure(error::decide(&problem)))?;
+    for access in &mut found {
+        use_stored_names(schema.as_ref(), &mut access.steps);
+    }
+    Ok(found.into_iter().map(|access| (shown(access.permission.name.as_str()), access)).collect())
 }

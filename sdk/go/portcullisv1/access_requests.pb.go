@@ -245,7 +245,7 @@ type AccessRequest struct {
 	ModifiedRevision uint64 `protobuf:"varint,19,opt,name=modified_revision,json=modifiedRevision,proto3" json:"modified_revision,omitempty"`
 	// The longest time for which the role can be held without another review, including renewals. Unset if the entitlement
 	// has changed since the request was made. This and the following fields are set by `GetAccessRequest`, by
-	// `ListAccessRequests` with `to_review`, and by `RenewGrant`.
+	// `ListAccessRequests` with `to_review`, by `RenewGrant`, and in a `RequestStanding`.
 	MaxTotal *durationpb.Duration `protobuf:"bytes,20,opt,name=max_total,json=maxTotal,proto3" json:"max_total,omitempty"`
 	// The permissions of the role, including inherited ones, at the revision that was read.
 	RolePermissions []string `protobuf:"bytes,21,rep,name=role_permissions,json=rolePermissions,proto3" json:"role_permissions,omitempty"`
@@ -1299,7 +1299,7 @@ type ReviewAccessRequestResponse struct {
 	// The estimated time for which checks will allow the grant, after the margins for clock error and expiry. Zero if they
 	// never will. Unset if no grant was created.
 	UsableFor *durationpb.Duration `protobuf:"bytes,3,opt,name=usable_for,json=usableFor,proto3" json:"usable_for,omitempty"`
-	// Human-readable warnings that name the earlier approvals that a strict entitlement discarded.
+	// Human-readable warnings, such as about earlier approvals that were discarded.
 	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1720,6 +1720,273 @@ func (x *CancelAccessRequestResponse) GetPosition() *Position {
 	return nil
 }
 
+// An access request, with what a reviewer needs in order to approve it.
+type RequestStanding struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The access request.
+	Request *AccessRequest `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	// Why a pending request cannot be approved, or that a change of its entitlement cancelled it. The reasons
+	// `ENTITLEMENT_CHANGED`, `GRANT_ENDED` and `REQUEST_EXPIRED` are final, and `NOT_ENTITLED`, `ROLE_NOT_FOUND` and `LOCKED`
+	// are not. Unset in a read of the past. The last approval tests further rules, such as the limit on holders.
+	Obstacle *Objection `protobuf:"bytes,2,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// Stands for the request's `role_permissions` in `ApproveAccessRequest`.
+	PermissionsDigest string `protobuf:"bytes,3,opt,name=permissions_digest,json=permissionsDigest,proto3" json:"permissions_digest,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *RequestStanding) Reset() {
+	*x = RequestStanding{}
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestStanding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestStanding) ProtoMessage() {}
+
+func (x *RequestStanding) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestStanding.ProtoReflect.Descriptor instead.
+func (*RequestStanding) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RequestStanding) GetRequest() *AccessRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *RequestStanding) GetObstacle() *Objection {
+	if x != nil {
+		return x.Obstacle
+	}
+	return nil
+}
+
+func (x *RequestStanding) GetPermissionsDigest() string {
+	if x != nil {
+		return x.PermissionsDigest
+	}
+	return ""
+}
+
+// The response of `AccessRequests.GetRequestStanding`.
+type GetRequestStandingResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requested access request.
+	Standing *RequestStanding `protobuf:"bytes,1,opt,name=standing,proto3" json:"standing,omitempty"`
+	// The log position at which the data was read.
+	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetRequestStandingResponse) Reset() {
+	*x = GetRequestStandingResponse{}
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetRequestStandingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetRequestStandingResponse) ProtoMessage() {}
+
+func (x *GetRequestStandingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetRequestStandingResponse.ProtoReflect.Descriptor instead.
+func (*GetRequestStandingResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *GetRequestStandingResponse) GetStanding() *RequestStanding {
+	if x != nil {
+		return x.Standing
+	}
+	return nil
+}
+
+func (x *GetRequestStandingResponse) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+// The response of `AccessRequests.ListRequestStandings`.
+type ListRequestStandingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requests, ordered by ID.
+	Standings []*RequestStanding `protobuf:"bytes,1,rep,name=standings,proto3" json:"standings,omitempty"`
+	// The token for the next page. Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The log position at which the data was read.
+	Position      *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRequestStandingsResponse) Reset() {
+	*x = ListRequestStandingsResponse{}
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRequestStandingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRequestStandingsResponse) ProtoMessage() {}
+
+func (x *ListRequestStandingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRequestStandingsResponse.ProtoReflect.Descriptor instead.
+func (*ListRequestStandingsResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ListRequestStandingsResponse) GetStandings() []*RequestStanding {
+	if x != nil {
+		return x.Standings
+	}
+	return nil
+}
+
+func (x *ListRequestStandingsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListRequestStandingsResponse) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+// The request for `AccessRequests.ApproveAccessRequest`.
+type ApproveAccessRequestRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Defaults to `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The ID of the access request.
+	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	// The `permissions_digest` of the `RequestStanding` that the approver was shown. Required.
+	PermissionsDigest string `protobuf:"bytes,3,opt,name=permissions_digest,json=permissionsDigest,proto3" json:"permissions_digest,omitempty"`
+	// If set, limits the grant to this duration, which must not be longer than that of the request.
+	Duration *durationpb.Duration `protobuf:"bytes,4,opt,name=duration,proto3" json:"duration,omitempty"`
+	// Write options, such as the reason, idempotency key and preconditions.
+	Options       *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApproveAccessRequestRequest) Reset() {
+	*x = ApproveAccessRequestRequest{}
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApproveAccessRequestRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApproveAccessRequestRequest) ProtoMessage() {}
+
+func (x *ApproveAccessRequestRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApproveAccessRequestRequest.ProtoReflect.Descriptor instead.
+func (*ApproveAccessRequestRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ApproveAccessRequestRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ApproveAccessRequestRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ApproveAccessRequestRequest) GetPermissionsDigest() string {
+	if x != nil {
+		return x.PermissionsDigest
+	}
+	return ""
+}
+
+func (x *ApproveAccessRequestRequest) GetDuration() *durationpb.Duration {
+	if x != nil {
+		return x.Duration
+	}
+	return nil
+}
+
+func (x *ApproveAccessRequestRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
 var File_portcullis_v1_access_requests_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_access_requests_proto_rawDesc = "" +
@@ -1857,11 +2124,28 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x8a\x01\n" +
 	"\x1bCancelAccessRequestResponse\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.portcullis.v1.AccessRequestR\arequest\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition*I\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xae\x01\n" +
+	"\x0fRequestStanding\x126\n" +
+	"\arequest\x18\x01 \x01(\v2\x1c.portcullis.v1.AccessRequestR\arequest\x124\n" +
+	"\bobstacle\x18\x02 \x01(\v2\x18.portcullis.v1.ObjectionR\bobstacle\x12-\n" +
+	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest\"\x8d\x01\n" +
+	"\x1aGetRequestStandingResponse\x12:\n" +
+	"\bstanding\x18\x01 \x01(\v2\x1e.portcullis.v1.RequestStandingR\bstanding\x123\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xb9\x01\n" +
+	"\x1cListRequestStandingsResponse\x12<\n" +
+	"\tstandings\x18\x01 \x03(\v2\x1e.portcullis.v1.RequestStandingR\tstandings\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +
+	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xe2\x01\n" +
+	"\x1bApproveAccessRequestRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12-\n" +
+	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest\x125\n" +
+	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration\x125\n" +
+	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions*I\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_APPROVE\x10\x01\x12\x10\n" +
-	"\fVERDICT_DENY\x10\x022\x83\a\n" +
+	"\fVERDICT_DENY\x10\x022\xcb\t\n" +
 	"\x0eAccessRequests\x12l\n" +
 	"\x13CreateAccessRequest\x12).portcullis.v1.CreateAccessRequestRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12c\n" +
 	"\x10GetAccessRequest\x12&.portcullis.v1.GetAccessRequestRequest\x1a'.portcullis.v1.GetAccessRequestResponse\x12i\n" +
@@ -1870,7 +2154,10 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\rRetractReview\x12#.portcullis.v1.RetractReviewRequest\x1a$.portcullis.v1.RetractReviewResponse\x12r\n" +
 	"\x15WithdrawAccessRequest\x12+.portcullis.v1.WithdrawAccessRequestRequest\x1a,.portcullis.v1.WithdrawAccessRequestResponse\x12l\n" +
 	"\x13CancelAccessRequest\x12).portcullis.v1.CancelAccessRequestRequest\x1a*.portcullis.v1.CancelAccessRequestResponse\x12\x86\x01\n" +
-	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12g\n" +
+	"\x12GetRequestStanding\x12&.portcullis.v1.GetAccessRequestRequest\x1a).portcullis.v1.GetRequestStandingResponse\x12m\n" +
+	"\x14ListRequestStandings\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListRequestStandingsResponse\x12n\n" +
+	"\x14ApproveAccessRequest\x12*.portcullis.v1.ApproveAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_access_requests_proto_rawDescOnce sync.Once
@@ -1885,7 +2172,7 @@ func file_portcullis_v1_access_requests_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_access_requests_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_portcullis_v1_access_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_portcullis_v1_access_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_portcullis_v1_access_requests_proto_goTypes = []any{
 	(Verdict)(0),                                    // 0: portcullis.v1.Verdict
 	(AccessRequest_State)(0),                        // 1: portcullis.v1.AccessRequest.State
@@ -1908,80 +2195,98 @@ var file_portcullis_v1_access_requests_proto_goTypes = []any{
 	(*WithdrawAccessRequestResponse)(nil),           // 18: portcullis.v1.WithdrawAccessRequestResponse
 	(*CancelAccessRequestRequest)(nil),              // 19: portcullis.v1.CancelAccessRequestRequest
 	(*CancelAccessRequestResponse)(nil),             // 20: portcullis.v1.CancelAccessRequestResponse
-	(*durationpb.Duration)(nil),                     // 21: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),                   // 22: google.protobuf.Timestamp
-	(*Actor)(nil),                                   // 23: portcullis.v1.Actor
-	(*WriteOptions)(nil),                            // 24: portcullis.v1.WriteOptions
-	(*Position)(nil),                                // 25: portcullis.v1.Position
-	(*Consistency)(nil),                             // 26: portcullis.v1.Consistency
+	(*RequestStanding)(nil),                         // 21: portcullis.v1.RequestStanding
+	(*GetRequestStandingResponse)(nil),              // 22: portcullis.v1.GetRequestStandingResponse
+	(*ListRequestStandingsResponse)(nil),            // 23: portcullis.v1.ListRequestStandingsResponse
+	(*ApproveAccessRequestRequest)(nil),             // 24: portcullis.v1.ApproveAccessRequestRequest
+	(*durationpb.Duration)(nil),                     // 25: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),                   // 26: google.protobuf.Timestamp
+	(*Actor)(nil),                                   // 27: portcullis.v1.Actor
+	(*WriteOptions)(nil),                            // 28: portcullis.v1.WriteOptions
+	(*Position)(nil),                                // 29: portcullis.v1.Position
+	(*Consistency)(nil),                             // 30: portcullis.v1.Consistency
 }
 var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
-	21, // 0: portcullis.v1.AccessRequest.duration:type_name -> google.protobuf.Duration
-	22, // 1: portcullis.v1.AccessRequest.start:type_name -> google.protobuf.Timestamp
-	23, // 2: portcullis.v1.AccessRequest.requested_by:type_name -> portcullis.v1.Actor
-	22, // 3: portcullis.v1.AccessRequest.requested_at:type_name -> google.protobuf.Timestamp
-	22, // 4: portcullis.v1.AccessRequest.expires:type_name -> google.protobuf.Timestamp
+	25, // 0: portcullis.v1.AccessRequest.duration:type_name -> google.protobuf.Duration
+	26, // 1: portcullis.v1.AccessRequest.start:type_name -> google.protobuf.Timestamp
+	27, // 2: portcullis.v1.AccessRequest.requested_by:type_name -> portcullis.v1.Actor
+	26, // 3: portcullis.v1.AccessRequest.requested_at:type_name -> google.protobuf.Timestamp
+	26, // 4: portcullis.v1.AccessRequest.expires:type_name -> google.protobuf.Timestamp
 	4,  // 5: portcullis.v1.AccessRequest.reviews:type_name -> portcullis.v1.Review
 	1,  // 6: portcullis.v1.AccessRequest.state:type_name -> portcullis.v1.AccessRequest.State
-	22, // 7: portcullis.v1.AccessRequest.closed_at:type_name -> google.protobuf.Timestamp
+	26, // 7: portcullis.v1.AccessRequest.closed_at:type_name -> google.protobuf.Timestamp
 	2,  // 8: portcullis.v1.AccessRequest.use:type_name -> portcullis.v1.AccessRequest.Use
-	21, // 9: portcullis.v1.AccessRequest.max_total:type_name -> google.protobuf.Duration
-	23, // 10: portcullis.v1.Review.by:type_name -> portcullis.v1.Actor
-	22, // 11: portcullis.v1.Review.at:type_name -> google.protobuf.Timestamp
+	25, // 9: portcullis.v1.AccessRequest.max_total:type_name -> google.protobuf.Duration
+	27, // 10: portcullis.v1.Review.by:type_name -> portcullis.v1.Actor
+	26, // 11: portcullis.v1.Review.at:type_name -> google.protobuf.Timestamp
 	0,  // 12: portcullis.v1.Review.verdict:type_name -> portcullis.v1.Verdict
-	21, // 13: portcullis.v1.CreateAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	22, // 14: portcullis.v1.CreateAccessRequestRequest.start:type_name -> google.protobuf.Timestamp
-	24, // 15: portcullis.v1.CreateAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
-	21, // 16: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.duration:type_name -> google.protobuf.Duration
-	21, // 17: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.keep_alive:type_name -> google.protobuf.Duration
-	24, // 18: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.options:type_name -> portcullis.v1.WriteOptions
+	25, // 13: portcullis.v1.CreateAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	26, // 14: portcullis.v1.CreateAccessRequestRequest.start:type_name -> google.protobuf.Timestamp
+	28, // 15: portcullis.v1.CreateAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	25, // 16: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.duration:type_name -> google.protobuf.Duration
+	25, // 17: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.keep_alive:type_name -> google.protobuf.Duration
+	28, // 18: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 19: portcullis.v1.CreateAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
 	8,  // 20: portcullis.v1.CreateAccessRequestResponse.objections:type_name -> portcullis.v1.Objection
-	25, // 21: portcullis.v1.CreateAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	21, // 22: portcullis.v1.CreateAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
-	26, // 23: portcullis.v1.GetAccessRequestRequest.consistency:type_name -> portcullis.v1.Consistency
+	29, // 21: portcullis.v1.CreateAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	25, // 22: portcullis.v1.CreateAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
+	30, // 23: portcullis.v1.GetAccessRequestRequest.consistency:type_name -> portcullis.v1.Consistency
 	3,  // 24: portcullis.v1.GetAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	25, // 25: portcullis.v1.GetAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	29, // 25: portcullis.v1.GetAccessRequestResponse.position:type_name -> portcullis.v1.Position
 	1,  // 26: portcullis.v1.ListAccessRequestsRequest.state:type_name -> portcullis.v1.AccessRequest.State
-	26, // 27: portcullis.v1.ListAccessRequestsRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 27: portcullis.v1.ListAccessRequestsRequest.consistency:type_name -> portcullis.v1.Consistency
 	3,  // 28: portcullis.v1.ListAccessRequestsResponse.requests:type_name -> portcullis.v1.AccessRequest
-	25, // 29: portcullis.v1.ListAccessRequestsResponse.position:type_name -> portcullis.v1.Position
+	29, // 29: portcullis.v1.ListAccessRequestsResponse.position:type_name -> portcullis.v1.Position
 	0,  // 30: portcullis.v1.ReviewAccessRequestRequest.verdict:type_name -> portcullis.v1.Verdict
-	21, // 31: portcullis.v1.ReviewAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	24, // 32: portcullis.v1.ReviewAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	25, // 31: portcullis.v1.ReviewAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	28, // 32: portcullis.v1.ReviewAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 33: portcullis.v1.ReviewAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	25, // 34: portcullis.v1.ReviewAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	21, // 35: portcullis.v1.ReviewAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
-	24, // 36: portcullis.v1.RetractReviewRequest.options:type_name -> portcullis.v1.WriteOptions
+	29, // 34: portcullis.v1.ReviewAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	25, // 35: portcullis.v1.ReviewAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
+	28, // 36: portcullis.v1.RetractReviewRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 37: portcullis.v1.RetractReviewResponse.request:type_name -> portcullis.v1.AccessRequest
-	25, // 38: portcullis.v1.RetractReviewResponse.position:type_name -> portcullis.v1.Position
-	24, // 39: portcullis.v1.WithdrawAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	29, // 38: portcullis.v1.RetractReviewResponse.position:type_name -> portcullis.v1.Position
+	28, // 39: portcullis.v1.WithdrawAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 40: portcullis.v1.WithdrawAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	25, // 41: portcullis.v1.WithdrawAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	24, // 42: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	29, // 41: portcullis.v1.WithdrawAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	28, // 42: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 43: portcullis.v1.CancelAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	25, // 44: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	5,  // 45: portcullis.v1.AccessRequests.CreateAccessRequest:input_type -> portcullis.v1.CreateAccessRequestRequest
-	9,  // 46: portcullis.v1.AccessRequests.GetAccessRequest:input_type -> portcullis.v1.GetAccessRequestRequest
-	11, // 47: portcullis.v1.AccessRequests.ListAccessRequests:input_type -> portcullis.v1.ListAccessRequestsRequest
-	13, // 48: portcullis.v1.AccessRequests.ReviewAccessRequest:input_type -> portcullis.v1.ReviewAccessRequestRequest
-	15, // 49: portcullis.v1.AccessRequests.RetractReview:input_type -> portcullis.v1.RetractReviewRequest
-	17, // 50: portcullis.v1.AccessRequests.WithdrawAccessRequest:input_type -> portcullis.v1.WithdrawAccessRequestRequest
-	19, // 51: portcullis.v1.AccessRequests.CancelAccessRequest:input_type -> portcullis.v1.CancelAccessRequestRequest
-	6,  // 52: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:input_type -> portcullis.v1.CreateAccessRequestWithKeepAliveRequest
-	7,  // 53: portcullis.v1.AccessRequests.CreateAccessRequest:output_type -> portcullis.v1.CreateAccessRequestResponse
-	10, // 54: portcullis.v1.AccessRequests.GetAccessRequest:output_type -> portcullis.v1.GetAccessRequestResponse
-	12, // 55: portcullis.v1.AccessRequests.ListAccessRequests:output_type -> portcullis.v1.ListAccessRequestsResponse
-	14, // 56: portcullis.v1.AccessRequests.ReviewAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
-	16, // 57: portcullis.v1.AccessRequests.RetractReview:output_type -> portcullis.v1.RetractReviewResponse
-	18, // 58: portcullis.v1.AccessRequests.WithdrawAccessRequest:output_type -> portcullis.v1.WithdrawAccessRequestResponse
-	20, // 59: portcullis.v1.AccessRequests.CancelAccessRequest:output_type -> portcullis.v1.CancelAccessRequestResponse
-	7,  // 60: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:output_type -> portcullis.v1.CreateAccessRequestResponse
-	53, // [53:61] is the sub-list for method output_type
-	45, // [45:53] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	29, // 44: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	3,  // 45: portcullis.v1.RequestStanding.request:type_name -> portcullis.v1.AccessRequest
+	8,  // 46: portcullis.v1.RequestStanding.obstacle:type_name -> portcullis.v1.Objection
+	21, // 47: portcullis.v1.GetRequestStandingResponse.standing:type_name -> portcullis.v1.RequestStanding
+	29, // 48: portcullis.v1.GetRequestStandingResponse.position:type_name -> portcullis.v1.Position
+	21, // 49: portcullis.v1.ListRequestStandingsResponse.standings:type_name -> portcullis.v1.RequestStanding
+	29, // 50: portcullis.v1.ListRequestStandingsResponse.position:type_name -> portcullis.v1.Position
+	25, // 51: portcullis.v1.ApproveAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	28, // 52: portcullis.v1.ApproveAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	5,  // 53: portcullis.v1.AccessRequests.CreateAccessRequest:input_type -> portcullis.v1.CreateAccessRequestRequest
+	9,  // 54: portcullis.v1.AccessRequests.GetAccessRequest:input_type -> portcullis.v1.GetAccessRequestRequest
+	11, // 55: portcullis.v1.AccessRequests.ListAccessRequests:input_type -> portcullis.v1.ListAccessRequestsRequest
+	13, // 56: portcullis.v1.AccessRequests.ReviewAccessRequest:input_type -> portcullis.v1.ReviewAccessRequestRequest
+	15, // 57: portcullis.v1.AccessRequests.RetractReview:input_type -> portcullis.v1.RetractReviewRequest
+	17, // 58: portcullis.v1.AccessRequests.WithdrawAccessRequest:input_type -> portcullis.v1.WithdrawAccessRequestRequest
+	19, // 59: portcullis.v1.AccessRequests.CancelAccessRequest:input_type -> portcullis.v1.CancelAccessRequestRequest
+	6,  // 60: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:input_type -> portcullis.v1.CreateAccessRequestWithKeepAliveRequest
+	9,  // 61: portcullis.v1.AccessRequests.GetRequestStanding:input_type -> portcullis.v1.GetAccessRequestRequest
+	11, // 62: portcullis.v1.AccessRequests.ListRequestStandings:input_type -> portcullis.v1.ListAccessRequestsRequest
+	24, // 63: portcullis.v1.AccessRequests.ApproveAccessRequest:input_type -> portcullis.v1.ApproveAccessRequestRequest
+	7,  // 64: portcullis.v1.AccessRequests.CreateAccessRequest:output_type -> portcullis.v1.CreateAccessRequestResponse
+	10, // 65: portcullis.v1.AccessRequests.GetAccessRequest:output_type -> portcullis.v1.GetAccessRequestResponse
+	12, // 66: portcullis.v1.AccessRequests.ListAccessRequests:output_type -> portcullis.v1.ListAccessRequestsResponse
+	14, // 67: portcullis.v1.AccessRequests.ReviewAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
+	16, // 68: portcullis.v1.AccessRequests.RetractReview:output_type -> portcullis.v1.RetractReviewResponse
+	18, // 69: portcullis.v1.AccessRequests.WithdrawAccessRequest:output_type -> portcullis.v1.WithdrawAccessRequestResponse
+	20, // 70: portcullis.v1.AccessRequests.CancelAccessRequest:output_type -> portcullis.v1.CancelAccessRequestResponse
+	7,  // 71: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:output_type -> portcullis.v1.CreateAccessRequestResponse
+	22, // 72: portcullis.v1.AccessRequests.GetRequestStanding:output_type -> portcullis.v1.GetRequestStandingResponse
+	23, // 73: portcullis.v1.AccessRequests.ListRequestStandings:output_type -> portcullis.v1.ListRequestStandingsResponse
+	14, // 74: portcullis.v1.AccessRequests.ApproveAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
+	64, // [64:75] is the sub-list for method output_type
+	53, // [53:64] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_access_requests_proto_init() }
@@ -1996,7 +2301,7 @@ func file_portcullis_v1_access_requests_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_access_requests_proto_rawDesc), len(file_portcullis_v1_access_requests_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   18,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

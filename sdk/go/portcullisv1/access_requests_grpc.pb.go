@@ -27,6 +27,9 @@ const (
 	AccessRequests_WithdrawAccessRequest_FullMethodName            = "/portcullis.v1.AccessRequests/WithdrawAccessRequest"
 	AccessRequests_CancelAccessRequest_FullMethodName              = "/portcullis.v1.AccessRequests/CancelAccessRequest"
 	AccessRequests_CreateAccessRequestWithKeepAlive_FullMethodName = "/portcullis.v1.AccessRequests/CreateAccessRequestWithKeepAlive"
+	AccessRequests_GetRequestStanding_FullMethodName               = "/portcullis.v1.AccessRequests/GetRequestStanding"
+	AccessRequests_ListRequestStandings_FullMethodName             = "/portcullis.v1.AccessRequests/ListRequestStandings"
+	AccessRequests_ApproveAccessRequest_FullMethodName             = "/portcullis.v1.AccessRequests/ApproveAccessRequest"
 )
 
 // AccessRequestsClient is the client API for AccessRequests service.
@@ -42,7 +45,8 @@ type AccessRequestsClient interface {
 	GetAccessRequest(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetAccessRequestResponse, error)
 	// Lists access requests. Callers without the `read` permission see only their own requests.
 	ListAccessRequests(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListAccessRequestsResponse, error)
-	// Approves or denies an access request. The final approval creates the grant in the same commit.
+	// Approves or denies an access request. The final approval creates the grant in the same commit. An approval covers the
+	// permissions that the role has when it is applied, so prefer `ApproveAccessRequest`.
 	ReviewAccessRequest(ctx context.Context, in *ReviewAccessRequestRequest, opts ...grpc.CallOption) (*ReviewAccessRequestResponse, error)
 	// Takes back the caller's review of an access request that is still open.
 	RetractReview(ctx context.Context, in *RetractReviewRequest, opts ...grpc.CallOption) (*RetractReviewResponse, error)
@@ -53,6 +57,13 @@ type AccessRequestsClient interface {
 	// Like `CreateAccessRequest` for the caller, but the grant lapses without keep-alives even if the entitlement requires
 	// none. Needs cluster version 9.
 	CreateAccessRequestWithKeepAlive(ctx context.Context, in *CreateAccessRequestWithKeepAliveRequest, opts ...grpc.CallOption) (*CreateAccessRequestResponse, error)
+	// Like `GetAccessRequest`, and also says why the request cannot be approved.
+	GetRequestStanding(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetRequestStandingResponse, error)
+	// Like `ListAccessRequests`, and also says why each request cannot be approved.
+	ListRequestStandings(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListRequestStandingsResponse, error)
+	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
+	// role has others now.
+	ApproveAccessRequest(ctx context.Context, in *ApproveAccessRequestRequest, opts ...grpc.CallOption) (*ReviewAccessRequestResponse, error)
 }
 
 type accessRequestsClient struct {
@@ -143,6 +154,36 @@ func (c *accessRequestsClient) CreateAccessRequestWithKeepAlive(ctx context.Cont
 	return out, nil
 }
 
+func (c *accessRequestsClient) GetRequestStanding(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetRequestStandingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetRequestStandingResponse)
+	err := c.cc.Invoke(ctx, AccessRequests_GetRequestStanding_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessRequestsClient) ListRequestStandings(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListRequestStandingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListRequestStandingsResponse)
+	err := c.cc.Invoke(ctx, AccessRequests_ListRequestStandings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessRequestsClient) ApproveAccessRequest(ctx context.Context, in *ApproveAccessRequestRequest, opts ...grpc.CallOption) (*ReviewAccessRequestResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReviewAccessRequestResponse)
+	err := c.cc.Invoke(ctx, AccessRequests_ApproveAccessRequest_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AccessRequestsServer is the server API for AccessRequests service.
 // All implementations must embed UnimplementedAccessRequestsServer
 // for forward compatibility.
@@ -156,7 +197,8 @@ type AccessRequestsServer interface {
 	GetAccessRequest(context.Context, *GetAccessRequestRequest) (*GetAccessRequestResponse, error)
 	// Lists access requests. Callers without the `read` permission see only their own requests.
 	ListAccessRequests(context.Context, *ListAccessRequestsRequest) (*ListAccessRequestsResponse, error)
-	// Approves or denies an access request. The final approval creates the grant in the same commit.
+	// Approves or denies an access request. The final approval creates the grant in the same commit. An approval covers the
+	// permissions that the role has when it is applied, so prefer `ApproveAccessRequest`.
 	ReviewAccessRequest(context.Context, *ReviewAccessRequestRequest) (*ReviewAccessRequestResponse, error)
 	// Takes back the caller's review of an access request that is still open.
 	RetractReview(context.Context, *RetractReviewRequest) (*RetractReviewResponse, error)
@@ -167,6 +209,13 @@ type AccessRequestsServer interface {
 	// Like `CreateAccessRequest` for the caller, but the grant lapses without keep-alives even if the entitlement requires
 	// none. Needs cluster version 9.
 	CreateAccessRequestWithKeepAlive(context.Context, *CreateAccessRequestWithKeepAliveRequest) (*CreateAccessRequestResponse, error)
+	// Like `GetAccessRequest`, and also says why the request cannot be approved.
+	GetRequestStanding(context.Context, *GetAccessRequestRequest) (*GetRequestStandingResponse, error)
+	// Like `ListAccessRequests`, and also says why each request cannot be approved.
+	ListRequestStandings(context.Context, *ListAccessRequestsRequest) (*ListRequestStandingsResponse, error)
+	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
+	// role has others now.
+	ApproveAccessRequest(context.Context, *ApproveAccessRequestRequest) (*ReviewAccessRequestResponse, error)
 	mustEmbedUnimplementedAccessRequestsServer()
 }
 
@@ -200,6 +249,15 @@ func (UnimplementedAccessRequestsServer) CancelAccessRequest(context.Context, *C
 }
 func (UnimplementedAccessRequestsServer) CreateAccessRequestWithKeepAlive(context.Context, *CreateAccessRequestWithKeepAliveRequest) (*CreateAccessRequestResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateAccessRequestWithKeepAlive not implemented")
+}
+func (UnimplementedAccessRequestsServer) GetRequestStanding(context.Context, *GetAccessRequestRequest) (*GetRequestStandingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetRequestStanding not implemented")
+}
+func (UnimplementedAccessRequestsServer) ListRequestStandings(context.Context, *ListAccessRequestsRequest) (*ListRequestStandingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRequestStandings not implemented")
+}
+func (UnimplementedAccessRequestsServer) ApproveAccessRequest(context.Context, *ApproveAccessRequestRequest) (*ReviewAccessRequestResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ApproveAccessRequest not implemented")
 }
 func (UnimplementedAccessRequestsServer) mustEmbedUnimplementedAccessRequestsServer() {}
 func (UnimplementedAccessRequestsServer) testEmbeddedByValue()                        {}
@@ -366,6 +424,60 @@ func _AccessRequests_CreateAccessRequestWithKeepAlive_Handler(srv interface{}, c
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AccessRequests_GetRequestStanding_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetAccessRequestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessRequestsServer).GetRequestStanding(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessRequests_GetRequestStanding_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessRequestsServer).GetRequestStanding(ctx, req.(*GetAccessRequestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessRequests_ListRequestStandings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListAccessRequestsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessRequestsServer).ListRequestStandings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessRequests_ListRequestStandings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessRequestsServer).ListRequestStandings(ctx, req.(*ListAccessRequestsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessRequests_ApproveAccessRequest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ApproveAccessRequestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessRequestsServer).ApproveAccessRequest(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessRequests_ApproveAccessRequest_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessRequestsServer).ApproveAccessRequest(ctx, req.(*ApproveAccessRequestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AccessRequests_ServiceDesc is the grpc.ServiceDesc for AccessRequests service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -404,6 +516,18 @@ var AccessRequests_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateAccessRequestWithKeepAlive",
 			Handler:    _AccessRequests_CreateAccessRequestWithKeepAlive_Handler,
+		},
+		{
+			MethodName: "GetRequestStanding",
+			Handler:    _AccessRequests_GetRequestStanding_Handler,
+		},
+		{
+			MethodName: "ListRequestStandings",
+			Handler:    _AccessRequests_ListRequestStandings_Handler,
+		},
+		{
+			MethodName: "ApproveAccessRequest",
+			Handler:    _AccessRequests_ApproveAccessRequest_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -134,8 +134,8 @@ type Entitlement struct {
 	// The revision at which the entitlement was last modified.
 	ModifiedRevision uint64 `protobuf:"varint,23,opt,name=modified_revision,json=modifiedRevision,proto3" json:"modified_revision,omitempty"`
 	// Whether the entitlement is strict: a renewal beyond the approved time is reviewed, earlier approvals are revalidated
-	// against locks, groups and the role's permissions, each caller approves once, and a grant ends when its holder stops
-	// being eligible. If unset, a new entitlement is not strict and an updated one keeps its setting.
+	// against locks and groups, each caller approves once, and a grant ends when its holder stops being eligible.
+	// If unset, a new entitlement is not strict and an updated one keeps its setting.
 	Strict        *bool `protobuf:"varint,24,opt,name=strict,proto3,oneof" json:"strict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

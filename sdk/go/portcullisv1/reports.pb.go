@@ -531,11 +531,369 @@ func (x *ReportAccessResponse) GetSubjects() []*PastSubject {
 	return nil
 }
 
+// The request of `ReportHeldAccess`.
+type ReportHeldAccessRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Empty means `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The subject to report on. Required.
+	Subject       string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportHeldAccessRequest) Reset() {
+	*x = ReportHeldAccessRequest{}
+	mi := &file_portcullis_v1_reports_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportHeldAccessRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportHeldAccessRequest) ProtoMessage() {}
+
+func (x *ReportHeldAccessRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_reports_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportHeldAccessRequest.ProtoReflect.Descriptor instead.
+func (*ReportHeldAccessRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ReportHeldAccessRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ReportHeldAccessRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+// A part of the result of `ReportHeldAccess`.
+type ReportHeldAccessResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The access, ordered by resource type and then by permission.
+	Access        []*HeldAccess `protobuf:"bytes,1,rep,name=access,proto3" json:"access,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportHeldAccessResponse) Reset() {
+	*x = ReportHeldAccessResponse{}
+	mi := &file_portcullis_v1_reports_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportHeldAccessResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportHeldAccessResponse) ProtoMessage() {}
+
+func (x *ReportHeldAccessResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_reports_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportHeldAccessResponse.ProtoReflect.Descriptor instead.
+func (*ReportHeldAccessResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReportHeldAccessResponse) GetAccess() []*HeldAccess {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
+// A permission that a subject has on a resource, or would have without locks and deactivations.
+type HeldAccess struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The resource.
+	Resource string `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The permission. `*` stands for every permission that neither the schema nor a role names.
+	Permission string `protobuf:"bytes,2,opt,name=permission,proto3" json:"permission,omitempty"`
+	// Whether a lock or a deactivation denies it now.
+	HeldBack bool `protobuf:"varint,3,opt,name=held_back,json=heldBack,proto3" json:"held_back,omitempty"`
+	// The targets of the locks that deny it, or that do under a condition.
+	LockTargets []string `protobuf:"bytes,4,rep,name=lock_targets,json=lockTargets,proto3" json:"lock_targets,omitempty"`
+	// The caveat parameters that it depends on.
+	Missing []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
+	// The path that gives it, as `Explain` would report it without locks.
+	Steps []string `protobuf:"bytes,6,rep,name=steps,proto3" json:"steps,omitempty"`
+	// Whether steps were omitted because there were too many.
+	Truncated     bool `protobuf:"varint,7,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldAccess) Reset() {
+	*x = HeldAccess{}
+	mi := &file_portcullis_v1_reports_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldAccess) ProtoMessage() {}
+
+func (x *HeldAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_reports_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldAccess.ProtoReflect.Descriptor instead.
+func (*HeldAccess) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *HeldAccess) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *HeldAccess) GetPermission() string {
+	if x != nil {
+		return x.Permission
+	}
+	return ""
+}
+
+func (x *HeldAccess) GetHeldBack() bool {
+	if x != nil {
+		return x.HeldBack
+	}
+	return false
+}
+
+func (x *HeldAccess) GetLockTargets() []string {
+	if x != nil {
+		return x.LockTargets
+	}
+	return nil
+}
+
+func (x *HeldAccess) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *HeldAccess) GetSteps() []string {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *HeldAccess) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+// A part of the result of `ReportPastAccess`.
+type ReportPastAccessResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The access, ordered by subject and then by time.
+	Access        []*PastAccess `protobuf:"bytes,1,rep,name=access,proto3" json:"access,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportPastAccessResponse) Reset() {
+	*x = ReportPastAccessResponse{}
+	mi := &file_portcullis_v1_reports_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportPastAccessResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportPastAccessResponse) ProtoMessage() {}
+
+func (x *ReportPastAccessResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_reports_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportPastAccessResponse.ProtoReflect.Descriptor instead.
+func (*ReportPastAccessResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReportPastAccessResponse) GetAccess() []*PastAccess {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
+// An interval in which a subject had a permission by one path.
+type PastAccess struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subject, the interval and the path.
+	Interval *PastSubject `protobuf:"bytes,1,opt,name=interval,proto3" json:"interval,omitempty"`
+	// The grants on the path.
+	Grants        []*GrantSource `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PastAccess) Reset() {
+	*x = PastAccess{}
+	mi := &file_portcullis_v1_reports_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastAccess) ProtoMessage() {}
+
+func (x *PastAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_reports_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PastAccess.ProtoReflect.Descriptor instead.
+func (*PastAccess) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *PastAccess) GetInterval() *PastSubject {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *PastAccess) GetGrants() []*GrantSource {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+// A grant, and where it came from.
+type GrantSource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The grant, in its present state.
+	Grant *Grant `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
+	// Its request, and then the renewals that were approved before the interval ended. Their reviews name the approvers,
+	// except that emergency access is reviewed after its use. Empty if it was granted directly.
+	Requests      []*AccessRequest `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrantSource) Reset() {
+	*x = GrantSource{}
+	mi := &file_portcullis_v1_reports_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrantSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrantSource) ProtoMessage() {}
+
+func (x *GrantSource) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_reports_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrantSource.ProtoReflect.Descriptor instead.
+func (*GrantSource) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_reports_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GrantSource) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+func (x *GrantSource) GetRequests() []*AccessRequest {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
 var File_portcullis_v1_reports_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/reports.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\x87\x01\n" +
+	"\x1bportcullis/v1/reports.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\x87\x01\n" +
 	"\x13ReportGrantsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x1a\n" +
@@ -567,12 +925,39 @@ const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"permission\x18\x01 \x01(\tR\n" +
 	"permission\x12:\n" +
 	"\tresources\x18\x02 \x03(\v2\x1c.portcullis.v1.FoundResourceR\tresources\x126\n" +
-	"\bsubjects\x18\x03 \x03(\v2\x1a.portcullis.v1.PastSubjectR\bsubjects2\xfb\x02\n" +
+	"\bsubjects\x18\x03 \x03(\v2\x1a.portcullis.v1.PastSubjectR\bsubjects\"K\n" +
+	"\x17ReportHeldAccessRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\"M\n" +
+	"\x18ReportHeldAccessResponse\x121\n" +
+	"\x06access\x18\x01 \x03(\v2\x19.portcullis.v1.HeldAccessR\x06access\"\xd6\x01\n" +
+	"\n" +
+	"HeldAccess\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1e\n" +
+	"\n" +
+	"permission\x18\x02 \x01(\tR\n" +
+	"permission\x12\x1b\n" +
+	"\theld_back\x18\x03 \x01(\bR\bheldBack\x12!\n" +
+	"\flock_targets\x18\x04 \x03(\tR\vlockTargets\x12\x18\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\x12\x14\n" +
+	"\x05steps\x18\x06 \x03(\tR\x05steps\x12\x1c\n" +
+	"\ttruncated\x18\a \x01(\bR\ttruncated\"M\n" +
+	"\x18ReportPastAccessResponse\x121\n" +
+	"\x06access\x18\x01 \x03(\v2\x19.portcullis.v1.PastAccessR\x06access\"x\n" +
+	"\n" +
+	"PastAccess\x126\n" +
+	"\binterval\x18\x01 \x01(\v2\x1a.portcullis.v1.PastSubjectR\binterval\x122\n" +
+	"\x06grants\x18\x02 \x03(\v2\x1a.portcullis.v1.GrantSourceR\x06grants\"s\n" +
+	"\vGrantSource\x12*\n" +
+	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x128\n" +
+	"\brequests\x18\x02 \x03(\v2\x1c.portcullis.v1.AccessRequestR\brequests2\xcb\x04\n" +
 	"\aReports\x12Y\n" +
 	"\fReportGrants\x12\".portcullis.v1.ReportGrantsRequest\x1a#.portcullis.v1.ReportGrantsResponse0\x01\x12[\n" +
 	"\fReportUnused\x12\".portcullis.v1.ReportUnusedRequest\x1a%.portcullis.v1.ReportFindingsResponse0\x01\x12]\n" +
 	"\rReportOrphans\x12#.portcullis.v1.ReportOrphansRequest\x1a%.portcullis.v1.ReportFindingsResponse0\x01\x12Y\n" +
-	"\fReportAccess\x12\".portcullis.v1.ReportAccessRequest\x1a#.portcullis.v1.ReportAccessResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\fReportAccess\x12\".portcullis.v1.ReportAccessRequest\x1a#.portcullis.v1.ReportAccessResponse0\x01\x12e\n" +
+	"\x10ReportHeldAccess\x12&.portcullis.v1.ReportHeldAccessRequest\x1a'.portcullis.v1.ReportHeldAccessResponse0\x01\x12g\n" +
+	"\x10ReportPastAccess\x12(.portcullis.v1.LookupPastSubjectsRequest\x1a'.portcullis.v1.ReportPastAccessResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_reports_proto_rawDescOnce sync.Once
@@ -586,46 +971,64 @@ func file_portcullis_v1_reports_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_reports_proto_rawDescData
 }
 
-var file_portcullis_v1_reports_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_portcullis_v1_reports_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_portcullis_v1_reports_proto_goTypes = []any{
-	(*ReportGrantsRequest)(nil),    // 0: portcullis.v1.ReportGrantsRequest
-	(*ReportGrantsResponse)(nil),   // 1: portcullis.v1.ReportGrantsResponse
-	(*ReportUnusedRequest)(nil),    // 2: portcullis.v1.ReportUnusedRequest
-	(*ReportOrphansRequest)(nil),   // 3: portcullis.v1.ReportOrphansRequest
-	(*ReportFindingsResponse)(nil), // 4: portcullis.v1.ReportFindingsResponse
-	(*ReportFinding)(nil),          // 5: portcullis.v1.ReportFinding
-	(*ReportAccessRequest)(nil),    // 6: portcullis.v1.ReportAccessRequest
-	(*ReportAccessResponse)(nil),   // 7: portcullis.v1.ReportAccessResponse
-	(*Consistency)(nil),            // 8: portcullis.v1.Consistency
-	(*Grant)(nil),                  // 9: portcullis.v1.Grant
-	(*durationpb.Duration)(nil),    // 10: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 11: google.protobuf.Timestamp
-	(*FoundResource)(nil),          // 12: portcullis.v1.FoundResource
-	(*PastSubject)(nil),            // 13: portcullis.v1.PastSubject
+	(*ReportGrantsRequest)(nil),       // 0: portcullis.v1.ReportGrantsRequest
+	(*ReportGrantsResponse)(nil),      // 1: portcullis.v1.ReportGrantsResponse
+	(*ReportUnusedRequest)(nil),       // 2: portcullis.v1.ReportUnusedRequest
+	(*ReportOrphansRequest)(nil),      // 3: portcullis.v1.ReportOrphansRequest
+	(*ReportFindingsResponse)(nil),    // 4: portcullis.v1.ReportFindingsResponse
+	(*ReportFinding)(nil),             // 5: portcullis.v1.ReportFinding
+	(*ReportAccessRequest)(nil),       // 6: portcullis.v1.ReportAccessRequest
+	(*ReportAccessResponse)(nil),      // 7: portcullis.v1.ReportAccessResponse
+	(*ReportHeldAccessRequest)(nil),   // 8: portcullis.v1.ReportHeldAccessRequest
+	(*ReportHeldAccessResponse)(nil),  // 9: portcullis.v1.ReportHeldAccessResponse
+	(*HeldAccess)(nil),                // 10: portcullis.v1.HeldAccess
+	(*ReportPastAccessResponse)(nil),  // 11: portcullis.v1.ReportPastAccessResponse
+	(*PastAccess)(nil),                // 12: portcullis.v1.PastAccess
+	(*GrantSource)(nil),               // 13: portcullis.v1.GrantSource
+	(*Consistency)(nil),               // 14: portcullis.v1.Consistency
+	(*Grant)(nil),                     // 15: portcullis.v1.Grant
+	(*durationpb.Duration)(nil),       // 16: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 17: google.protobuf.Timestamp
+	(*FoundResource)(nil),             // 18: portcullis.v1.FoundResource
+	(*PastSubject)(nil),               // 19: portcullis.v1.PastSubject
+	(*AccessRequest)(nil),             // 20: portcullis.v1.AccessRequest
+	(*LookupPastSubjectsRequest)(nil), // 21: portcullis.v1.LookupPastSubjectsRequest
 }
 var file_portcullis_v1_reports_proto_depIdxs = []int32{
-	8,  // 0: portcullis.v1.ReportGrantsRequest.consistency:type_name -> portcullis.v1.Consistency
-	9,  // 1: portcullis.v1.ReportGrantsResponse.grants:type_name -> portcullis.v1.Grant
-	10, // 2: portcullis.v1.ReportUnusedRequest.period:type_name -> google.protobuf.Duration
-	8,  // 3: portcullis.v1.ReportOrphansRequest.consistency:type_name -> portcullis.v1.Consistency
+	14, // 0: portcullis.v1.ReportGrantsRequest.consistency:type_name -> portcullis.v1.Consistency
+	15, // 1: portcullis.v1.ReportGrantsResponse.grants:type_name -> portcullis.v1.Grant
+	16, // 2: portcullis.v1.ReportUnusedRequest.period:type_name -> google.protobuf.Duration
+	14, // 3: portcullis.v1.ReportOrphansRequest.consistency:type_name -> portcullis.v1.Consistency
 	5,  // 4: portcullis.v1.ReportFindingsResponse.findings:type_name -> portcullis.v1.ReportFinding
-	11, // 5: portcullis.v1.ReportFinding.last_used_at:type_name -> google.protobuf.Timestamp
-	8,  // 6: portcullis.v1.ReportAccessRequest.consistency:type_name -> portcullis.v1.Consistency
-	12, // 7: portcullis.v1.ReportAccessResponse.resources:type_name -> portcullis.v1.FoundResource
-	13, // 8: portcullis.v1.ReportAccessResponse.subjects:type_name -> portcullis.v1.PastSubject
-	0,  // 9: portcullis.v1.Reports.ReportGrants:input_type -> portcullis.v1.ReportGrantsRequest
-	2,  // 10: portcullis.v1.Reports.ReportUnused:input_type -> portcullis.v1.ReportUnusedRequest
-	3,  // 11: portcullis.v1.Reports.ReportOrphans:input_type -> portcullis.v1.ReportOrphansRequest
-	6,  // 12: portcullis.v1.Reports.ReportAccess:input_type -> portcullis.v1.ReportAccessRequest
-	1,  // 13: portcullis.v1.Reports.ReportGrants:output_type -> portcullis.v1.ReportGrantsResponse
-	4,  // 14: portcullis.v1.Reports.ReportUnused:output_type -> portcullis.v1.ReportFindingsResponse
-	4,  // 15: portcullis.v1.Reports.ReportOrphans:output_type -> portcullis.v1.ReportFindingsResponse
-	7,  // 16: portcullis.v1.Reports.ReportAccess:output_type -> portcullis.v1.ReportAccessResponse
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	17, // 5: portcullis.v1.ReportFinding.last_used_at:type_name -> google.protobuf.Timestamp
+	14, // 6: portcullis.v1.ReportAccessRequest.consistency:type_name -> portcullis.v1.Consistency
+	18, // 7: portcullis.v1.ReportAccessResponse.resources:type_name -> portcullis.v1.FoundResource
+	19, // 8: portcullis.v1.ReportAccessResponse.subjects:type_name -> portcullis.v1.PastSubject
+	10, // 9: portcullis.v1.ReportHeldAccessResponse.access:type_name -> portcullis.v1.HeldAccess
+	12, // 10: portcullis.v1.ReportPastAccessResponse.access:type_name -> portcullis.v1.PastAccess
+	19, // 11: portcullis.v1.PastAccess.interval:type_name -> portcullis.v1.PastSubject
+	13, // 12: portcullis.v1.PastAccess.grants:type_name -> portcullis.v1.GrantSource
+	15, // 13: portcullis.v1.GrantSource.grant:type_name -> portcullis.v1.Grant
+	20, // 14: portcullis.v1.GrantSource.requests:type_name -> portcullis.v1.AccessRequest
+	0,  // 15: portcullis.v1.Reports.ReportGrants:input_type -> portcullis.v1.ReportGrantsRequest
+	2,  // 16: portcullis.v1.Reports.ReportUnused:input_type -> portcullis.v1.ReportUnusedRequest
+	3,  // 17: portcullis.v1.Reports.ReportOrphans:input_type -> portcullis.v1.ReportOrphansRequest
+	6,  // 18: portcullis.v1.Reports.ReportAccess:input_type -> portcullis.v1.ReportAccessRequest
+	8,  // 19: portcullis.v1.Reports.ReportHeldAccess:input_type -> portcullis.v1.ReportHeldAccessRequest
+	21, // 20: portcullis.v1.Reports.ReportPastAccess:input_type -> portcullis.v1.LookupPastSubjectsRequest
+	1,  // 21: portcullis.v1.Reports.ReportGrants:output_type -> portcullis.v1.ReportGrantsResponse
+	4,  // 22: portcullis.v1.Reports.ReportUnused:output_type -> portcullis.v1.ReportFindingsResponse
+	4,  // 23: portcullis.v1.Reports.ReportOrphans:output_type -> portcullis.v1.ReportFindingsResponse
+	7,  // 24: portcullis.v1.Reports.ReportAccess:output_type -> portcullis.v1.ReportAccessResponse
+	9,  // 25: portcullis.v1.Reports.ReportHeldAccess:output_type -> portcullis.v1.ReportHeldAccessResponse
+	11, // 26: portcullis.v1.Reports.ReportPastAccess:output_type -> portcullis.v1.ReportPastAccessResponse
+	21, // [21:27] is the sub-list for method output_type
+	15, // [15:21] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_reports_proto_init() }
@@ -633,6 +1036,7 @@ func file_portcullis_v1_reports_proto_init() {
 	if File_portcullis_v1_reports_proto != nil {
 		return
 	}
+	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_reports_proto_msgTypes[6].OneofWrappers = []any{
@@ -645,7 +1049,7 @@ func file_portcullis_v1_reports_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_reports_proto_rawDesc), len(file_portcullis_v1_reports_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -250,11 +250,121 @@ func (x *ReadSchemaResponse) GetPosition() *Position {
 	return nil
 }
 
+// The request for `Schemas.ValidateSchema`.
+type ValidateSchemaRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Defaults to `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The text of the draft. The whole request must fit in 4 MiB.
+	Schema string `protobuf:"bytes,2,opt,name=schema,proto3" json:"schema,omitempty"`
+	// A check to evaluate on the current data with the draft. Optional.
+	Item          *CheckItem `protobuf:"bytes,3,opt,name=item,proto3" json:"item,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ValidateSchemaRequest) Reset() {
+	*x = ValidateSchemaRequest{}
+	mi := &file_portcullis_v1_schemas_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ValidateSchemaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ValidateSchemaRequest) ProtoMessage() {}
+
+func (x *ValidateSchemaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_schemas_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ValidateSchemaRequest.ProtoReflect.Descriptor instead.
+func (*ValidateSchemaRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_schemas_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ValidateSchemaRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ValidateSchemaRequest) GetSchema() string {
+	if x != nil {
+		return x.Schema
+	}
+	return ""
+}
+
+func (x *ValidateSchemaRequest) GetItem() *CheckItem {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+// The response of `Schemas.ValidateSchema`.
+type ValidateSchemaResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The result of the check, if one was given. It has no `evaluation`, and must not be used to allow access.
+	Explanation   *ExplainResponse `protobuf:"bytes,1,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ValidateSchemaResponse) Reset() {
+	*x = ValidateSchemaResponse{}
+	mi := &file_portcullis_v1_schemas_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ValidateSchemaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ValidateSchemaResponse) ProtoMessage() {}
+
+func (x *ValidateSchemaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_schemas_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ValidateSchemaResponse.ProtoReflect.Descriptor instead.
+func (*ValidateSchemaResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_schemas_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ValidateSchemaResponse) GetExplanation() *ExplainResponse {
+	if x != nil {
+		return x.Explanation
+	}
+	return nil
+}
+
 var File_portcullis_v1_schemas_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_schemas_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/schemas.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\"{\n" +
+	"\x1bportcullis/v1/schemas.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"{\n" +
 	"\x12WriteSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06schema\x18\x02 \x01(\tR\x06schema\x125\n" +
@@ -267,11 +377,18 @@ const file_portcullis_v1_schemas_proto_rawDesc = "" +
 	"\x12ReadSchemaResponse\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x123\n" +
-	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xb2\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"u\n" +
+	"\x15ValidateSchemaRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
+	"\x06schema\x18\x02 \x01(\tR\x06schema\x12,\n" +
+	"\x04item\x18\x03 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\"Z\n" +
+	"\x16ValidateSchemaResponse\x12@\n" +
+	"\vexplanation\x18\x01 \x01(\v2\x1e.portcullis.v1.ExplainResponseR\vexplanation2\x91\x02\n" +
 	"\aSchemas\x12T\n" +
 	"\vWriteSchema\x12!.portcullis.v1.WriteSchemaRequest\x1a\".portcullis.v1.WriteSchemaResponse\x12Q\n" +
 	"\n" +
-	"ReadSchema\x12 .portcullis.v1.ReadSchemaRequest\x1a!.portcullis.v1.ReadSchemaResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"ReadSchema\x12 .portcullis.v1.ReadSchemaRequest\x1a!.portcullis.v1.ReadSchemaResponse\x12]\n" +
+	"\x0eValidateSchema\x12$.portcullis.v1.ValidateSchemaRequest\x1a%.portcullis.v1.ValidateSchemaResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_schemas_proto_rawDescOnce sync.Once
@@ -285,30 +402,38 @@ func file_portcullis_v1_schemas_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_schemas_proto_rawDescData
 }
 
-var file_portcullis_v1_schemas_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_portcullis_v1_schemas_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_portcullis_v1_schemas_proto_goTypes = []any{
-	(*WriteSchemaRequest)(nil),  // 0: portcullis.v1.WriteSchemaRequest
-	(*WriteSchemaResponse)(nil), // 1: portcullis.v1.WriteSchemaResponse
-	(*ReadSchemaRequest)(nil),   // 2: portcullis.v1.ReadSchemaRequest
-	(*ReadSchemaResponse)(nil),  // 3: portcullis.v1.ReadSchemaResponse
-	(*WriteOptions)(nil),        // 4: portcullis.v1.WriteOptions
-	(*Position)(nil),            // 5: portcullis.v1.Position
-	(*Consistency)(nil),         // 6: portcullis.v1.Consistency
+	(*WriteSchemaRequest)(nil),     // 0: portcullis.v1.WriteSchemaRequest
+	(*WriteSchemaResponse)(nil),    // 1: portcullis.v1.WriteSchemaResponse
+	(*ReadSchemaRequest)(nil),      // 2: portcullis.v1.ReadSchemaRequest
+	(*ReadSchemaResponse)(nil),     // 3: portcullis.v1.ReadSchemaResponse
+	(*ValidateSchemaRequest)(nil),  // 4: portcullis.v1.ValidateSchemaRequest
+	(*ValidateSchemaResponse)(nil), // 5: portcullis.v1.ValidateSchemaResponse
+	(*WriteOptions)(nil),           // 6: portcullis.v1.WriteOptions
+	(*Position)(nil),               // 7: portcullis.v1.Position
+	(*Consistency)(nil),            // 8: portcullis.v1.Consistency
+	(*CheckItem)(nil),              // 9: portcullis.v1.CheckItem
+	(*ExplainResponse)(nil),        // 10: portcullis.v1.ExplainResponse
 }
 var file_portcullis_v1_schemas_proto_depIdxs = []int32{
-	4, // 0: portcullis.v1.WriteSchemaRequest.options:type_name -> portcullis.v1.WriteOptions
-	5, // 1: portcullis.v1.WriteSchemaResponse.position:type_name -> portcullis.v1.Position
-	6, // 2: portcullis.v1.ReadSchemaRequest.consistency:type_name -> portcullis.v1.Consistency
-	5, // 3: portcullis.v1.ReadSchemaResponse.position:type_name -> portcullis.v1.Position
-	0, // 4: portcullis.v1.Schemas.WriteSchema:input_type -> portcullis.v1.WriteSchemaRequest
-	2, // 5: portcullis.v1.Schemas.ReadSchema:input_type -> portcullis.v1.ReadSchemaRequest
-	1, // 6: portcullis.v1.Schemas.WriteSchema:output_type -> portcullis.v1.WriteSchemaResponse
-	3, // 7: portcullis.v1.Schemas.ReadSchema:output_type -> portcullis.v1.ReadSchemaResponse
-	6, // [6:8] is the sub-list for method output_type
-	4, // [4:6] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	6,  // 0: portcullis.v1.WriteSchemaRequest.options:type_name -> portcullis.v1.WriteOptions
+	7,  // 1: portcullis.v1.WriteSchemaResponse.position:type_name -> portcullis.v1.Position
+	8,  // 2: portcullis.v1.ReadSchemaRequest.consistency:type_name -> portcullis.v1.Consistency
+	7,  // 3: portcullis.v1.ReadSchemaResponse.position:type_name -> portcullis.v1.Position
+	9,  // 4: portcullis.v1.ValidateSchemaRequest.item:type_name -> portcullis.v1.CheckItem
+	10, // 5: portcullis.v1.ValidateSchemaResponse.explanation:type_name -> portcullis.v1.ExplainResponse
+	0,  // 6: portcullis.v1.Schemas.WriteSchema:input_type -> portcullis.v1.WriteSchemaRequest
+	2,  // 7: portcullis.v1.Schemas.ReadSchema:input_type -> portcullis.v1.ReadSchemaRequest
+	4,  // 8: portcullis.v1.Schemas.ValidateSchema:input_type -> portcullis.v1.ValidateSchemaRequest
+	1,  // 9: portcullis.v1.Schemas.WriteSchema:output_type -> portcullis.v1.WriteSchemaResponse
+	3,  // 10: portcullis.v1.Schemas.ReadSchema:output_type -> portcullis.v1.ReadSchemaResponse
+	5,  // 11: portcullis.v1.Schemas.ValidateSchema:output_type -> portcullis.v1.ValidateSchemaResponse
+	9,  // [9:12] is the sub-list for method output_type
+	6,  // [6:9] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_schemas_proto_init() }
@@ -316,6 +441,7 @@ func file_portcullis_v1_schemas_proto_init() {
 	if File_portcullis_v1_schemas_proto != nil {
 		return
 	}
+	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -323,7 +449,7 @@ func file_portcullis_v1_schemas_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_schemas_proto_rawDesc), len(file_portcullis_v1_schemas_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,8 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Schemas_WriteSchema_FullMethodName = "/portcullis.v1.Schemas/WriteSchema"
-	Schemas_ReadSchema_FullMethodName  = "/portcullis.v1.Schemas/ReadSchema"
+	Schemas_WriteSchema_FullMethodName    = "/portcullis.v1.Schemas/WriteSchema"
+	Schemas_ReadSchema_FullMethodName     = "/portcullis.v1.Schemas/ReadSchema"
+	Schemas_ValidateSchema_FullMethodName = "/portcullis.v1.Schemas/ValidateSchema"
 )
 
 // SchemasClient is the client API for Schemas service.
@@ -34,6 +35,9 @@ type SchemasClient interface {
 	WriteSchema(ctx context.Context, in *WriteSchemaRequest, opts ...grpc.CallOption) (*WriteSchemaResponse, error)
 	// Returns the schema of a tenant.
 	ReadSchema(ctx context.Context, in *ReadSchemaRequest, opts ...grpc.CallOption) (*ReadSchemaResponse, error)
+	// Fails as `WriteSchema` would now, changes nothing, and can explain a check as if the schema had been written. Needs the
+	// permissions of that write and, with a check, those of `Explain`.
+	ValidateSchema(ctx context.Context, in *ValidateSchemaRequest, opts ...grpc.CallOption) (*ValidateSchemaResponse, error)
 }
 
 type schemasClient struct {
@@ -64,6 +68,16 @@ func (c *schemasClient) ReadSchema(ctx context.Context, in *ReadSchemaRequest, o
 	return out, nil
 }
 
+func (c *schemasClient) ValidateSchema(ctx context.Context, in *ValidateSchemaRequest, opts ...grpc.CallOption) (*ValidateSchemaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ValidateSchemaResponse)
+	err := c.cc.Invoke(ctx, Schemas_ValidateSchema_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SchemasServer is the server API for Schemas service.
 // All implementations must embed UnimplementedSchemasServer
 // for forward compatibility.
@@ -75,6 +89,9 @@ type SchemasServer interface {
 	WriteSchema(context.Context, *WriteSchemaRequest) (*WriteSchemaResponse, error)
 	// Returns the schema of a tenant.
 	ReadSchema(context.Context, *ReadSchemaRequest) (*ReadSchemaResponse, error)
+	// Fails as `WriteSchema` would now, changes nothing, and can explain a check as if the schema had been written. Needs the
+	// permissions of that write and, with a check, those of `Explain`.
+	ValidateSchema(context.Context, *ValidateSchemaRequest) (*ValidateSchemaResponse, error)
 	mustEmbedUnimplementedSchemasServer()
 }
 
@@ -90,6 +107,9 @@ func (UnimplementedSchemasServer) WriteSchema(context.Context, *WriteSchemaReque
 }
 func (UnimplementedSchemasServer) ReadSchema(context.Context, *ReadSchemaRequest) (*ReadSchemaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadSchema not implemented")
+}
+func (UnimplementedSchemasServer) ValidateSchema(context.Context, *ValidateSchemaRequest) (*ValidateSchemaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ValidateSchema not implemented")
 }
 func (UnimplementedSchemasServer) mustEmbedUnimplementedSchemasServer() {}
 func (UnimplementedSchemasServer) testEmbeddedByValue()                 {}
@@ -148,6 +168,24 @@ func _Schemas_ReadSchema_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Schemas_ValidateSchema_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ValidateSchemaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SchemasServer).ValidateSchema(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Schemas_ValidateSchema_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SchemasServer).ValidateSchema(ctx, req.(*ValidateSchemaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Schemas_ServiceDesc is the grpc.ServiceDesc for Schemas service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -162,6 +200,10 @@ var Schemas_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadSchema",
 			Handler:    _Schemas_ReadSchema_Handler,
+		},
+		{
+			MethodName: "ValidateSchema",
+			Handler:    _Schemas_ValidateSchema_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -9,9 +9,10 @@ import {
 } from "./gen/portcullis/v1/relationships_pb.js";
 
 const DECISION = /^(Check|BatchCheck|LookupPermissions|Explain)(Contextual)?$/;
-const READ = /^(Get|List|Read|Prove|Locate)[A-Z]|^(Status|StateHash|WhoAmI)$/;
+const READ = /^(Get|List|Read|Prove|Locate)[A-Z]|^(Status|StateHash|ValidateSchema|WhoAmI)$/;
 const REMOVAL = /^(Delete|Revoke|Replace|Update|Edit)[A-Z]/;
 const OTHER_REMOVALS = new Set([
+  "ApproveAccessRequest",
   "BlockCaller",
   "CancelAccessRequest",
   "CompleteAccessReview",

@@ -68,7 +68,7 @@ async fn details(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let id = cx.required("id")?.to_owned();
     let message = v1::GetAccessRequestRequest { tenant: tenant.clone(), id, consistency: None };
-    let standing = cx.service.get_request_standing(cx.request(message)).await?;
+    let standing = cx.service.standing_for_caller(cx.request(message)).await?;
     let request = &standing.request;
     let mut grant = None;
     if request.state() == State::Approved && (cx.may("read") || request.beneficiary == cx.subject) {
@@ -135,16 +135,14 @@ async fn decide(cx: &Context) -> Outcome {
     let request = decided.request.unwrap_or_default();
     let v1::AccessRequest { beneficiary, role, scope, .. } = &request;
     let text = match request.state() {
+        _ if request.r#use() == v1::access_request::Use::Wrong => {
+            "The emergency access was found not justified, and has ended".to_owned()
+        }
         _ if request.r#use() != v1::access_request::Use::Unspecified => {
             "Your review of the emergency access was recorded".to_owned()
         }
         State::Approved => {
-            // The answer to a review does not say which grant a renewal extends.
-            let message =
-                v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
-            let whole =
-                Box::pin(cx.service.get_access_request(cx.request(message))).await.ok().and_then(|found| found.request);
-            let period = my_access::period(cx, whole.as_ref().unwrap_or(&request)).await;
+            let period = my_access::period(cx, &request).await;
             format!(
                 "Approved `{role}` on `{scope}` for {}{}",
                 ui::duration(request.duration.as_ref()),

@@ -9,7 +9,7 @@ use portcullis_machine::elevation::{
 use portcullis_machine::{IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
     AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
-    RequestId, RoleId, Separation, Subject, TenantId, Terms, limit,
+    RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
 };
 use portcullis_storage::state::{HistoricalReader, HistoryError, LatestReader, Page, StoreError};
 
@@ -286,6 +286,30 @@ impl Reads<'_> {
         request: &RequestAccess,
     ) -> Result<Preview, ViewError> {
         self.node.reader.preview(tenant, by, self.node.wall(), request).map_err(|error| ViewError::failed(&error))
+    }
+
+    /// Returns whether a lock or a deactivation keeps a request from being approved, using the latest state.
+    pub fn is_request_locked(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
+        self.node.reader.is_request_locked(tenant, self.node.wall(), request).map_err(|error| ViewError::failed(&error))
+    }
+
+    /// Returns whether the change that last modified a request also deleted or replaced its entitlement. It is `false` once that
+    /// history is compacted.
+    pub fn ended_with_entitlement(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
+        let was_current = |revision| {
+            let found = self.node.reader.past(revision).entitlement(tenant, &request.entitlement)?;
+            Ok(found.is_some_and(|found| found.modified == request.entitlement_version))
+        };
+        let before = Revision(request.modified.0.saturating_sub(1));
+        match was_current(before).and_then(|was| Ok(was && !was_current(request.modified)?)) {
+            Err(HistoryError::Compacted { .. }) => Ok(false),
+            found => Ok(found?),
+        }
+    }
+
+    /// Returns the objects whose locks may cover a resource, other than itself, using the latest state.
+    pub fn ancestors(self, tenant: &TenantId, resource: &Object) -> Result<BTreeSet<Object>, ViewError> {
+        self.node.reader.ancestors(tenant, resource, self.node.wall()).map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns `who`, the wildcard of its type and the groups that it is certainly in, using the latest state.

@@ -31,6 +31,8 @@ pub struct HeldAccess {
     pub missing: BTreeSet<Arc<str>>,
     /// The path that gives it.
     pub steps: Vec<ExplainedStep>,
+    /// Whether steps were omitted.
+    pub truncated: bool,
     /// Whether a lock or a deactivation denies it.
     pub is_locked: bool,
     /// The targets of the locks that deny it, or may.
@@ -154,6 +156,14 @@ impl Search<'_> {
             }
         }
         let permission = permission.clone();
-        Ok(HeldAccess { resource, permission, missing, steps: why.steps, is_locked: locked.lower, locks })
+        Ok(HeldAccess {
+            resource,
+            permission,
+            missing,
+            steps: why.steps,
+            truncated: why.truncated,
+            is_locked: locked.lower,
+            locks,
+        })
     }
 }

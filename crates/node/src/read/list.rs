@@ -40,6 +40,11 @@ impl Source {
         self.revision
     }
 
+    /// Returns whether the source is of an exact revision or time.
+    pub fn is_historical(&self) -> bool {
+        matches!(&*self.rows, Rows::Past(_))
+    }
+
     /// Reads data that has no history. The source must not be of an exact revision or time.
     pub fn read_latest<T>(&self, read: impl FnOnce(&LatestReader) -> Result<T, StoreError>) -> Result<T, ViewError> {
         let Rows::Present(rows) = &*self.rows else { unreachable!("INVARIANT: the source is of the latest state") };

@@ -59,16 +59,15 @@ fn total_ms(
     }))
 }
 
-/// Names the approvals that a review under a strict entitlement discarded.
-pub(super) fn discarded(before: &[Review], after: &AccessRequest) -> Vec<String> {
+/// Names the approvals that a review discarded.
+pub(super) fn discarded(before: &[Review], after: &AccessRequest, is_strict: bool) -> Vec<String> {
     let gone = before.iter().filter(|old| !after.reviews.iter().any(|review| review.by.person() == old.by.person()));
-    let warning = |review: &Review| {
-        let who = review.by.person();
-        format!(
-            "the approval of `{who}` no longer counts: the approver is locked or not a reviewer now, or the role has gained a permission"
-        )
+    let why = if is_strict {
+        "the approver is locked or not a reviewer now, or the role has gained a permission"
+    } else {
+        "it was not given for the role's present permissions, so that reviewer may approve again"
     };
-    gone.map(warning).collect()
+    gone.map(|review| format!("the approval of `{}` no longer counts: {why}", review.by.person())).collect()
 }
 
 /// Describes a reviewer's duration that is longer than the one it was meant to shorten.

@@ -4,8 +4,9 @@ use portcullis_model::{AccessRequest, Object, RequestFilter, RequestState, Subje
 use portcullis_node::{Concern, Node, Right, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
-use super::{detailed, readable};
-use crate::{Call, Error, Request, Service, error};
+use super::shown::permissions_digest;
+use super::{Page, detailed, page, readable};
+use crate::{Call, Error, Request, Service, error, grants};
 
 /// The maximum number of requests that are sorted for one page.
 const SORTED_MAX: usize = 100_000;
@@ -31,6 +32,8 @@ pub enum Obstacle {
     NotEligible,
     /// Its role was deleted, and may be created again.
     RoleMissing,
+    /// A lock or a deactivation covers its beneficiary, its requester or its scope.
+    Locked,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,8 +56,51 @@ pub(super) struct Selection {
 }
 
 impl Service {
-    /// Like [`Service::get_access_request`].
     pub async fn get_request_standing(
+        &self,
+        request: Request<v1::GetAccessRequestRequest>,
+    ) -> Result<v1::GetRequestStandingResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let (source, found) = readable(&call, &tenant).await?;
+        Ok(v1::GetRequestStandingResponse {
+            standing: Some(standing(&call.node, &source, &tenant, &found, false)?.into()),
+            position: Some(wire::position(call.node.group_id(), source.revision())),
+        })
+    }
+
+    pub async fn list_request_standings(
+        &self,
+        request: Request<v1::ListAccessRequestsRequest>,
+    ) -> Result<v1::ListRequestStandingsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let Page { tenant, source, requests, next_page_token } = page(&call).await?;
+        let standings = requests.iter().map(|one| standing(&call.node, &source, &tenant, one, false).map(Into::into));
+        Ok(v1::ListRequestStandingsResponse {
+            standings: standings.collect::<Result<_, _>>()?,
+            next_page_token,
+            position: Some(wire::position(call.node.group_id(), source.revision())),
+        })
+    }
+
+    /// Returns the grant that an approved request created or renewed, to a caller that may see the request.
+    pub async fn grant_of_request(
+        &self,
+        request: Request<v1::GetAccessRequestRequest>,
+    ) -> Result<Option<v1::Grant>, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let (source, found) = readable(&call, &tenant).await?;
+        if !matches!(found.state, RequestState::Approved { .. }) {
+            return Ok(None);
+        }
+        let id = call.node.reads().renewed_by(&source, &tenant, &found.id)?.unwrap_or(found.id);
+        let grant = call.node.reads().grant(&source, &tenant, &id)?.found;
+        Ok(grants::shown(&call.with(()), &source, &tenant, grant.as_slice()).await?.pop())
+    }
+
+    /// Like [`Service::get_request_standing`], as a value.
+    pub async fn standing_for_caller(
         &self,
         request: Request<v1::GetAccessRequestRequest>,
     ) -> Result<RequestStanding, Error> {
@@ -138,7 +184,32 @@ impl Obstacle {
     pub fn is_final(self) -> bool {
         match self {
             Self::EntitlementChanged | Self::GrantEnded | Self::Expired => true,
-            Self::NotEligible | Self::RoleMissing => false,
+            Self::NotEligible | Self::RoleMissing | Self::Locked => false,
+        }
+    }
+
+    /// Returns the error reason that stands for the obstacle, and its message. A lock is not named, because that needs `read`.
+    fn objection(self) -> v1::Objection {
+        let (reason, message) = match self {
+            Self::EntitlementChanged => {
+                ("ENTITLEMENT_CHANGED", "its entitlement was changed or deleted: make a new request")
+            }
+            Self::GrantEnded => ("GRANT_ENDED", "the grant that it would renew has ended: make a new request"),
+            Self::Expired => ("REQUEST_EXPIRED", "its time for a decision has passed: make a new request"),
+            Self::NotEligible => ("NOT_ENTITLED", "its beneficiary is no longer eligible for the entitlement"),
+            Self::RoleMissing => ("ROLE_NOT_FOUND", "its role no longer exists"),
+            Self::Locked => ("LOCKED", "its beneficiary, requester or scope is locked or deactivated"),
+        };
+        v1::Objection { reason: reason.to_owned(), message: message.to_owned() }
+    }
+}
+
+impl From<RequestStanding> for v1::RequestStanding {
+    fn from(RequestStanding { request, obstacle, .. }: RequestStanding) -> Self {
+        Self {
+            permissions_digest: permissions_digest(&request.role_permissions),
+            obstacle: obstacle.map(Obstacle::objection),
+            request: Some(request),
         }
     }
 }
@@ -162,26 +233,30 @@ fn obstacle(
     request: &AccessRequest,
 ) -> Result<Option<Obstacle>, ViewError> {
     let is_pending = request.state == RequestState::Pending;
-    if !is_pending && !matches!(request.state, RequestState::Cancelled { .. }) {
+    // The clock, memberships and locks are those of the present.
+    if source.is_historical() || !is_pending && !matches!(request.state, RequestState::Cancelled { .. }) {
         return Ok(None);
     }
     let reads = node.reads();
-    let entitlement = reads.entitlement(source, tenant, &request.entitlement)?.found;
+    let version = reads.entitlement(source, tenant, &request.entitlement)?.found.map(|found| found.modified);
+    let is_outdated = version != Some(request.entitlement_version);
+    if !is_pending {
+        // A change after the cancellation was not its cause. An import may give both records one revision.
+        let is_last_change = version == Some(request.modified) && request.created < request.modified;
+        let is_cause = is_outdated && (is_last_change || reads.ended_with_entitlement(tenant, request)?);
+        return Ok(is_cause.then_some(Obstacle::EntitlementChanged));
+    }
     let beneficiary = Subject::Object(request.beneficiary.clone());
-    // A change after the cancellation was not its cause.
-    let is_outdated = entitlement.is_none_or(|entitlement| {
-        entitlement.modified != request.entitlement_version && (is_pending || entitlement.modified <= request.modified)
-    });
     Ok(if is_outdated {
         Some(Obstacle::EntitlementChanged)
-    } else if !is_pending {
-        None
     } else if renews_ended_grant(node, source, tenant, request)? {
         Some(Obstacle::GrantEnded)
     } else if node.wall().latest() >= request.expires {
         Some(Obstacle::Expired)
     } else if reads.role(source, tenant, &request.role)?.found.is_none() {
         Some(Obstacle::RoleMissing)
+    } else if reads.is_request_locked(tenant, request)? {
+        Some(Obstacle::Locked)
     } else {
         let is_eligible = reads.concerns(source, tenant, Concern::Entitlement(&request.entitlement), &beneficiary)?;
         (!is_eligible).then_some(Obstacle::NotEligible)

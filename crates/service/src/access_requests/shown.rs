@@ -12,12 +12,28 @@ use sha2::{Digest, Sha256};
 use super::{details, missing, review};
 use crate::{Call, Code, Error, Request, Service, error};
 
+const DIGEST_BYTES: usize = 16;
+
 /// Returns a short text that stands for the `role_permissions` of a request.
 pub fn permissions_digest(permissions: &[String]) -> String {
-    wire::page_token(Some(&Sha256::digest(permissions.join(" "))[..16]))
+    wire::page_token(Some(&Sha256::digest(permissions.join(" "))[..DIGEST_BYTES]))
 }
 
 impl Service {
+    pub async fn approve_access_request(
+        &self,
+        request: Request<v1::ApproveAccessRequestRequest>,
+    ) -> Result<v1::ReviewAccessRequestResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let v1::ApproveAccessRequestRequest { tenant, id, permissions_digest: shown, duration, options } = message;
+        if shown.len() != 2 * DIGEST_BYTES || !shown.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
+            let problem = format!("`{shown:.40}` is not a digest: copy the one that `request get` shows");
+            return Err(error::invalid("permissions_digest", &problem));
+        }
+        let verdict = v1::Verdict::Approve.into();
+        review_shown(call, &v1::ReviewAccessRequestRequest { tenant, id, verdict, duration, options }, &shown).await
+    }
+
     /// Like [`Service::review_access_request`], but an approval fails unless the role's permissions have the digest `shown` when it
     /// is applied, and its duration, if any, is at most that of the request.
     pub async fn review_shown_request(
@@ -26,13 +42,20 @@ impl Service {
         shown: &str,
     ) -> Result<v1::ReviewAccessRequestResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let message = &message;
-        call.replanning(|call| async move {
-            rely_on_shown(&call, message, shown).await?;
-            review(&call, message).await
-        })
-        .await
+        review_shown(call, &message, shown).await
     }
+}
+
+async fn review_shown(
+    call: Call<()>,
+    message: &v1::ReviewAccessRequestRequest,
+    shown: &str,
+) -> Result<v1::ReviewAccessRequestResponse, Error> {
+    call.replanning(|call| async move {
+        rely_on_shown(&call, message, shown).await?;
+        review(&call, message).await
+    })
+    .await
 }
 
 async fn rely_on_shown(call: &Call<()>, message: &v1::ReviewAccessRequestRequest, shown: &str) -> Result<(), Error> {
@@ -52,9 +75,9 @@ async fn rely_on_shown(call: &Call<()>, message: &v1::ReviewAccessRequestRequest
     let permissions =
         effective_permissions(&request.role, |role| reads.role(&source, &tenant, role).map(|role| role.found))?;
     if permissions_digest(&permissions.iter().map(ToString::to_string).collect::<Vec<_>>()) != shown {
-        let problem = "the role's permissions have changed since this page was loaded, so nothing was approved: reload it, \
-                       and decide again";
-        return Err(Error::without_reason(Code::FailedPrecondition, problem));
+        let problem = "the role's permissions have changed since they were shown, so nothing was approved: load the \
+                       request again, and decide on its present permissions";
+        return Err(Error::new(Code::FailedPrecondition, "PERMISSIONS_CHANGED", problem.to_owned()));
     }
     let shorter_ms = wire::optional_ms("duration", message.duration.as_ref())?;
     if let Some(problem) = details::not_shorter(shorter_ms, request.duration_ms) {

@@ -115,6 +115,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::WriteSchemaRequest: [Define, Escalate];
     v1::ReadSchemaRequest: [Read];
+    v1::ValidateSchemaRequest: [Define, Escalate] if item [Check, Read, Define, Escalate];
 
     // A rule decides which permission a request needs, and deleting one may expose a laxer one.
     v1::WriteRoutesRequest: [Define, Escalate];
@@ -156,6 +157,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ReportUnusedRequest: [Read];
     v1::ReportOrphansRequest: [Read];
     v1::ReportAccessRequest: [Check, Read];
+    v1::ReportHeldAccessRequest: [Check, Read];
 
     v1::CreateEntitlementRequest: [Define, Escalate];
     v1::UpdateEntitlementRequest: [Define, Escalate];
@@ -181,6 +183,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ListAccessRequestsRequest: [];
     v1::WithdrawAccessRequestRequest: [];
     v1::ReviewAccessRequestRequest: [Review];
+    v1::ApproveAccessRequestRequest: [Review];
     v1::RetractReviewRequest: [Review];
     v1::CancelAccessRequestRequest: [Revoke];
     // Creating an access review delegates revocation to its reviewers.

@@ -12,6 +12,7 @@ use portcullis_wire::{self as wire, Freshness, v1};
 use crate::auth::Handle;
 use crate::authorization::step_texts;
 use crate::call::Call;
+use crate::explanations::use_stored_names;
 use crate::lookup::{names, subject_kind};
 use crate::{Code, Error, Stream, error, size};
 
@@ -53,7 +54,14 @@ pub(super) async fn intervals(
         }
         Ok::<_, Error>(found.map(|intervals| (intervals, (node, lookback, None))))
     };
-    Ok(stream::try_unfold((call.node.clone(), lookback, unknown), next).boxed())
+    let schema = call.published_schema(&tenant);
+    let renamed = move |mut intervals: Vec<AccessInterval>| {
+        for interval in &mut intervals {
+            use_stored_names(schema.as_ref(), &mut interval.access.steps);
+        }
+        intervals
+    };
+    Ok(stream::try_unfold((call.node.clone(), lookback, unknown), next).map_ok(renamed).boxed())
 }
 
 /// Returns the error for a subject type or relation that the tenant's schema lacks.

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use portcullis_eval::Statement;
 use portcullis_model::{AccessRequest, GrantId, RequestFilter, RequestState, Subject, TenantId, Timestamp, limit};
-use portcullis_node::{Origin, Source, ViewError};
+use portcullis_node::{AccessInterval, Origin, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::lookback::{intervals, past_subject};
-use crate::{Call, Code, Error, Request, Service};
+use crate::reports::in_parts;
+use crate::{Call, Code, Error, Request, Service, Stream};
 
 /// The maximum number of intervals in one answer, which is held in memory.
 const INTERVALS_MAX: usize = 50_000;
@@ -37,40 +38,65 @@ impl Service {
         request: Request<v1::LookupPastSubjectsRequest>,
     ) -> Result<Vec<PastAccess>, Error> {
         let call = Call::streamed(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant)?;
-        let mut batches = intervals(&call).await?;
-        let mut found = Vec::new();
-        while let Some(batch) = batches.try_next().await? {
-            found.extend(batch);
-            if found.len() > INTERVALS_MAX {
-                let message = format!(
-                    "the answer has more than {INTERVALS_MAX} intervals: choose a shorter period, or one subject type"
-                );
-                return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
-            }
+        past_access(&call, intervals(&call).await?).await
+    }
+
+    pub async fn report_past_access(
+        &self,
+        request: Request<v1::LookupPastSubjectsRequest>,
+    ) -> Result<Stream<v1::ReportPastAccessResponse>, Error> {
+        let call = Call::streamed(self, request).await?;
+        let batches = intervals(&call).await?;
+        let caller = call.with(());
+        let found = async move { Ok(past_access(&call, batches).await?.into_iter().map(Into::into).collect()) };
+        Ok(in_parts(&caller, found, |access| v1::ReportPastAccessResponse { access }))
+    }
+}
+
+async fn past_access(
+    call: &Call<v1::LookupPastSubjectsRequest>,
+    mut batches: Stream<Vec<AccessInterval>>,
+) -> Result<Vec<PastAccess>, Error> {
+    let tenant = wire::tenant(&call.message.tenant)?;
+    let mut found = Vec::new();
+    while let Some(batch) = batches.try_next().await? {
+        found.extend(batch);
+        if found.len() > INTERVALS_MAX {
+            let message = format!(
+                "the answer has more than {INTERVALS_MAX} intervals: choose a shorter period, or one subject type"
+            );
+            return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
         }
-        found.sort_by_cached_key(|one| (one.subject.to_string(), one.since.map(|since| (since.time, since.revision))));
-        // Grants and requests outlive their history, and the latest state has the reviews of emergency access too.
-        let source = call.source(None).await?;
-        let period_end = match wire::freshness(call.message.last.as_ref())? {
-            wire::Freshness::ExactlyAt(last) => last.plus_ms(1),
-            _ => Timestamp::MAX,
-        };
-        let mut known = BTreeMap::new();
-        let mut answer = Vec::with_capacity(found.len());
-        for interval in &found {
-            let end = interval.until.map_or(period_end, |until| until.time);
-            let mut grants = Vec::new();
-            for step in &interval.access.steps {
-                let Statement::Grant { grant, .. } = &step.statement else { continue };
-                if !known.contains_key(&grant.id) {
-                    known.insert(&grant.id, grant_source(&call, &source, &tenant, &grant.id)?.map(Arc::new));
-                }
-                grants.extend(known[&grant.id].as_ref().map(|source| source.before(end)));
+    }
+    found.sort_by_cached_key(|one| (one.subject.to_string(), one.since.map(|since| (since.time, since.revision))));
+    // Grants and requests outlive their history, and the latest state has the reviews of emergency access too.
+    let source = call.source(None).await?;
+    let period_end = match wire::freshness(call.message.last.as_ref())? {
+        wire::Freshness::ExactlyAt(last) => last.plus_ms(1),
+        _ => Timestamp::MAX,
+    };
+    let mut known = BTreeMap::new();
+    let mut answer = Vec::with_capacity(found.len());
+    for interval in &found {
+        let end = interval.until.map_or(period_end, |until| until.time);
+        let mut grants = Vec::new();
+        for step in &interval.access.steps {
+            let Statement::Grant { grant, .. } = &step.statement else { continue };
+            if !known.contains_key(&grant.id) {
+                known.insert(&grant.id, grant_source(call, &source, &tenant, &grant.id)?.map(Arc::new));
             }
-            answer.push(PastAccess { interval: past_subject(call.node.group_id(), interval), grants });
+            grants.extend(known[&grant.id].as_ref().map(|source| source.before(end)));
         }
-        Ok(answer)
+        answer.push(PastAccess { interval: past_subject(call.node.group_id(), interval), grants });
+    }
+    Ok(answer)
+}
+
+impl From<PastAccess> for v1::PastAccess {
+    fn from(PastAccess { interval, grants }: PastAccess) -> Self {
+        let source =
+            |one: &Arc<GrantSource>| v1::GrantSource { grant: Some(one.grant.clone()), requests: one.requests.clone() };
+        Self { interval: Some(interval), grants: grants.iter().map(source).collect() }
     }
 }
 

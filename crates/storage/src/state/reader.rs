@@ -1,5 +1,6 @@
 //! Reading the published state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,10 +9,11 @@ use portcullis_lease::Configuration;
 use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess};
+use portcullis_machine::membership::Graph;
 use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
 use portcullis_model::{
-    Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision, TenantId,
-    Timestamp, Trust,
+    AccessRequest, Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision,
+    TenantId, Timestamp, Trust,
 };
 use portcullis_schema::Schema;
 
@@ -281,7 +283,7 @@ impl Reader {
     pub fn memberships(&self, tenant: &TenantId, who: &Object, clock: Clock) -> Read<Memberships> {
         let reads = &**self.reads();
         let named = || {
-            let mut named = std::collections::BTreeSet::new();
+            let mut named = BTreeSet::new();
             for Entitlement { policy, .. } in reads.all(&ENTITLEMENT, tenant)? {
                 let rules = policy.steps.into_iter().flat_map(|step| step.alternatives);
                 named.extend(rules.flat_map(|rule| rule.reviewers).chain(policy.who));
@@ -290,6 +292,16 @@ impl Reader {
             Ok(named)
         };
         elevation::memberships(reads, tenant, who, clock, &named)
+    }
+
+    /// Returns the objects whose locks may cover a resource, other than itself.
+    pub fn ancestors(&self, tenant: &TenantId, resource: &Object, clock: Clock) -> Read<BTreeSet<Object>> {
+        Graph::new(&**self.reads(), tenant, clock)?.ancestors(resource)
+    }
+
+    /// Returns whether a lock or a deactivation keeps a request from being approved now.
+    pub fn is_request_locked(&self, tenant: &TenantId, clock: Clock, request: &AccessRequest) -> Read<bool> {
+        elevation::is_request_locked(&**self.reads(), tenant, clock, request)
     }
 
     /// Previews the current outcome of an access request.
@@ -309,7 +321,7 @@ impl Reader {
         tenant: &TenantId,
         clock: Clock,
         holder: (&Object, &[Object]),
-        grants: &'a std::collections::BTreeSet<portcullis_model::GrantId>,
+        grants: &'a BTreeSet<portcullis_model::GrantId>,
     ) -> Read<Option<&'a portcullis_model::GrantId>> {
         elevation::access_review::granted_through_token(&**self.reads(), tenant, clock, holder, grants)
     }

@@ -11,13 +11,13 @@ from .v1.relationships_pb2 import RelationshipUpdate, WriteRelationshipsRequest
 
 DECISIONS = ("BatchCheck", "Check", "Explain", "LookupPermissions")
 READS = (*DECISIONS, "Export", "Get", "List", "Locate", "Lookup", "Prove", "Read", "Report", "StateHash", "Status")
-READS_BY_NAME = ("CreateBackup", "Watch", "WatchCheck", "WatchInParts", "WhoAmI")
+READS_BY_NAME = ("CreateBackup", "ValidateSchema", "Watch", "WatchCheck", "WatchInParts", "WhoAmI")
 # A retry of these cannot return the first result, such as a new secret.
 NOT_REPEATABLE = ("CreateJoinToken", "EraseSubject", "ImportAuthority", "RotateAuthority", "RotateSigningKey")
 # How the names of the writes that can remove access begin.
 REMOVALS = (
-    *("Block", "Cancel", "Complete", "CreateLock", "Deactivate", "Decide", "Delete", "Drop", "Edit", "Offboard"),
-    *("Relinquish", "Replace", "Retract", "Review", "Revoke", "SetNotBefore", "SetRiskScore", "SetScim"),
+    *("Approve", "Block", "Cancel", "Complete", "CreateLock", "Deactivate", "Decide", "Delete", "Drop", "Edit"),
+    *("Offboard", "Relinquish", "Replace", "Retract", "Review", "Revoke", "SetNotBefore", "SetRiskScore", "SetScim"),
     *("SetTransmitter", "Update", "Withdraw", "WriteRoutes", "WriteSchema"),
 )
 ENDLESS = ("StreamCheck", "Watch", "WatchCheck", "WatchInParts")

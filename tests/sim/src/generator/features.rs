@@ -194,7 +194,7 @@ fn depth(method: &Method) -> f64 {
 
 /// Whether a write is one of several that something open needs.
 pub(super) fn is_step(method: &Method) -> bool {
-    ["Review", "Decide"].iter().any(|verb| method.name().starts_with(verb))
+    ["Approve", "Review", "Decide"].iter().any(|verb| method.name().starts_with(verb))
 }
 
 /// Estimates how many rules a service has: by its writes, and more if they depend on other services.

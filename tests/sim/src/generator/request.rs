@@ -23,7 +23,7 @@ const USUALLY_SET: &str = "id ids tenant subject role roles scope item items per
     default_tenant transmitter issuer audiences jwks routes path expectation options reason min_duration quotas object \
     object_type object_id relation resource_object_type subject_object_type selectors progress admin public_keys checkpoint \
     caveat_name token update_mask definition_name permission_name relation_name comparison_schema enabled first period \
-    subjects";
+    subjects permissions_digest";
 /// The fields whose probability is fixed: those that make most calls fail, and those that must be frequent in every episode.
 const FIXED: [(&str, f64); 21] = [
     ("created_revision", 0.005),

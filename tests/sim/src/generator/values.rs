@@ -4,9 +4,10 @@
 pub(super) mod stores;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_model::{AccessRequest, Timestamp};
+use portcullis_model::{AccessRequest, PermissionPattern, Timestamp};
 use prost_reflect::Kind;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -96,6 +97,7 @@ impl Draw<'_> {
                 let leaver = self.features.leaver.filter(|_| self.chance(0.2)).unwrap_or_default();
                 format!("key-{:08x}/{leaver}", self.rng.random::<u32>())
             }
+            (_, "permissions_digest") if self.chance(0.97) => self.permissions_digest(),
             (_, "jwks") => callers::key_set(),
             (_, "token" | "since" | "at_least_as_fresh" | "at_exact") => self.recalled("token"),
             (_, "page_token") => self.recalled("next_page_token"),
@@ -200,6 +202,17 @@ impl Draw<'_> {
         let open = pick(self.rng, &[None, None, Some(true), Some(false)]);
         let model = self.stored_model().filter(|_| self.chance(0.6));
         Question { tenant: self.tenant.to_owned(), model, subject, permission, resource, open, contextual }
+    }
+
+    /// Returns the digest for the newest open request, which is one of the two that are usually reviewed.
+    fn permissions_digest(&self) -> String {
+        let records = self.state.records(self.tenant);
+        let newest =
+            records.requests.values().map(|it| &it.record).filter(|it| it.is_open()).max_by_key(|it| it.created);
+        let names =
+            newest.map(|it| self.state.tenant(self.tenant).permissions_of(it.role.as_str())).unwrap_or_default();
+        let ordered: BTreeSet<PermissionPattern> = names.iter().filter_map(|name| name.parse().ok()).collect();
+        portcullis_service::permissions_digest(&ordered.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 
     /// Returns the id of what the request is about: usually one that exists, unless the request creates it.

@@ -162,7 +162,9 @@ impl Workload<'_> {
         let owns = |user: &Rc<Caller>| Some(&user.subjects[0]) == owner.as_ref();
         if users.iter().any(owns) && rng.random_bool(0.7) {
             // A review is by someone else, and any other call about a request, a grant or a key by its subject.
-            users.retain(|user| owns(user) != method.name().contains("Review"));
+            users.retain(|user| {
+                owns(user) != (method.name().contains("Review") || method.name().starts_with("Approve"))
+            });
         } else if rng.random_bool(if tenant == SYSTEM { 0.8 } else { 0.05 }) {
             users.clear();
         } else if rng.random_bool(0.85) {

@@ -6,6 +6,7 @@ use portcullis_tests::{Cluster, requests};
 
 use super::browser::{Browser, escape};
 use super::{assert_shows, between, hidden, run};
+use crate::secured::Secured;
 use crate::shell::run_in;
 
 const SAMPLE: [&str; 3] = ["--nodes", "1", "--sample"];
@@ -46,6 +47,23 @@ async fn renewals_and_approvals_state_their_result() -> anyhow::Result<()> {
         warnings(&dev, "--as user:bob review approve erin-billing --for 45m").await?.contains("longer than the 30m")
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approver_without_read_is_told_the_end() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    node.set_up(
+        "--tenant system role create approver --permission tenant#review
+         role create operator --permission server#restart
+         entitlement create prod --role operator --scope server:db --who user:olga --max 1h --approve 1~of~user:lena
+         --as user:olga request create prod --id r",
+    )
+    .await?;
+    let lena = Browser::with_key(&node.cluster, &node.holder("user:lena", "approver", "default").await?).await?;
+    let shown = hidden(&lena.get("/ui/approvals/request?id=r").await?, "shown")?;
+    let decision = [("id", "r"), ("shown", &*shown), ("verdict", "approve")];
+    assert_shows(&lena.submit("/ui/approvals/decide", &decision).await?, &["holds it until <time"]);
+    node.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,6 +137,12 @@ async fn a_request_that_cannot_be_approved_is_not_shown_as_pending() -> anyhow::
     assert_shows(
         &erin.get("/ui/approvals/request?id=erin-billing").await?,
         &["Cannot be approved now", "no longer eligible"],
+    );
+    run(&dev, "lock add user:erin --reason r").await?;
+    assert_shows(&bob.get("/ui/approvals").await?, &["Cannot be approved now", "is locked or deactivated"]);
+    run(&dev, "entitlement delete finance-documents").await?;
+    assert!(
+        !user(&dev, "admin").await?.get("/ui/approvals/request?id=unwanted").await?.body.contains("has been changed")
     );
     Ok(())
 }

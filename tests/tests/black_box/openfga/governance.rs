@@ -88,6 +88,7 @@ async fn the_console_shows_a_store() -> anyhow::Result<()> {
         let reply = browser.get(&format!("/ui/{page}&tenant={}", store.id)).await?;
         assert_eq!(reply.status, 200, "{page}: {reply:?}");
         assert_shows(&reply, texts);
+        assert!(page == "schema?" || !reply.body.contains("__direct"), "{page}: {reply:?}");
     }
     node.cluster.finish()
 }

@@ -133,6 +133,8 @@ fn text(field: &FieldDescriptor, about: About<'_>, rng: &mut StdRng) -> Option<S
         "schema" => super::SCHEMA,
         "url" => "https://127.0.0.1:1/",
         "reason" => "because",
+        // That of `document#view`.
+        "permissions_digest" => "3af49f7e63d15e94dc7321049825fea8",
         _ => return None,
     };
     Some(form.replace('@', about.word))

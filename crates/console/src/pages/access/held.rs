@@ -4,7 +4,6 @@ use maud::{Markup, html};
 use portcullis_model::Object;
 use portcullis_service::{Error, ExplainedStep, Flaw, HeldAccess, Statement, Truth};
 use portcullis_wire::v1;
-use v1::report_access_request::About;
 
 use super::{name_link, record_url};
 use crate::Context;
@@ -21,11 +20,7 @@ pub(super) async fn card(cx: &Context, who: &Object) -> Result<Option<Markup>, E
     }
     let name = who.to_string();
     let shown = page(cx, "access", PAGE_SIZE)?;
-    let message = v1::ReportAccessRequest {
-        tenant: cx.tenant.clone(),
-        consistency: None,
-        about: Some(About::Subject(name.clone())),
-    };
+    let message = v1::ReportHeldAccessRequest { tenant: cx.tenant.clone(), subject: name.clone() };
     let found = match cx.service.held_access(cx.request(message), shown.start..shown.end.saturating_add(1)).await {
         Ok(found) if found.is_empty() && shown.start == 0 => return Ok(None),
         Ok(found) => found,

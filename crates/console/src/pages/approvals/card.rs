@@ -96,6 +96,7 @@ fn explain(cx: &Context, request: &AccessRequest, obstacle: Obstacle) -> Markup 
         Obstacle::Expired => "Its time for a decision has passed.",
         Obstacle::NotEligible => "Its beneficiary is no longer eligible for the entitlement.",
         Obstacle::RoleMissing => "Its role no longer exists.",
+        Obstacle::Locked => "Its beneficiary, requester or scope is locked or deactivated.",
     };
     let text = html! {
         (why)

@@ -163,10 +163,9 @@ pub(super) async fn renew(cx: &Context) -> Outcome {
 
 /// Returns the words that say when the grant of an approved request applies, such as `until TIME`.
 pub(crate) async fn period(cx: &Context, request: &v1::AccessRequest) -> Option<String> {
-    if !cx.may("read") && request.beneficiary != cx.subject {
-        return None;
-    }
-    let grant = grant(cx, if request.renews.is_empty() { &request.id } else { &request.renews }).await?;
+    let message = v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
+    // The write that this describes has succeeded, so a failure only shortens its message.
+    let grant = Box::pin(cx.service.grant_of_request(cx.request(message))).await.ok()??;
     let until = format!("until {}", ui::time_text(Some(&grant.ended_at.or(ui::grant_end(&grant))?)));
     let is_scheduled = grant.state() == v1::grant::State::Scheduled;
     Some(if is_scheduled { format!("from {} {until}", ui::time_text(grant.start.as_ref())) } else { until })

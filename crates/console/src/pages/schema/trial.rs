@@ -36,8 +36,9 @@ pub(super) async fn run(cx: &Context, draft: &str, is_writable: bool) -> Result<
             &html! { "The check was not tried, because this draft cannot be written." },
         )));
     }
-    let message = v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item.clone()), consistency: None };
-    let explained = match cx.service.explain_draft(cx.request(message), draft).await {
+    let message =
+        v1::ValidateSchemaRequest { tenant: cx.tenant.clone(), schema: draft.to_owned(), item: Some(item.clone()) };
+    let explained = match cx.service.explain_draft(cx.request(message)).await {
         Ok(explained) => explained,
         // The page keeps the draft, whatever is wrong with the check.
         Err(error) => return Ok(unguarded(ui::problem(&error))),

@@ -12,8 +12,14 @@ use crate::generator::model::SYSTEM;
 /// How the ids of the grants that are secrets of API keys begin.
 const KEY_PREFIX: &str = "api_key.";
 /// The methods that can add a grant.
-const ADD_GRANTS: [&str; 5] =
-    ["CreateGrant", "CreateAccessRequest", "CreateAccessRequestWithKeepAlive", "ReviewAccessRequest", "ImportTenant"];
+const ADD_GRANTS: [&str; 6] = [
+    "ApproveAccessRequest",
+    "CreateGrant",
+    "CreateAccessRequest",
+    "CreateAccessRequestWithKeepAlive",
+    "ReviewAccessRequest",
+    "ImportTenant",
+];
 
 pub(super) fn quota_counts_additions(answered: &Answered<'_>) -> Result<()> {
     let Answered { call, reply, .. } = answered;

@@ -1,0 +1,147 @@
+//! An approval applies to the permissions that it was given for, and a request says why it cannot be approved.
+
+use serde_json::{Value, json};
+
+use crate::secured::Secured;
+
+const APPROVE: &str = "portcullis.v1.AccessRequests/ApproveAccessRequest";
+const STANDING: &str = "portcullis.v1.AccessRequests/GetRequestStanding";
+
+/// A node on which Olga has made the request `r`, which needs both Lena and Leo.
+struct Office {
+    node: Secured,
+    olga: String,
+    lena: String,
+    leo: String,
+}
+
+impl Office {
+    async fn start() -> anyhow::Result<Self> {
+        let node = Secured::start(&[]).await?;
+        node.set_up(
+            "role create base --permission server#view
+             role create operator --permission server#restart --inherits base
+             relationship create group:oncall#member@user:olga server:db#parent@cluster:prod
+             entitlement create prod --role operator --scope server:db --who group:oncall#member --max 1h --approve 2~of~user:lena,user:leo --strict=false",
+        )
+        .await?;
+        // Reviewing is their only right.
+        node.set_up("--tenant system role create approver --permission tenant#review").await?;
+        let lena = node.holder("user:lena", "approver", "default").await?;
+        let leo = node.holder("user:leo", "approver", "default").await?;
+        let olga = node.key("user:olga").await?;
+        node.by(&olga, "request create prod --for 30m --id r").await?;
+        Ok(Self { node, olga, lena, leo })
+    }
+
+    async fn digest(&self, key: &str) -> anyhow::Result<String> {
+        let shown = self.node.by(key, "request show r").await?;
+        Ok(shown.lines().find_map(|line| line.strip_prefix("  digest: ")).expect(&shown).to_owned())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_approval_does_not_cover_what_the_role_gains() -> anyhow::Result<()> {
+    let Office { node, lena, leo, .. } = Office::start().await?;
+    node.by(&lena, "review approve r").await?;
+    node.set_up("role edit base --add-permission server#wipe").await?;
+    let second = node.run(&leo, "review approve r").await?;
+    assert!(second.stdout.contains("PENDING") && second.stderr.contains("`user:lena` no longer counts"), "{second:?}");
+    assert_eq!(node.run(&node.root, "check user:olga wipe server:db").await?.status, Some(1));
+    assert!(node.by(&lena, "request list --to-review").await?.contains("server#wipe"));
+
+    // An import keeps what Leo's approval was given for.
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("tenant.jsonl");
+    node.set_up(&format!("tenant export default {}", file.display())).await?;
+    for (tenant, permission, state) in [("same", "server#wipe", "APPROVED"), ("grown", "server#shell", "PENDING")] {
+        node.set_up(&format!(
+            "tenant import {} --name {tenant}
+             --tenant system grant user:lena approver tenant:{tenant}
+             --tenant {tenant} role edit base --add-permission {permission}",
+            file.display()
+        ))
+        .await?;
+        let approved = node.by(&lena, &format!("--tenant {tenant} review approve r")).await?;
+        assert!(approved.contains(state), "{tenant}: {approved}");
+    }
+    assert!(node.by(&lena, "review approve r").await?.contains("APPROVED"));
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approval_with_a_digest_applies_to_what_was_shown_or_fails() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    let Office { node, olga, lena, leo } = &office;
+    let old = office.digest(lena).await?;
+    node.set_up("role edit base --add-permission server#wipe").await?;
+    let new = office.digest(lena).await?;
+    assert!(node.by(lena, "request list --to-review").await?.contains(&new));
+    for (key, arguments, says) in [
+        (lena, format!("r --digest {old}"), "nothing was approved"),
+        (lena, format!("r --digest {new} --for 45m"), "longer than the 30m"),
+        (lena, "r --digest abc".to_owned(), "is not a digest"),
+        (lena, "r --digest=".to_owned(), "is not a digest"),
+        (lena, format!("other --digest {new}"), "does not exist"),
+        (olga, format!("r --digest {new}"), "review"),
+    ] {
+        node.run(key, &format!("review approve {arguments}")).await?.assert_refused(&[says]);
+    }
+    let stale = node.post(leo, APPROVE, &json!({"id": "r", "permissionsDigest": old})).await?;
+    assert!(stale.body.contains("PERMISSIONS_CHANGED"), "{stale:?}");
+    assert_eq!(node.post(olga, APPROVE, &json!({"id": "r", "permissionsDigest": new})).await?.status, 403);
+    assert!(!node.by(lena, "request get r").await?.contains("approved by"));
+
+    assert!(node.by(lena, &format!("review approve r --digest {new} --for 10m")).await?.contains("PENDING"));
+    let standing = node.post(leo, STANDING, &json!({"id": "r"})).await?.ok();
+    let approval = json!({
+        "id": "r", "permissionsDigest": standing["standing"]["permissionsDigest"], "options": {"idempotencyKey": "k"},
+    });
+    for _ in 0..2 {
+        let request = &node.post(leo, APPROVE, &approval).await?.ok()["request"];
+        assert_eq!([&request["state"], &request["duration"]], ["STATE_APPROVED", "600s"]);
+        // A retry gets its first outcome.
+        node.set_up("role edit base --add-permission server#shell").await?;
+    }
+    office.node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_says_why_it_cannot_be_approved() -> anyhow::Result<()> {
+    let Office { node, olga, .. } = Office::start().await?;
+    let obstacle = async |id: &str| {
+        let shown: Value = serde_json::from_str(&node.by(&olga, &format!("request get {id} -o json")).await?)?;
+        assert_eq!(shown["beneficiary"], "user:olga");
+        anyhow::Ok(shown["obstacle"]["reason"].as_str().unwrap_or_default().to_owned())
+    };
+    for (cause, reason, remedy) in [
+        ("lock add user:olga --id secret --reason r", "LOCKED", "lock remove secret"),
+        ("lock add group:oncall#member --id secret --reason r", "LOCKED", "lock remove secret"),
+        ("lock add cluster:prod --id secret --reason r", "LOCKED", "lock remove secret"),
+        (
+            "relationship delete group:oncall#member@user:olga",
+            "NOT_ENTITLED",
+            "relationship create group:oncall#member@user:olga",
+        ),
+    ] {
+        node.set_up(cause).await?;
+        assert_eq!(obstacle("r").await?, reason, "{cause}");
+        for line in ["request get r", "request list"] {
+            let shown = node.by(&olga, line).await?;
+            assert!(shown.contains(&format!("cannot be approved ({reason})")) && !shown.contains("secret"), "{shown}");
+        }
+        node.set_up(remedy).await?;
+        assert_eq!(obstacle("r").await?, "");
+    }
+    let eve = node.key("user:eve").await?;
+    assert_eq!(node.post(&eve, STANDING, &json!({"id": "r"})).await?.status, 404);
+    assert_eq!(node.by(&eve, "request list -o json").await?, "");
+
+    node.by(&olga, "request create prod --id unwanted").await?;
+    node.set_up("request cancel unwanted").await?;
+    for change in ["entitlement edit prod --max 2h", "entitlement edit prod --max 3h", "entitlement delete prod"] {
+        node.set_up(change).await?;
+        assert_eq!([obstacle("r").await?, obstacle("unwanted").await?], ["ENTITLEMENT_CHANGED", ""], "{change}");
+    }
+    node.cluster.finish()
+}
