@@ -142,6 +142,9 @@ pub(crate) struct Check {
     /// Explanation of the decision in the output.
     #[arg(long)]
     pub explain: bool,
+    /// Schema file to evaluate the check with on the live data, in place of the stored schema; nothing is changed.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["follow", "consistency", "token", "at", "with"])]
+    pub draft: Option<std::path::PathBuf>,
     /// Output of the decision and of each later change, until interrupted. Fails if no node confirms the decision in time.
     #[arg(long, conflicts_with_all = ["explain", "consistency", "token", "at", "with"])]
     pub follow: bool,

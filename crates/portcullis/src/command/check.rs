@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, Error, v1};
 
+use super::schema::sendable;
 use super::{consistency, revision};
 use crate::args::Check;
 
@@ -22,7 +23,16 @@ pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow
         return follow(client, output, item, check.heartbeat).await;
     }
     let consistency = consistency(client, check.consistency).await?;
-    let decision = if check.explain {
+    let decision = if let Some(file) = &check.draft {
+        let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: sendable(file)?, item };
+        let answer = client.validate_schema(request).await?.explanation.unwrap_or_default();
+        output::one(output, &answer, |answer| {
+            let mut lines = vec![headline(answer.decision(), &answer.missing, None) + "  (with the draft)"];
+            lines.extend(steps(answer).filter(|_| check.explain));
+            output::joined(&lines)
+        });
+        answer.decision()
+    } else if check.explain {
         let request = v1::ExplainRequest { tenant: String::new(), item, consistency };
         let answer = if check.with.is_empty() {
             client.explain(request).await?
@@ -32,8 +42,7 @@ pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow
         output::one(output, &answer, |answer| {
             let mut lines = vec![headline(answer.decision(), &answer.missing, answer.evaluation.as_ref())];
             lines.extend(answer.evaluation.as_ref().and_then(|evaluation| evaluation.lease.as_ref()).map(freshness));
-            lines.extend(answer.steps.iter().map(|step| format!("  {step}")));
-            lines.extend(answer.truncated.then(|| "  … truncated".to_owned()));
+            lines.extend(steps(answer));
             output::joined(&lines)
         });
         answer.decision()
@@ -73,6 +82,10 @@ async fn follow(
         };
         output::one(output, &answer, |answer| headline(answer.decision(), &answer.missing, answer.evaluation.as_ref()));
     }
+}
+
+fn steps(answer: &v1::ExplainResponse) -> impl Iterator<Item = String> {
+    answer.steps.iter().map(|step| format!("  {step}")).chain(answer.truncated.then(|| "  … truncated".to_owned()))
 }
 
 fn freshness(lease: &v1::LeaseUsed) -> String {

@@ -12,7 +12,7 @@ use v1::report_access_request::About;
 
 use super::grants::{self, state, time};
 use super::lookup::with_missing;
-use super::who::{name, path};
+use super::who::{name, one_line, path};
 use crate::args::AsOf;
 
 /// `portcullis report`.
@@ -53,6 +53,9 @@ pub(crate) struct Access {
     /// Resource to report on.
     #[arg(long)]
     resource: Option<Object>,
+    /// Also the subject's access that a lock or a deactivation holds back, with the state and the path of each permission.
+    #[arg(long, conflicts_with_all = ["resource", "at"])]
+    held_back: bool,
     #[command(flatten)]
     as_of: AsOf,
 }
@@ -77,6 +80,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let rows = findings(parts, |one| vec![one.kind, one.id, one.problem]).await?;
             output::rows(output, &["kind", "id", "problem"], &rows);
         }
+        Command::Access(Access { subject: Some(subject), held_back: true, .. }) => {
+            held(client, output, &subject).await?;
+        }
         Command::Access(flags) => access(client, output, flags).await?,
     }
     Ok(())
@@ -95,7 +101,11 @@ async fn findings(
     Ok(parts.map_ok(|part| part.findings).try_concat().await?.into_iter().map(row).collect())
 }
 
-async fn access(client: &Client, output: Output, Access { subject, resource, as_of }: Access) -> anyhow::Result<()> {
+async fn access(
+    client: &Client,
+    output: Output,
+    Access { subject, resource, as_of, .. }: Access,
+) -> anyhow::Result<()> {
     let columns: &[&str] =
         if subject.is_some() { &["resource", "permission"] } else { &["subject", "permission", "by"] };
     let about = subject.map(|subject| About::Subject(subject.to_string()));
@@ -110,6 +120,22 @@ async fn access(client: &Client, output: Output, Access { subject, resource, as_
     }
     rows.sort();
     output::rows(output, columns, &rows);
+    Ok(())
+}
+
+async fn held(client: &Client, output: Output, subject: &Subject) -> anyhow::Result<()> {
+    let request = v1::ReportHeldAccessRequest { tenant: String::new(), subject: subject.to_string() };
+    let mut found = client.report_held_access(request).await?.map_ok(|part| part.access).try_concat().await?;
+    found.sort_by(|one, other| one.resource.cmp(&other.resource));
+    output::many(output, &found, &["resource", "permission", "state", "locks on", "by"], |one| {
+        let state = match (one.held_back, one.missing.is_empty()) {
+            (true, _) => "HELD BACK".to_owned(),
+            (false, true) => "ALLOWED".to_owned(),
+            (false, false) => with_missing("CONDITIONAL", &one.missing),
+        };
+        let locks = if one.lock_targets.is_empty() { "-".to_owned() } else { one.lock_targets.join(" ") };
+        vec![one.resource.clone(), one.permission.clone(), state, locks, one_line(&one.steps, one.truncated)]
+    });
     Ok(())
 }
 

@@ -1,13 +1,15 @@
 //! `portcullis request` and `portcullis review`.
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use portcullis_cli::values::{self, duration};
 use portcullis_cli::{Output, output};
-use portcullis_client::{Client, v1};
+use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::{EntitlementId, Label, Object, RequestId, Timestamp};
+use portcullis_wire::json::to_json;
 use portcullis_wire::wire_timestamp;
 
 use super::grants::{report_usable, time, wire_duration};
@@ -37,7 +39,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Show an access request and its reviews.
+    /// Show an access request, its reviews, and why it cannot be approved.
+    #[command(visible_alias = "show")]
     Get {
         /// Request id.
         id: RequestId,
@@ -120,7 +123,14 @@ pub(crate) enum State {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Review {
     /// Approve a request. The final approval creates the grant.
-    Approve(ReviewArgs),
+    Approve {
+        #[command(flatten)]
+        review: ReviewArgs,
+        /// Digest of the permissions that `request get` showed you; recommended. The approval fails if the role has others now, or
+        /// if `--for` is longer than the request.
+        #[arg(long)]
+        digest: Option<String>,
+    },
     /// Deny a request.
     Deny(ReviewArgs),
     /// Take back your review of a request that is still open.
@@ -158,14 +168,28 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListAccessRequestsRequest::default()
             };
-            let requests = all_pages!(client.list_access_requests(request).requests)?;
-            list(output, &requests, to_review);
+            let standings = match all_pages!(client.list_request_standings(request.clone()).standings) {
+                Err(error) if may_be_unknown_method(&error) => {
+                    all_pages!(client.list_access_requests(request).requests)?.into_iter().map(bare).collect()
+                }
+                found => found?,
+            };
+            list(output, &standings, to_review)?;
         }
         Command::Get { id, as_of } => {
             let id = id.to_string();
             let consistency = super::as_of(client, &as_of).await?;
-            let answer = client.get_access_request(v1::GetAccessRequestRequest { tenant, id, consistency }).await?;
-            output::one(output, &answer.request.unwrap_or_default(), describe);
+            let request = v1::GetAccessRequestRequest { tenant, id, consistency };
+            let standing = match client.get_request_standing(request.clone()).await {
+                Err(error) if may_be_unknown_method(&error) => {
+                    client.get_access_request(request).await?.request.map(bare)
+                }
+                found => found?.standing,
+            };
+            match (output, standing.unwrap_or_default()) {
+                (Output::Json, standing) => print_json(&standing)?,
+                (Output::Table | Output::Csv, standing) => output::one(output, &standing, describe),
+            }
         }
         Command::Watch { since } => {
             let kinds = vec![ChangeKind::Request];
@@ -189,9 +213,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 pub(crate) async fn review(client: &Client, output: Output, review: Review) -> anyhow::Result<()> {
-    let (verdict, flags) = match review {
-        Review::Approve(flags) => (v1::Verdict::Approve, flags),
-        Review::Deny(flags) => (v1::Verdict::Deny, flags),
+    let (verdict, flags, digest) = match review {
+        Review::Approve { review, digest } => (v1::Verdict::Approve, review, digest),
+        Review::Deny(flags) => (v1::Verdict::Deny, flags, None),
         Review::Retract { request, write } => {
             let request = v1::RetractReviewRequest {
                 tenant: String::new(),
@@ -202,16 +226,37 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
             return Ok(());
         }
     };
-    let request = v1::ReviewAccessRequestRequest {
-        tenant: String::new(),
-        id: flags.request.to_string(),
-        verdict: verdict.into(),
-        duration: flags.duration.map(wire_duration).transpose()?,
-        options: Some(write_options(flags.write)),
+    let (tenant, id) = (String::new(), flags.request.to_string());
+    let duration = flags.duration.map(wire_duration).transpose()?;
+    let options = Some(write_options(flags.write));
+    let is_unbound = verdict == v1::Verdict::Approve && digest.is_none();
+    let answer = if let Some(permissions_digest) = digest {
+        client.approve_access_request(v1::ApproveAccessRequestRequest {
+            tenant,
+            id,
+            permissions_digest,
+            duration,
+            options,
+        })
+    } else {
+        client.review_access_request(v1::ReviewAccessRequestRequest {
+            tenant,
+            id,
+            verdict: verdict.into(),
+            duration,
+            options,
+        })
     };
-    let answer = client.review_access_request(request).await?;
-    print(output, &answer.request.unwrap_or_default());
+    let answer = answer.await?;
+    let request = answer.request.unwrap_or_default();
+    print(output, &request);
     output::warnings(&answer.warnings);
+    // Only a person has read the permissions, and emergency access has used them already.
+    if is_unbound && request.r#use() == v1::access_request::Use::Unspecified && std::io::stderr().is_terminal() {
+        eprintln!(
+            "warning: this approved the permissions that the role has now: to approve only those that `request get` showed, add its `--digest`"
+        );
+    }
     report_usable(answer.usable_for);
     Ok(())
 }
@@ -261,20 +306,51 @@ fn print(output: Output, request: &v1::AccessRequest) {
     output::one(output, request, |request| format!("{} {}", request.id, request_state_text(request)));
 }
 
+/// Returns whether an error may come from a node of release 0.2.0, which has no standings. Any other cause repeats itself.
+fn may_be_unknown_method(error: &Error) -> bool {
+    error.kind() == Kind::Invalid && error.reason().is_empty()
+}
+
+fn bare(request: v1::AccessRequest) -> v1::RequestStanding {
+    v1::RequestStanding { request: Some(request), ..v1::RequestStanding::default() }
+}
+
+/// Prints the fields of the request at the top level, where scripts expect them, beside the other fields of its standing.
+fn print_json(standing: &v1::RequestStanding) -> anyhow::Result<()> {
+    let mut json = to_json(&standing.request.clone().unwrap_or_default())?;
+    json["permissionsDigest"] = standing.permissions_digest.as_str().into();
+    if let Some(obstacle) = &standing.obstacle {
+        json["obstacle"] = to_json(obstacle)?;
+    }
+    output::line(json);
+    Ok(())
+}
+
+fn state_text(request: &v1::AccessRequest, obstacle: Option<&v1::Objection>) -> String {
+    match obstacle.filter(|_| request.state() == v1::access_request::State::Pending) {
+        Some(obstacle) => format!("PENDING, cannot be approved ({})", obstacle.reason),
+        None => request_state_text(request),
+    }
+}
+
 /// Prints requests, with the details that a reviewer needs if they are `to_review`.
-fn list(output: Output, requests: &[v1::AccessRequest], to_review: bool) {
+fn list(output: Output, standings: &[v1::RequestStanding], to_review: bool) -> anyhow::Result<()> {
+    if output == Output::Json {
+        return standings.iter().try_for_each(print_json);
+    }
     let mut header = vec!["id", "beneficiary", "role", "scope", "state", "expires"];
     if to_review {
-        header.extend(["duration", "max total", "ticket", "permissions", "requester", "renews"]);
+        header.extend(["duration", "max total", "ticket", "permissions", "requester", "renews", "digest"]);
     }
-    output::many(output, requests, &header, |request| {
+    output::many(output, standings, &header, |standing| {
+        let request = &standing.request.clone().unwrap_or_default();
         let v1::AccessRequest { id, beneficiary, role, scope, expires, ticket, renews, .. } = request.clone();
         let mut row = vec![
             id,
             beneficiary,
             role,
             scope,
-            request_state_text(request),
+            state_text(request, standing.obstacle.as_ref()),
             expires.as_ref().map(time).unwrap_or_default(),
         ];
         if to_review {
@@ -287,26 +363,33 @@ fn list(output: Output, requests: &[v1::AccessRequest], to_review: bool) {
                 request.role_permissions.join(" "),
                 actor(request.requested_by.as_ref()),
                 renews,
+                standing.permissions_digest.clone(),
             ]);
         }
         row.into_iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).collect()
     });
+    Ok(())
 }
 
 /// Formats a request and its reviews.
-fn describe(request: &v1::AccessRequest) -> String {
+fn describe(standing: &v1::RequestStanding) -> String {
+    let request = &standing.request.clone().unwrap_or_default();
     let v1::AccessRequest { id, beneficiary, role, scope, entitlement, .. } = request;
-    let mut lines =
-        vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {}", request_state_text(request))];
+    let state = state_text(request, standing.obstacle.as_ref());
+    let mut lines = vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {state}")];
+    let is_open =
+        request.state() == v1::access_request::State::Pending || request.r#use() == v1::access_request::Use::ToReview;
     let [duration, total] =
         [request.duration, request.max_total].map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
     let details = [
+        ("why", standing.obstacle.as_ref().map(|obstacle| obstacle.message.clone()).unwrap_or_default()),
         ("renews", request.renews.clone()),
         ("requested by", actor(request.requested_by.as_ref())),
         ("start", request.start.as_ref().map(time).unwrap_or_default()),
         ("duration", duration),
         ("longest possible total", total),
         ("permissions", request.role_permissions.join(" ")),
+        ("digest", if is_open { standing.permissions_digest.clone() } else { String::new() }),
         ("ticket", request.ticket.clone()),
         ("reason", request.reason.clone()),
     ];
@@ -322,7 +405,7 @@ fn describe(request: &v1::AccessRequest) -> String {
 }
 
 /// Formats an actor, with the caller that impersonated it, if any.
-fn actor(actor: Option<&v1::Actor>) -> String {
+pub(super) fn actor(actor: Option<&v1::Actor>) -> String {
     match actor {
         Some(actor) if actor.on_behalf_of.is_empty() => actor.caller.clone(),
         Some(actor) => format!("{} (impersonated by {})", actor.on_behalf_of, actor.caller),

@@ -34,6 +34,11 @@ pub(crate) enum Command {
         /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
     },
+    /// Fail as `schema write` would with the stored relationships, and change nothing. `check --draft` tries a check with the file.
+    Check {
+        /// Schema file or validation file, or `-` for standard input.
+        file: PathBuf,
+    },
     /// Print a schema in canonical form, without a server.
     Fmt {
         /// Schema file or validation file, or `-` for standard input.
@@ -54,7 +59,7 @@ impl Command {
     pub(crate) fn is_local(&self) -> bool {
         match self {
             Self::Fmt { .. } | Self::Lint { .. } => true,
-            Self::Write { .. } | Self::Read { .. } | Self::Diff { .. } => false,
+            Self::Write { .. } | Self::Read { .. } | Self::Diff { .. } | Self::Check { .. } => false,
         }
     }
 }
@@ -110,6 +115,10 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             if changes.is_empty() && output != Output::Json {
                 output::line("nothing would change");
             }
+        }
+        Command::Check { file } => {
+            let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: sendable(&file)?, item: None };
+            output::one(output, &client.validate_schema(request).await?, |_| "the schema can be written".to_owned());
         }
         Command::Fmt { .. } | Command::Lint { .. } => unreachable!("INVARIANT: these need no client"),
     }
@@ -168,7 +177,7 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
                 }
             }
         }
-        Command::Write { .. } | Command::Read { .. } | Command::Diff { .. } => {
+        Command::Write { .. } | Command::Read { .. } | Command::Diff { .. } | Command::Check { .. } => {
             unreachable!("INVARIANT: these need a client")
         }
     }
@@ -185,7 +194,7 @@ fn compiled(file: &Path, source: &Source) -> anyhow::Result<Schema> {
 }
 
 /// Reads a schema that fits in a message. It is compiled here if the server could not name the limit, or the file of a problem.
-fn sendable(file: &Path) -> anyhow::Result<String> {
+pub(super) fn sendable(file: &Path) -> anyhow::Result<String> {
     let source = validation_file::read_schema(file)?;
     if source.text.len() > TEXT_BYTES_MAX || source.has_imports() {
         compiled(file, &source)?;

@@ -8,6 +8,7 @@ use portcullis_model::{Object, PermissionName};
 
 use super::grants::time;
 use super::lookup::subject;
+use super::request::actor;
 use crate::args::AsOf;
 
 /// `portcullis who`.
@@ -28,6 +29,9 @@ pub(crate) struct Who {
     /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
     #[arg(long, value_name = "JSON", value_parser = values::json)]
     context: Option<String>,
+    /// Also the requests behind the grants on each path, and their approvers.
+    #[arg(long)]
+    approvers: bool,
 }
 
 /// Looks up the subjects that had the permission, and prints each with its interval and path.
@@ -52,18 +56,42 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
         first,
         last,
     };
-    let found = subjects(client, request).await?;
-    if is_span {
-        output::many(output, &found, &["subject", "from", "until", "by"], |one| {
-            let at = |history_point: Option<&v1::Moment>| {
-                history_point.and_then(|history_point| history_point.time.as_ref()).map_or_else(|| "-".to_owned(), time)
-            };
+    let mut header = if is_span { vec!["subject", "from", "until", "by"] } else { vec!["subject", "by"] };
+    let row = |one: &v1::PastSubject| {
+        let at = |history_point: Option<&v1::Moment>| {
+            history_point.and_then(|history_point| history_point.time.as_ref()).map_or_else(|| "-".to_owned(), time)
+        };
+        if is_span {
             vec![name(one), at(one.since.as_ref()), at(one.until.as_ref()), path(one)]
+        } else {
+            vec![name(one), path(one)]
+        }
+    };
+    if who.approvers {
+        header.extend(["requests", "approvers"]);
+        let found = client.report_past_access(request).await?.map_ok(|part| part.access).try_concat().await?;
+        output::many(output, &found, &header, |one| {
+            [row(&one.interval.clone().unwrap_or_default()), approvals(one)].concat()
         });
     } else {
-        output::many(output, &found, &["subject", "by"], |one| vec![name(one), path(one)]);
+        output::many(output, &subjects(client, request).await?, &header, row);
     }
     Ok(())
+}
+
+/// Returns the cells for the requests behind a path, and for their approvers.
+fn approvals(access: &v1::PastAccess) -> Vec<String> {
+    let requests = || access.grants.iter().flat_map(|source| &source.requests);
+    let is_emergency = |request: &v1::AccessRequest| request.r#use() != v1::access_request::Use::Unspecified;
+    // The reviewers of emergency access saw it only after its use.
+    let approvers = requests()
+        .filter(|request| !is_emergency(request))
+        .flat_map(|request| &request.reviews)
+        .filter(|review| review.verdict() == v1::Verdict::Approve)
+        .map(|review| actor(review.by.as_ref()));
+    let id = |request: &v1::AccessRequest| request.id.clone() + if is_emergency(request) { " (emergency)" } else { "" };
+    let cell = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join("; ") };
+    vec![cell(requests().map(id).collect()), cell(approvers.collect())]
 }
 
 async fn history_point(client: &Client, given: &str) -> anyhow::Result<Option<v1::Consistency>> {
@@ -93,6 +121,9 @@ pub(super) fn name(one: &v1::PastSubject) -> String {
 
 /// Formats the path on one line.
 pub(super) fn path(one: &v1::PastSubject) -> String {
-    let steps = one.steps.iter().map(|step| step.trim());
-    steps.chain(one.truncated.then_some("…")).collect::<Vec<_>>().join("; ")
+    one_line(&one.steps, one.truncated)
+}
+
+pub(super) fn one_line(steps: &[String], is_truncated: bool) -> String {
+    steps.iter().map(|step| step.trim()).chain(is_truncated.then_some("…")).collect::<Vec<_>>().join("; ")
 }
