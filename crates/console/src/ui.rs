@@ -126,8 +126,9 @@ pub(crate) fn problem(error: &Error) -> Markup {
 
 /// Returns a message as a sentence, with the text between backticks as code.
 pub(crate) fn prose(text: &str) -> Markup {
+    let begins_with_name = text.split(' ').next().is_some_and(|word| word.trim_end_matches(':').contains(':'));
     let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1) {
+    if let Some(first) = text.get_mut(..1).filter(|_| !begins_with_name) {
         first.make_ascii_uppercase();
     }
     clause(&text)

@@ -32,6 +32,12 @@ async fn an_auditor_learns_who_could_and_who_approved() -> anyhow::Result<()> {
         csv.lines().any(|line| line.starts_with("user:alice,view,document:budget,") && line.contains(&approved)),
         "{csv}"
     );
+    // The period begins before the tenant had a schema.
+    let misspelt = dana.get(&format!("/ui/explain/who?{}", query.replace("view", "veiw"))).await?;
+    assert!(
+        !misspelt.body.contains("No subject had") && misspelt.body.contains("neither in the schema"),
+        "{misspelt:?}"
+    );
     Ok(())
 }
 
@@ -110,6 +116,11 @@ async fn a_reviewer_decides_all_that_match_and_never_its_own() -> anyhow::Result
     let csv = bob.get("/ui/approvals/review.csv?id=q").await?.body;
     assert_eq!([",keep,", ",revoke,", ",'=1+1\n", "\n"].map(|text| csv.matches(text).count()), [82, 119, 81, 203]);
     assert_eq!(bob.get("/ui/approvals/review.csv?id=q&show=own").await?.body.lines().count(), 2);
+
+    let kept = bob.get(&format!("{REVIEW}?id=q&show=kept")).await?;
+    assert!(kept.body.contains(r#"name="grant" value="g0""#) && !kept.body.contains("Keep selected"), "{kept:?}");
+    let correction = [("id", "q"), ("decision", "revoke"), ("grant", "g0"), ("confirmed", "yes")];
+    assert_shows(&bob.submit(REVIEW, &correction).await?, &["Revoked 1 grant"]);
     cluster.finish()
 }
 
@@ -191,7 +202,11 @@ async fn the_page_of_a_person_names_each_lock_and_only_true_sources() -> anyhow:
         assert!(shown.iter().all(|text| row.contains(text)) && !row.contains(absent), "{who}: {row}");
     }
     let report = admin.get("/ui/audit/reports?report=resource&about=doc:b").await?;
-    assert_shows(&report, &["No access is in force", "a lock on a parent"]);
+    assert_shows(&report, &["No access is in force", "folder:f is locked"]);
+    assert_shows(&admin.get("/ui/access?q=doc:b").await?, &["folder:f is locked", "inherit access from"]);
+    let past = [("subject", "user:new"), ("role", "unrelated"), ("scope", "doc:a"), ("start", "2020-01-01T09:00")];
+    admin.post("/ui/access/grant/new", &past).await?.assert_refused(400, "in the past");
+    assert!(!admin.get("/ui/access?q=doc:a").await?.body.contains("is locked"));
     assert_shows(&admin.get("/ui/access?q=j%C3%BCrg").await?, &["user:j%C3%BCrgen"]);
 
     run(&dev, "tenant quota default --checks-per-s 1").await?;

@@ -81,7 +81,7 @@ async fn grant_explain_and_revoke(dev: &Dev, admin: &Browser) -> anyhow::Result<
     );
 
     let group = admin.get("/ui/access/lock?target=group:leads").await?;
-    assert_shows(&group, &["its members keep their other access", "group:leads#member"]);
+    assert_shows(&group, &["its members keep their access", "group:leads#member"]);
     assert_shows(&admin.get("/ui/access/lock?target=group:leads%23member").await?, &["direct or nested member"]);
     let locked = admin.submit("/ui/access/lock", &[("target", "user:zoe"), ("reason", MARKUP)]).await?;
     assert_shows(&locked, &["In force on every node", "user:zoe is locked", ESCAPED]);

@@ -1,6 +1,7 @@
 //! Lists, shows and creates grants.
 
 use maud::{Markup, html};
+use portcullis_model::Timestamp;
 use portcullis_service::{Error, error};
 use portcullis_wire::{v1, wire_timestamp};
 use v1::create_grant_request::Until;
@@ -10,6 +11,9 @@ use super::{GRANTS, listing, name_link, names, reason_field, record_link, record
 use crate::pages::approvals::card;
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page, times};
+
+/// How long ago a start may be, so that a form which was filled in slowly is still accepted.
+const START_AGE_MAX_MS: u64 = 600_000;
 
 pub(super) async fn list(cx: &Context) -> Outcome {
     let role = cx.param("role");
@@ -175,7 +179,7 @@ pub(super) async fn create(cx: &Context) -> Outcome {
         subject: cx.required("subject")?.to_owned(),
         role: cx.required("role")?.to_owned(),
         scope: cx.required("scope")?.to_owned(),
-        start: times::field(cx, "start")?.map(|span| wire_timestamp(span.start)),
+        start: start(cx)?.map(wire_timestamp),
         until: cx.duration("duration")?.map(Until::Duration),
         tags: names(cx.param("tags")),
         options: Some(cx.options()),
@@ -185,4 +189,13 @@ pub(super) async fn create(cx: &Context) -> Outcome {
     let id = created.grant.unwrap_or_default().id;
     let next = if cx.may("read") { record_url(cx, "grant", &id) } else { cx.url("/ui/access/grant/new", &[]) };
     Ok(written(next, &format!("Created grant {id}."), created.position.as_ref()))
+}
+
+/// Returns the start of a new grant. A mistyped date must not give access at once.
+fn start(cx: &Context) -> Result<Option<Timestamp>, Error> {
+    let start = times::field(cx, "start")?.map(|span| span.start);
+    if start.is_some_and(|start| start < cx.service.wall_time().minus_ms(START_AGE_MAX_MS)) {
+        return Err(error::invalid("start", "it is in the past: give a later time, or none to start now"));
+    }
+    Ok(start)
 }

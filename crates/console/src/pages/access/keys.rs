@@ -65,5 +65,10 @@ async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Err
             }
         }
     };
-    Ok(Ok(ui::table(TITLE, &["Key", "Limited to role", "Created", "Last used", "Expires"], &rows)))
+    Ok(Ok(html! {
+        (ui::table(TITLE, &["Key", "Limited to role", "Created", "Last used", "Expires"], &rows))
+        p.muted.small {
+            "Its rights over tenants are grants in the tenant " code { "system" } ". To revoke a key, run " code { "portcullis key revoke KEY" } "."
+        }
+    }))
 }

@@ -45,11 +45,12 @@ async fn read(cx: &Context, page_size: u32, page_token: &str) -> Result<v1::List
     .await
 }
 
-/// Returns the locks that name `target`, one of its usersets or one of its `groups`. The default page holds all locks of a tenant.
-pub(super) async fn on(cx: &Context, target: &str, groups: &[String]) -> Result<Vec<v1::Lock>, Error> {
+/// Returns the locks that name `target`, one of its usersets, or one of the groups and ancestors in `covering`. The default page holds
+/// all locks of a tenant.
+pub(super) async fn on(cx: &Context, target: &str, covering: &[String]) -> Result<Vec<v1::Lock>, Error> {
     let mut locks = read(cx, 0, "").await?.locks;
     locks.retain(|lock| {
-        lock.target == target || lock.target.split('#').next() == Some(target) || groups.contains(&lock.target)
+        lock.target == target || lock.target.split('#').next() == Some(target) || covering.contains(&lock.target)
     });
     Ok(locks)
 }
@@ -121,7 +122,7 @@ fn effect(target: &Subject) -> Markup {
             "Every check by a direct or nested member of " (ui::id(&name)) " is denied. "
         } @else {
             "Every check by " (ui::id(&name)) ", on it and on its descendants is denied. "
-            "If it is a group, its members keep their other access: to lock them out, lock " (ui::id(&format!("{name}#member"))) ". "
+            "If it is a group, its members keep their access, also what the group gives them: to lock them out, lock " (ui::id(&format!("{name}#member"))) ". "
         }
         "The grants and relationships below stay stored."
     }

@@ -44,7 +44,10 @@ pub(super) async fn cards(cx: &Context, subject: &Subject, has_actions: bool) ->
 }
 
 pub(super) fn nothing() -> Markup {
-    ui::empty("No grants or relationships", "Nothing live names this subject or resource. Check its type and spelling.")
+    ui::empty(
+        "No grants or relationships",
+        "Nothing live in this tenant names it directly. If you expected something, check its type and spelling.",
+    )
 }
 
 async fn grant_card(

@@ -12,6 +12,7 @@ use crate::{Context, Outcome, Page, ui};
 
 /// The number of names that a search shows.
 const NAMES_MAX: u32 = 100;
+const ANCESTORS_SHOWN: usize = 10;
 
 pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
     let Ok(subject) = name.parse::<Subject>() else {
@@ -21,11 +22,12 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
         return Ok(Page::new("Access", body).back("Grants", cx.url(GRANTS, &[])).into());
     };
     let is_object = matches!(subject, Subject::Object(_));
-    let (groups, as_subject) = match &subject {
+    let (covering, as_subject) = match &subject {
         Subject::Object(object) => {
             let groups = groups(cx, object).await?;
-            let cards = Box::pin(as_subject(cx, object, &groups)).await?;
-            (groups.names, cards)
+            let cards =
+                html! { (Box::pin(as_subject(cx, object, &groups)).await?) (inheritance(cx, name, &groups.ancestors)) };
+            ([groups.names, groups.ancestors].concat(), cards)
         }
         Subject::Userset { .. } | Subject::Wildcard(_) => (Vec::new(), Markup::default()),
     };
@@ -37,7 +39,7 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
     let body = html! {
         div.stack {
             (search_field(cx, name))
-            (restricted(cx, name, &groups).await?)
+            (restricted(cx, name, &covering).await?)
             (as_subject)
             (related.unwrap_or_else(related::nothing))
             (similar.unwrap_or_default())
@@ -56,17 +58,17 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
     Ok(Page::new(name, body).back("Access", cx.url(GRANTS, &[])).actions(actions).into())
 }
 
-/// Returns the notices about the locks and the deactivation that apply to a name, itself or through its groups.
+/// Returns the notices about the locks and the deactivation that apply to a name, itself or through its groups and ancestors.
 pub(in crate::pages) async fn restrictions(cx: &Context, name: &str) -> Result<Markup, Error> {
-    let groups = match name.parse::<Object>() {
-        Ok(object) => groups(cx, &object).await?.names,
+    let covering = match name.parse::<Object>() {
+        Ok(object) => groups(cx, &object).await.map(|found| [found.names, found.ancestors].concat())?,
         Err(_) => Vec::new(),
     };
-    restricted(cx, name, &groups).await
+    restricted(cx, name, &covering).await
 }
 
-async fn restricted(cx: &Context, name: &str, groups: &[String]) -> Result<Markup, Error> {
-    let locks = locks::on(cx, name, groups).await?;
+async fn restricted(cx: &Context, name: &str, covering: &[String]) -> Result<Markup, Error> {
+    let locks = locks::on(cx, name, covering).await?;
     let deactivation = if name.parse::<Object>().is_ok() { offboard::deactivation(cx, name).await? } else { None };
     Ok(html! {
         @for lock in &locks { (locks::notice(cx, lock)) }
@@ -99,6 +101,21 @@ async fn as_subject(cx: &Context, who: &Object, groups: &Groups) -> Result<Marku
         (Box::pin(keys::card(cx, &who.to_string(), is_subject)).await)
         @if !groups.grants.is_empty() { (ui::card("Grants of its groups", &inherited)) }
     })
+}
+
+/// Says that the grants on a resource are not all that apply to it.
+fn inheritance(cx: &Context, name: &str, ancestors: &[String]) -> Markup {
+    let report = cx.url("/ui/audit/reports", &[("report", "resource"), ("about", name)]);
+    html! {
+        @if !ancestors.is_empty() {
+            p.muted {
+                "It may also inherit access from "
+                @for (index, ancestor) in ancestors.iter().take(ANCESTORS_SHOWN).enumerate() { @if index > 0 { ", " } (name_link(cx, ancestor)) }
+                @if ancestors.len() > ANCESTORS_SHOWN { " and others" } ". "
+                @if cx.may("check") { a href=(report) { "See everybody with access" } "." }
+            }
+        }
+    }
 }
 
 async fn open_requests(cx: &Context, who: &Object) -> Result<Option<Markup>, Error> {

@@ -34,7 +34,11 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     let shown = page(cx, "page", PAGE_SIZE)?;
     let open: Vec<&str> =
         matching.iter().filter(|entry| entry.is_open()).map(|entry| entry.grant.id.as_str()).collect();
-    let may_decide = awaits_caller && cx.may("review") && !open.is_empty();
+    // Kept grants have their own view, because they can be revoked but not kept again.
+    let is_of_kept = cx.param("show") == "kept";
+    let is_selectable =
+        |entry: &Entry<'_>| if is_of_kept { entry.is_live() && !entry.row.is_own } else { entry.is_open() };
+    let may_decide = awaits_caller && cx.may("review") && matching.iter().any(is_selectable);
     let own = rows.iter().filter(|row| row.is_own && row.is_undecided).count();
     let summary = ui::facts(&[
         ("State", reviews::state(&review)),
@@ -44,8 +48,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         ("Undecided when due", html! { @if review.unanswered() == Fate::Revoke { "Revoked" } @else { "Kept" } }),
         ("Reviewers", ui::ids(&review.reviewers)),
     ]);
-    let table =
-        html! { @for entry in matching.iter().skip(shown.start).take(shown.len()) { (row(entry, may_decide)) } };
+    let table = html! { @for entry in matching.iter().skip(shown.start).take(shown.len()) { (row(entry, may_decide && is_selectable(entry))) } };
     let list = html! {
         (kept_fields(cx))
         (ui::hidden(MATCHING, &digest(&open)))
@@ -56,12 +59,14 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         @if may_decide {
             (ui::field("Comment", "reason", "").rows(1).placeholder("Optional"))
             div.row.decide {
-                button.primary name="decision" value="keep" { "Keep selected" }
+                @if !is_of_kept { button.primary name="decision" value="keep" { "Keep selected" } }
                 button.destructive name="decision" value="revoke" { "Revoke selected" }
             }
-            div.row.decide {
-                button name="decision" value="keep-all" { "Keep all " (open.len()) " that match" }
-                button.destructive name="decision" value="revoke-all" { "Revoke all " (open.len()) " that match" }
+            @if !is_of_kept {
+                div.row.decide {
+                    button name="decision" value="keep-all" { "Keep all " (open.len()) " that match" }
+                    button.destructive name="decision" value="revoke-all" { "Revoke all " (open.len()) " that match" }
+                }
             }
         }
     };
@@ -233,13 +238,13 @@ fn digest(ids: &[&str]) -> String {
     URL_SAFE_NO_PAD.encode(digest::digest(&SHA256, ids.join(" ").as_bytes()))
 }
 
-fn row(entry: &Entry<'_>, may_decide: bool) -> Markup {
+fn row(entry: &Entry<'_>, is_selectable: bool) -> Markup {
     let Entry { row, grant } = entry;
     let item = &row.item;
     html! {
         tr {
             td {
-                @if may_decide && entry.is_open() {
+                @if is_selectable {
                     label.check { input type="checkbox" name="grant" value=(grant.id); (ui::id(&grant.subject)) }
                 } @else { (ui::id(&grant.subject)) }
             }

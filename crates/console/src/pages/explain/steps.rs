@@ -122,7 +122,11 @@ fn expand(parent: &mut Vertex, steps: &[Step<'_>]) {
                 invert(&mut one);
                 parent.children.push(Vertex { edge: "except".to_owned(), ..one });
             }
-        } else if let Some(child) = member(step).or_else(|| grant(step.statement)).or_else(|| relationship(step)) {
+        } else if let Some(mut child) = member(step).or_else(|| grant(step.statement)).or_else(|| relationship(step)) {
+            // A relation that has the subject fails only if the relationship's condition does.
+            if parent.effect == Effect::Fails && matches!(step.statement, Statement::Has { .. }) {
+                child.effect = Effect::Fails;
+            }
             parent.children.push(child);
         } else if let Statement::NotAmong(subject) = step.statement {
             parent.notes.push(format!("no path to {subject}"));

@@ -4,6 +4,7 @@ use maud::html;
 use portcullis_model::Timestamp;
 use portcullis_service::error::{self, Cause};
 use portcullis_service::{Error, GrantSource, PastAccess};
+use portcullis_wire::v1::access_request::Use;
 use portcullis_wire::{v1, wire_timestamp};
 
 use super::timeline::{self, Period, name, time};
@@ -104,7 +105,7 @@ pub(super) async fn csv(cx: &Context) -> Outcome {
             steps.collect::<Vec<_>>().join("; "),
             each(|source| vec![source.grant.id.clone()]),
             each(|source| vec![download::actor(source.grant.granted_by.as_ref())]),
-            each(|source| source.requests.iter().map(|request| request.id.clone()).collect()),
+            each(|source| source.requests.iter().map(|request| request.id.clone() + emergency(request)).collect()),
             each(|source| {
                 source.requests.iter().flat_map(timeline::approvers).map(|by| download::actor(Some(by))).collect()
             }),
@@ -114,6 +115,16 @@ pub(super) async fn csv(cx: &Context) -> Outcome {
     };
     let rows = found.iter().map(cells).collect();
     download::csv_of("who-could.csv", &HEADER, rows).await
+}
+
+/// Returns the note that tells emergency access, which has no approvers, from a request that needed none.
+fn emergency(request: &v1::AccessRequest) -> &'static str {
+    match request.r#use() {
+        Use::Unspecified => "",
+        Use::ToReview => " (emergency: not reviewed)",
+        Use::Right => " (emergency: justified)",
+        Use::Wrong => " (emergency: not justified)",
+    }
 }
 
 async fn ask(cx: &Context) -> Result<Answer, Error> {

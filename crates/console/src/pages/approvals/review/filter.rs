@@ -34,6 +34,10 @@ impl Entry<'_> {
     pub(super) fn is_open(&self) -> bool {
         self.row.is_undecided && !self.row.is_own
     }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.grant.ended_at.is_none()
+    }
 }
 
 pub(super) fn fields(cx: &Context, rows: &[ReviewRow]) -> Markup {
