@@ -104,7 +104,8 @@ impl ObjectKey {
 
     /// Returns the name that [`ObjectKey::escape`] maps to this ID. A pseudonym is returned unchanged.
     pub fn unescape(&self) -> Cow<'_, str> {
-        unescaped(self.as_str()).map_or(Cow::Borrowed(self.as_str()), Cow::Owned)
+        let id = self.as_str();
+        id.bytes().any(|byte| byte == b'%').then(|| unescaped(id)).flatten().map_or(Cow::Borrowed(id), Cow::Owned)
     }
 }
 

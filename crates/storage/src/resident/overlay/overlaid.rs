@@ -2,6 +2,7 @@
 
 mod model;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use portcullis_model::{
 };
 
 use super::{GivenEdge, TenantOverlay};
+use crate::resident::names::WILDCARD;
 use crate::resident::tenant::TenantIndex;
 
 /// A tenant snapshot that uses an index's keys for the names that the index knows, so an overlay can be applied to it.
@@ -82,6 +84,11 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         }
         let offset = self.overlay.added.objects.offset_of(&name.to_string())?;
         Some(ObjectKey(self.index().objects_end() + offset))
+    }
+
+    /// Returns the name of an object that only the overlay knows.
+    fn added_name(&self, object: ObjectKey) -> Option<&Arc<str>> {
+        self.overlay.added.objects.name(object.0.checked_sub(self.index().objects_end())?)
     }
 
     fn relationship(&self, subject: NodeKey, userset: NodeKey) -> Relationship {
@@ -185,6 +192,10 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn object(&self, object: &Object) -> Option<ObjectKey> {
         self.rows.object(object).or_else(|| self.added_object(format_args!("{object}")))
+    }
+
+    fn object_with_hint(&self, object: &Object, hint: ObjectKey) -> Option<ObjectKey> {
+        self.rows.object_with_hint(object, hint).or_else(|| self.added_object(format_args!("{object}")))
     }
 
     fn prefetch<'a>(&self, objects: impl Iterator<Item = (&'a str, &'a str)>) {
@@ -361,6 +372,11 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
         self.rows.names_permission(object_type, permission) && !self.may_be_dropped(&PermissionPattern::One(named))
     }
 
+    fn object_id(&self, object: ObjectKey, object_type: &TypeName) -> Option<Cow<'_, str>> {
+        let Some(name) = self.added_name(object) else { return self.rows.object_id(object, object_type) };
+        name.strip_prefix(object_type.as_str())?.strip_prefix(':').filter(|id| *id != WILDCARD).map(Cow::Borrowed)
+    }
+
     fn relation_name(&self, relation: RelationKey) -> Arc<str> {
         let offset = relation.0.checked_sub(self.index().relations_end());
         let added = offset.and_then(|offset| self.overlay.added.relations.name(offset));
@@ -368,8 +384,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn name(&self, node: NodeKey) -> Arc<str> {
-        let offset = node.object.0.checked_sub(self.index().objects_end());
-        let added = offset.and_then(|offset| self.overlay.added.objects.name(offset));
+        let added = self.added_name(node.object);
         // The two parts are resolved separately, because either may be known only to the overlay.
         let object = added.map_or_else(|| self.rows.name(NodeKey::object(node.object)), Arc::clone);
         if node.relation == RelationKey::NONE {

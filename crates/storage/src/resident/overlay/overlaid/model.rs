@@ -78,8 +78,6 @@ impl<'a, S: IndexedSnapshot> Overlaid<'a, S> {
     }
 
     fn is_wildcard(&self, node: NodeKey) -> bool {
-        let offset = node.object.0.checked_sub(self.index().objects_end());
-        let added = offset.and_then(|offset| self.overlay.added.objects.name(offset));
-        added.map_or_else(|| self.rows.is_wildcard(node.object), |name| name.ends_with(":*"))
+        self.added_name(node.object).map_or_else(|| self.rows.is_wildcard(node.object), |name| name.ends_with(":*"))
     }
 }
