@@ -5,7 +5,7 @@
 //! resource lookups to collect their candidates.
 //!
 //! INVARIANT: a node that a climb does not reach evaluates to no in both bounds. A node that it reaches proves nothing,
-//! and is evaluated downwards as usual.
+//! unless the climb had nothing to ignore ([`Climb::is_exact`]).
 
 mod plan;
 
@@ -13,6 +13,7 @@ use std::collections::HashSet;
 
 use foldhash::fast::FixedState;
 
+use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
 use crate::key::RelationKey;
 use crate::snapshot::{NodeKey, ObjectKey, Snapshot, UNKNOWN};
@@ -33,12 +34,19 @@ pub(crate) struct Climb<'a, S> {
     checked: CheckedSubject,
     choices: &'a mut Choices,
     trials: u32,
+    is_exact: bool,
 }
 
 impl<'a, S: Snapshot> Climb<'a, S> {
     /// Creates a climb. `choices` keeps what trials have found, for later climbs from the same subject.
     pub(crate) fn new(snapshot: &'a S, checked: CheckedSubject, choices: &'a mut Choices) -> Self {
-        Self { snapshot, checked, choices, trials: 0 }
+        Self { snapshot, checked, choices, trials: 0, is_exact: false }
+    }
+
+    /// Returns whether the subject is in every node of the last result: the climb followed only unions, and certain relationships
+    /// without a qualifier, within the budget's depth.
+    pub(crate) fn is_exact(&self) -> bool {
+        self.is_exact
     }
 
     /// Returns the nodes of `goal` that may contain the subject, sorted and without duplicates.
@@ -65,19 +73,27 @@ impl<'a, S: Snapshot> Climb<'a, S> {
             self.choices.insert(key, chosen);
             Ok(chosen)
         })?;
-        let mut walk = Walk { snapshot, plan: &plan, seen: HashSet::default(), waiting: Vec::new(), found: Vec::new() };
+        let mut walk = Walk {
+            snapshot,
+            plan: &plan,
+            seen: HashSet::default(),
+            waiting: Vec::new(),
+            found: Vec::new(),
+            is_exact: plan.is_exact,
+        };
         for node in self.checked.nodes().filter(|node| node.object != UNKNOWN) {
-            walk.leave(START, node, meter)?;
+            walk.leave(START, node, 0, meter)?;
             if let Some(state) = plan.state_of(snapshot.type_of(node.object), node.relation) {
-                walk.arrive(state, node.object);
+                walk.arrive(state, node.object, 0);
             }
             if matches!(goal, Goal::Grantees) {
                 walk.found.push(node);
             }
         }
-        while let Some((state, object)) = walk.waiting.pop() {
-            walk.leave(state, NodeKey { relation: plan.states[state].relation, object }, meter)?;
+        while let Some((state, object, depth)) = walk.waiting.pop() {
+            walk.leave(state, NodeKey { relation: plan.states[state].relation, object }, depth, meter)?;
         }
+        self.is_exact = walk.is_exact;
         // The stable sort merges the runs that adjacency lists give. The key has the order of `NodeKey`, without branches.
         walk.found.sort_by_key(|node| u64::from(node.relation.0) << 32 | u64::from(node.object.0));
         walk.found.dedup();
@@ -90,12 +106,14 @@ struct Walk<'a, S> {
     snapshot: &'a S,
     plan: &'a Plan<'a>,
     seen: HashSet<(usize, ObjectKey), FixedState>,
-    waiting: Vec<(usize, ObjectKey)>,
+    /// Objects with their state, and the number of relationships between them and the subject.
+    waiting: Vec<(usize, ObjectKey, u32)>,
     found: Vec<NodeKey>,
+    is_exact: bool,
 }
 
 impl<S: Snapshot> Walk<'_, S> {
-    fn arrive(&mut self, at: usize, object: ObjectKey) {
+    fn arrive(&mut self, at: usize, object: ObjectKey, depth: u32) {
         let state = &self.plan.states[at];
         if state.object_type.is_some_and(|object_type| object_type != self.snapshot.type_of(object)) {
             return;
@@ -104,25 +122,27 @@ impl<S: Snapshot> Walk<'_, S> {
         if state.steps.is_empty() || self.seen.insert((at, object)) {
             self.found.extend(state.outputs.iter().map(|relation| NodeKey { relation: *relation, object }));
             if !state.steps.is_empty() {
-                self.waiting.push((at, object));
+                self.waiting.push((at, object, depth));
             }
         }
     }
 
     /// Takes every step of a state from `node`.
-    fn leave(&mut self, from: usize, node: NodeKey, meter: &mut Meter<'_>) -> Result<(), Error> {
+    fn leave(&mut self, from: usize, node: NodeKey, depth: u32, meter: &mut Meter<'_>) -> Result<(), Error> {
         let snapshot = self.snapshot;
         let plan = self.plan;
         for &(step, to) in &plan.states[from].steps {
             match step {
-                Step::Same => self.arrive(to, node.object),
-                Step::Member(relation) => self.follow(node, relation, to, meter)?,
-                Step::Arrow { end, relation } => self.follow(NodeKey { relation: end, ..node }, relation, to, meter)?,
+                Step::Same => self.arrive(to, node.object, depth),
+                Step::Member(relation) => self.follow(node, relation, to, depth + 1, meter)?,
+                Step::Arrow { end, relation } => {
+                    self.follow(NodeKey { relation: end, ..node }, relation, to, depth + 1, meter)?;
+                }
                 Step::Grant(permission) => {
                     for row in snapshot.grants_of(node) {
                         meter.visit()?;
                         if snapshot.holds(row.role, &permission.object_type, &permission.name).upper {
-                            self.arrive(to, row.scope);
+                            self.arrive(to, row.scope, depth + 1);
                         }
                     }
                 }
@@ -131,11 +151,19 @@ impl<S: Snapshot> Walk<'_, S> {
         Ok(())
     }
 
-    fn follow(&mut self, node: NodeKey, relation: RelationKey, to: usize, meter: &mut Meter<'_>) -> Result<(), Error> {
+    fn follow(
+        &mut self,
+        node: NodeKey,
+        relation: RelationKey,
+        to: usize,
+        depth: u32,
+        meter: &mut Meter<'_>,
+    ) -> Result<(), Error> {
         let snapshot = self.snapshot;
         for edge in snapshot.usersets_of(node, relation) {
             meter.visit()?;
-            self.arrive(to, edge.node.object);
+            self.is_exact &= edge.certainty == Bounds::YES && edge.qualifier.is_none() && depth <= meter.budget.depth;
+            self.arrive(to, edge.node.object, depth);
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use crate::budget::{Budget, Error, Meter};
 use crate::conditions::{Conditions, EvaluationContext, before};
 use crate::granted::each_grant_on;
 use crate::key::RelationKey;
+use crate::lookup::Hint;
 use crate::members::{Members, Memory};
 use crate::order::Order;
 use crate::outcome::Outcome;
@@ -30,6 +31,8 @@ pub(crate) struct Evaluator<'a, 'b, S> {
     resource: &'a Object,
     /// The key of the resource, if stored data mentions it.
     object: Option<ObjectKey>,
+    /// Whether a lookup has proved that the schema gives the permission on the resource.
+    is_proven: bool,
     checked: CheckedSubject,
     eval_context: EvaluationContext<'a>,
     side: Side<'a, 'b, S>,
@@ -127,6 +130,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             subject,
             resource,
             object: snapshot.object(resource),
+            is_proven: false,
             checked,
             eval_context,
             side: match snapshot.program() {
@@ -157,8 +161,9 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
 
     /// Switches to another resource and resets the visit budget. Cached results for the subject are kept, so the caller
     /// must keep passing the same scratch.
-    pub(crate) fn switch_resource(&mut self, resource: &'a Object, hint: ObjectKey) {
-        (self.resource, self.object) = (resource, self.snapshot.object_with_hint(resource, hint));
+    pub(crate) fn switch_resource(&mut self, resource: &'a Object, hint: Hint) {
+        (self.resource, self.object) = (resource, self.snapshot.object_with_hint(resource, hint.key));
+        self.is_proven = hint.is_proven;
         match &mut self.side {
             Side::Plain(meter) => meter.reset(),
             Side::BySchema(members) => members.meter.reset(),
@@ -261,7 +266,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         };
         let itself = itself.map(|relation| NodeKey { relation, object });
         members.switch_subject(CheckedSubject { subject: itself.or(self.checked.subject), ..self.checked });
-        let value = members.item(object, item)?;
+        let value = if self.is_proven { Value::YES } else { members.item(object, item)? };
         self.grant = members.grant.take();
         Ok(value)
     }

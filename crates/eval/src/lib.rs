@@ -64,8 +64,9 @@ pub use joined::{locked, subject_locked};
 pub use key::{RelationKey, TypeKey};
 pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
-    DependencySet, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
-    check_resources, check_subjects, missing_on_the_way, resource_candidates, subject_candidates, wildcard_exceptions,
+    DependencySet, Hint, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict,
+    check_anyone, check_resources, check_subjects, missing_on_the_way, resource_candidates, subject_candidates,
+    wildcard_exceptions,
 };
 pub use model_filter::{Allowed, ModelFilter, SubjectShape};
 pub use outcome::Outcome;

@@ -5,6 +5,9 @@
 //! follows one operand of an intersection, so the candidates are a superset of the results. The second runs an ordinary check on each candidate.
 //! Lookups and checks therefore cannot disagree, and results are produced one at a time in ID order.
 //!
+//! Under an OpenFGA model, a first phase that had nothing to ignore has proved its resources, and their checks only apply locks.
+//! Other tenants repeat the proof, because their lookups must fail wherever a check exceeds a limit.
+//!
 //! Uncertain results are omitted: those that a change not yet visible, or a possible expiry, could remove.
 
 mod dependency_set;
@@ -68,8 +71,20 @@ pub enum Verdict {
 pub struct ResourceCandidates {
     /// The candidate IDs, sorted and without duplicates.
     pub ids: IdList,
-    /// The probable key of each, which saves finding it by its name.
-    pub hints: Vec<ObjectKey>,
+    pub hints: Vec<Hint>,
+}
+
+/// What the collection of a candidate found out, which shortens its check in the same data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hint {
+    /// Its probable key, which saves finding it by its name.
+    pub(crate) key: ObjectKey,
+    /// Whether the schema gives the subject the permission on it.
+    pub(crate) is_proven: bool,
+}
+
+impl Hint {
+    const NONE: Self = Self { key: UNKNOWN, is_proven: false };
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,26 +121,29 @@ pub fn resource_candidates<S: Snapshot>(
     let permission = Permission { object_type: object_type.clone(), name: permission.clone() };
     let reach = |meter: &mut Meter<'_>| {
         let goal = Goal::Resources(item, (!has_term).then_some(&permission));
-        Climb::new(snapshot, CheckedSubject::new(snapshot, subject), &mut Choices::default()).to(goal, meter)
+        let choices = &mut Choices::default();
+        let mut climb = Climb::new(snapshot, CheckedSubject::new(snapshot, subject), choices);
+        climb.to(goal, meter).map(|nodes| (nodes, climb.is_exact()))
     };
-    let nodes = match within.map(|scope| snapshot.object(scope)) {
+    let (nodes, is_exact) = match within.map(|scope| snapshot.object(scope)) {
         None => reach(&mut Meter::new(budget))?,
-        Some(Some(scope)) => scope::candidates(snapshot, scope, &reach, budget)?,
-        Some(None) => Vec::new(),
+        Some(Some(scope)) => (scope::candidates(snapshot, scope, &|meter| Ok(reach(meter)?.0), budget)?, false),
+        Some(None) => (Vec::new(), false),
     };
+    let is_proven = is_exact && snapshot.program().is_some_and(Program::is_model);
     let mut ids = IdList::default();
     let mut hints = Vec::with_capacity(nodes.len() + 1);
     for node in nodes {
         if let Some(id) = snapshot.object_id(node.object, object_type) {
             ids.push(&id);
-            hints.push(node.object);
+            hints.push(Hint { key: node.object, is_proven });
         }
     }
     // An object may have a permission on itself even if nothing is stored about it.
     match subject {
         Subject::Object(object) | Subject::Userset { object, .. } if object.object_type == *object_type => {
             ids.push(object.key.as_str());
-            hints.push(UNKNOWN);
+            hints.push(Hint::NONE);
         }
         Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => {}
     }
@@ -134,12 +152,12 @@ pub fn resource_candidates<S: Snapshot>(
 }
 
 /// Checks each candidate in turn, each with the full budget of a check. Cached results for the subject are shared
-/// between them. `hints` are those of [`ResourceCandidates`], or empty.
+/// between them. `hints` are empty, or those of [`ResourceCandidates`] for the same query and data.
 pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
     candidates: &[ObjectId],
-    hints: &[ObjectKey],
+    hints: &[Hint],
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
@@ -163,7 +181,7 @@ fn check_each_resource<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
     candidates: &[ObjectId],
-    hints: &[ObjectKey],
+    hints: &[Hint],
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
@@ -177,7 +195,7 @@ fn check_each_resource<S: Snapshot>(
     let item = joined.item(query.permission);
     let mut verdicts = Vec::with_capacity(resources.len());
     for (index, resource) in resources.iter().enumerate() {
-        joined.switch_resource(resource, hints.get(index).copied().unwrap_or(UNKNOWN));
+        joined.switch_resource(resource, hints.get(index).copied().unwrap_or(Hint::NONE));
         let mut value = joined.value_of(&mut scratch, item, query.permission)?;
         if let Some(scope) = query.within.filter(|_| !value.is_no()) {
             value = value.and(joined.is_within(&mut scratch, scope, budget)?);

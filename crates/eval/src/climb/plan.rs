@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 use portcullis_model::Permission;
+use portcullis_schema::Mode;
 
 use crate::budget::{Error, Meter};
 use crate::key::{RelationKey, TypeKey};
@@ -89,6 +90,8 @@ type Granted<'p> = Option<&'p [(TypeKey, RelationKey)]>;
 
 pub(super) struct Plan<'p> {
     pub(super) states: Vec<State<'p>>,
+    /// Whether each step suffices for membership in its state.
+    pub(super) is_exact: bool,
     program: Option<&'p Program>,
     granted: Granted<'p>,
     items: HashMap<ItemKey, usize, FixedState>,
@@ -109,7 +112,8 @@ impl<'p> Plan<'p> {
     ) -> Result<Self, Error> {
         let items = HashMap::default();
         let arrows = HashMap::default();
-        let mut plan = Self { states: Vec::with_capacity(8), program, granted, items, arrows, waiting: Vec::new() };
+        let states = Vec::with_capacity(8);
+        let mut plan = Self { states, is_exact: true, program, granted, items, arrows, waiting: Vec::new() };
         plan.add(None, RelationKey::NONE);
         plan.aim(goal);
         while let Some((state, source)) = plan.waiting.pop() {
@@ -190,6 +194,11 @@ impl<'p> Plan<'p> {
         choose: &mut Choose<'_>,
     ) -> Result<(), Error> {
         let source = |operand: &'p Expr| (state, Source::Expr(object_type, operand));
+        self.is_exact &= match expr {
+            Expr::Nil | Expr::Computed(_) | Expr::Union(_) => true,
+            Expr::Arrow(arrow) => arrow.steps.iter().all(|(_, mode)| matches!(mode, Mode::Any)),
+            Expr::Itself | Expr::Granted(_) | Expr::Intersection(_) | Expr::Exclusion(_) => false,
+        };
         match expr {
             Expr::Nil => {}
             Expr::Itself => self.link(START, Step::Same, state),
@@ -243,6 +252,7 @@ impl<'p> Plan<'p> {
     /// Adds the state of the objects at or below the scope of a grant that may give a permission to the subject.
     fn scopes(&mut self, permission: &'p Permission) -> Option<usize> {
         self.granted?;
+        self.is_exact = false;
         let state = self.add(None, RelationKey::NONE);
         self.link(state, Step::Member(RelationKey::PARENT), state);
         for from in self.grantees().into_iter().chain([START]) {

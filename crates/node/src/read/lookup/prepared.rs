@@ -31,8 +31,8 @@ pub(super) struct Prepared {
 pub(super) struct Candidates {
     /// Their IDs, sorted.
     pub(super) ids: IdList,
-    /// The probable key of each ID, or none at all.
-    pub(super) hints: Vec<eval::ObjectKey>,
+    /// One for each ID, or none at all.
+    pub(super) hints: Vec<eval::Hint>,
     /// Whether the wildcard is a candidate too.
     pub(super) wildcard: bool,
 }

@@ -97,7 +97,7 @@ impl LookupQuery {
         &self,
         rows: Rows<'_>,
         ids: &[ObjectKey],
-        hints: &[eval::ObjectKey],
+        hints: &[eval::Hint],
         now: Clock,
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {
@@ -128,7 +128,7 @@ impl LookupQuery {
         &self,
         rows: Rows<'_>,
         ids: &[ObjectKey],
-        hints: &[eval::ObjectKey],
+        hints: &[eval::Hint],
         now: Clock,
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {

@@ -1,6 +1,6 @@
 //! Rules of stores that an ordinary tenant does not have, so that no comparison shows them.
 
-use portcullis_eval::EvaluationContext;
+use portcullis_eval::{EvaluationContext, ResourceQuery, Verdict};
 use portcullis_model::Context;
 
 use super::super::commands::stores::model_id;
@@ -30,7 +30,7 @@ fn after(script: &str) -> std::sync::Arc<View> {
     bench.store.reader().view().clone()
 }
 
-/// Decides whether `user:ann` is a viewer of `doc:a` under a model, and requires explanations and reports to agree.
+/// Decides whether `user:ann` is a viewer of `doc:a` under a model, and requires explanations, reports and lists to agree.
 fn decide(view: &View, model: usize, mut overlay: TenantOverlay, contextual: &str, context: &str) -> Option<bool> {
     let index = view.resident.tenant(&store()).unwrap();
     overlay.pin(index.model(Some(&model_id(model))).unwrap().1);
@@ -48,6 +48,11 @@ fn decide(view: &View, model: usize, mut overlay: TenantOverlay, contextual: &st
     let report = eval::permissions(snapshot, subject, resource, context, budget).unwrap();
     assert_eq!(format!("{:?}", report.permissions).contains("viewer"), outcome.bounds.lower, "{report:?}");
     assert!(report.conditional.is_empty(), "{report:?}");
+    let query =
+        ResourceQuery { subject, permission: query.permission, object_type: &resource.object_type, within: None };
+    let found = eval::resource_candidates(snapshot, query, budget).unwrap();
+    let verdicts = eval::check_resources(snapshot, query, &found.ids.to_vec(), &found.hints, context, budget).unwrap();
+    assert_eq!(verdicts.contains(&Verdict::Yes), outcome.bounds.lower, "{verdicts:?}");
     outcome.bounds.decided()
 }
 
