@@ -41,7 +41,9 @@ function enhance(root) {
     const clock = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
     // An offset can be typed back into a field. An abbreviation such as CST is ambiguous.
     const text = date.toLocaleString(undefined, { year, month: "short", day: "numeric", ...clock, timeZoneName: "shortOffset" });
-    time.textContent = text.replace(/GMT(\+0)?$/, "UTC");
+    // A line must not break at the sign of an offset.
+    const [, before, zone] = text.replace(/GMT(\+0)?$/, "UTC").match(/^(.*?)(\S*)$/s);
+    time.replaceChildren(before, Object.assign(document.createElement("span"), { className: "nowrap", textContent: zone }));
     time.title = time.hasAttribute("data-countdown") ? time.textContent : time.dateTime;
   }
   tick();
