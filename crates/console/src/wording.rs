@@ -87,6 +87,8 @@ pub(crate) fn short_history(begins: Timestamp) -> String {
 /// Replaces flags with the labels of fields, and drops a remedy that needs the command line.
 pub(crate) fn reworded(text: &str) -> String {
     let text = text.replace("as by `portcullis id escape`", "as in a URL");
+    let text = text
+        .replace("0 s 0 ns is not a positive duration: give at least one millisecond", "it must be longer than zero");
     let mut result = String::new();
     // Where the last remedy began. Text in backticks is the user's, and begins none.
     let mut remedy = None;

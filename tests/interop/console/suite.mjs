@@ -9,7 +9,7 @@ import { complaints, inspect, launch, newPage } from './browser.mjs';
 import { startCluster, startProvider } from './cluster.mjs';
 
 const [binary, ...chosen] = process.argv.slice(2);
-const PARTS = ['requests', 'pages', 'jobs', 'sessions'];
+const PARTS = ['requests', 'pages', 'jobs', 'details', 'sessions'];
 
 await suite(async () => {
   const provider = await startProvider();

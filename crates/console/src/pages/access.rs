@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::{Context, Outcome, Page, Reply, Route, ui};
 pub(crate) use entitlement_form::setting_label;
+pub(super) use grants::table as grant_table;
 pub(super) use related::relationship_table;
 pub(super) use roles::changed_meanwhile;
 pub(super) use search::{groups, restrictions};

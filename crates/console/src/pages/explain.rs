@@ -2,6 +2,7 @@
 
 mod graph;
 mod missing;
+mod nearby;
 mod steps;
 mod timeline;
 mod who;
@@ -41,8 +42,9 @@ async fn show(cx: &Context) -> Outcome {
         let hint = "You get the decision, and the path that allows it or everything that was tried.";
         return Ok(page(cx, &form, &ui::empty("Enter a subject, a permission and a resource", hint)).into());
     }
+    let nearby = Box::pin(nearby::grants(cx, &item)).await;
     match explain(cx, item.clone()).await {
-        Ok(found) => Ok(Reply::Guarded(found.map(|found| page(cx, &form, &result(cx, &item, &found))))),
+        Ok(found) => Ok(Reply::Guarded(found.map(|found| page(cx, &form, &result(cx, &item, &found, &nearby))))),
         Err(error) => beside_form(error, |problem| page(cx, &form, problem)),
     }
 }
@@ -82,7 +84,7 @@ fn page(cx: &Context, form: &Markup, body: &Markup) -> Page {
         .lead("See why access is allowed or denied, now or in the past.")
 }
 
-fn result(cx: &Context, item: &v1::CheckItem, explained: &Explained) -> Markup {
+fn result(cx: &Context, item: &v1::CheckItem, explained: &Explained, nearby: &[v1::Grant]) -> Markup {
     let found = &explained.response;
     let evaluation = found.evaluation.clone().unwrap_or_default();
     let is_past = evaluation.as_of.is_some();
@@ -119,7 +121,7 @@ fn result(cx: &Context, item: &v1::CheckItem, explained: &Explained) -> Markup {
         }
         p.small { "Decided by node " (evaluation.node) " at revision " (evaluation.position.unwrap_or_default().revision) "." }
     };
-    html! { (ui::notice(tone, &verdict)) (reasons(cx, item, explained)) }
+    html! { (ui::notice(tone, &verdict)) (reasons(cx, item, explained)) (nearby::card(cx, nearby, explained)) }
 }
 
 pub(super) fn verdict(decision: Decision) -> (Tone, &'static str) {

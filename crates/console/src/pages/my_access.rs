@@ -4,7 +4,7 @@ mod current;
 mod request;
 
 use maud::{Markup, html};
-use portcullis_service::{Error, RequestOrder};
+use portcullis_service::{Error, Obstacle, RequestOrder};
 use portcullis_wire::v1;
 
 use super::approvals::card;
@@ -12,9 +12,13 @@ use super::parameters::page;
 use crate::ui::{self, Tone};
 use crate::{Context, HOME, Outcome, Page, Route};
 
-pub(super) use current::{controls, period, status};
+pub(super) use current::{controls, period, present_end, status};
 
 const HISTORY: &str = "/ui/requests";
+/// The number of cancelled requests, newest first, among which the overview looks for those that an entitlement's change cancelled.
+const CANCELLED_MAX: u32 = 5;
+/// How long the overview mentions such a request.
+const CANCELLED_SHOWN_S: i64 = 86_400;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get(HOME, |cx| Box::pin(overview(cx))),
@@ -28,9 +32,11 @@ pub(super) const ROUTES: &[Route] = &[
 async fn overview(cx: &Context) -> Outcome {
     let (current, inherited) = (current::direct(cx).await?, current::through_groups(cx).await?);
     let pending = requests(cx, v1::access_request::State::Pending, "pending").await?;
+    let cancelled = Box::pin(cancelled(cx)).await?;
     let offered = request::eligible(cx, ui::PAGE_SIZE, cx.param("offers")).await?;
     let body = html! {
         div #current.stack data-live {
+            (cancelled)
             (current)
             @if let Some(pending) = pending { (ui::card("Waiting for approval", &pending)) }
             (inherited)
@@ -38,7 +44,8 @@ async fn overview(cx: &Context) -> Outcome {
         section.stack {
             h2 { "Request access" }
             @if offered.entitlements.is_empty() {
-                (ui::empty("There is nothing that you may request", "An administrator makes you eligible with an entitlement."))
+                @let hint = format!("Check that `{}` is the right tenant. An administrator makes you eligible with an entitlement.", cx.tenant);
+                (ui::empty("There is nothing that you may request", &hint))
             } @else {
                 div.grid { @for entitlement in &offered.entitlements { (offer(cx, entitlement)) } }
             }
@@ -47,6 +54,29 @@ async fn overview(cx: &Context) -> Outcome {
     };
     let page = Page::new("My access", body).lead("What you hold now, and what you may request.");
     Ok(page.actions(html! { a.button href=(cx.url(HISTORY, &[])) { "All my requests" } }).into())
+}
+
+/// Returns a notice for each request that stopped waiting without anybody having decided or cancelled it.
+async fn cancelled(cx: &Context) -> Result<Markup, Error> {
+    let message = v1::ListAccessRequestsRequest {
+        tenant: cx.tenant.clone(),
+        mine: true,
+        state: v1::access_request::State::Cancelled.into(),
+        page_size: CANCELLED_MAX,
+        ..Default::default()
+    };
+    let found = cx.service.list_requests_by_age(cx.request(message), None, RequestOrder::NewestFirst, 0).await?;
+    let since_s = cx.service.wall_time().0 / 1_000 - CANCELLED_SHOWN_S;
+    let outdated = found.requests.iter().filter(|one| matches!(one.obstacle, Some(Obstacle::EntitlementChanged)));
+    let recent = outdated.map(|one| &one.request).filter(|one| one.closed_at.is_some_and(|at| at.seconds > since_s));
+    Ok(html! {
+        @for request in recent {
+            (ui::notice(Tone::Info, &html! {
+                a href=(card::url(cx, &request.id)) { "Your request" } " for " (request.role) " on " (ui::id(&request.scope))
+                " was cancelled at " (ui::time(request.closed_at.as_ref())) ", because its entitlement was changed or deleted."
+            }))
+        }
+    })
 }
 
 async fn history(cx: &Context) -> Outcome {

@@ -67,7 +67,7 @@ pub(super) fn is_live(grant: &v1::Grant) -> bool {
     matches!(grant.state(), State::Scheduled | State::Active | State::Suspended | State::Dormant)
 }
 
-pub(super) fn table(cx: &Context, label: &str, grants: &[v1::Grant], has_actions: bool) -> Markup {
+pub(in crate::pages) fn table(cx: &Context, label: &str, grants: &[v1::Grant], has_actions: bool) -> Markup {
     let rows = html! {
         @for grant in grants {
             tr {

@@ -31,7 +31,7 @@ pub(super) async fn card(cx: &Context, subject: &str, is_subject: bool) -> Marku
     }
 }
 
-/// Returns the table of the valid keys, or else why there is none.
+/// Returns the valid keys and the rights over tenants, or else why there are none.
 async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Error> {
     // Asking for the list without the right would be recorded as a refused call.
     if !cx.session.verify(&cx.visit, "system").await?.rights.contains(&"read") {
@@ -49,8 +49,10 @@ async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Err
             break;
         }
     }
+    let rights = rights(cx, subject).await?;
     if keys.is_empty() {
-        return Ok(Err(html! { p.muted { "None." } }));
+        let none = html! { p.muted { "None." } };
+        return Ok(rights.map(|rights| html! { (none) (rights) }).ok_or(none));
     }
     let or =
         |time: Option<_>, text: &str| html! { @if time.is_some() { (ui::time(time)) } @else { span.muted { (text) } } };
@@ -60,15 +62,41 @@ async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Err
                 td { (ui::id(&key.id)) span.muted.small { " secret " (key.secret) } }
                 td { @if key.role == UNLIMITED { span.muted { "Not limited" } } @else { (key.role) } }
                 td { (ui::time(key.created_at.as_ref())) }
-                td { (or(key.last_used_at.as_ref(), "Not known")) }
+                // Uses are rounded down, which can put the first one before the key's creation.
+                @let used = key.last_used_at.as_ref().map(|used| key.created_at.as_ref().filter(|made| made.seconds > used.seconds).unwrap_or(used));
+                td { (or(used, "Not known")) }
                 td { (or(key.expires.as_ref(), "Never")) }
             }
         }
     };
     Ok(Ok(html! {
         (ui::table(TITLE, &["Key", "Limited to role", "Created", "Last used", "Expires"], &rows))
-        p.muted.small {
-            "Its rights over tenants are grants in the tenant " code { "system" } ". To revoke a key, run " code { "portcullis key revoke KEY" } "."
-        }
+        p.muted.small { "The last use is rounded down to the minute. To revoke a key, run " code { "portcullis key revoke KEY" } "." }
+        (rights.unwrap_or_default())
     }))
+}
+
+/// Names the subject's own grants in `system`, unless it has none or the page is of that tenant.
+async fn rights(cx: &Context, subject: &str) -> Result<Option<Markup>, Error> {
+    if cx.tenant == "system" {
+        return Ok(None);
+    }
+    let message = v1::ListGrantsRequest {
+        tenant: "system".to_owned(),
+        filter: Some(v1::GrantFilter { subject: subject.to_owned(), ..Default::default() }),
+        active_only: true,
+        page_size: ui::PAGE_SIZE,
+        ..Default::default()
+    };
+    let found = Box::pin(cx.service.list_grants(cx.request(message))).await?;
+    let text = html! {
+        "Its rights over tenants: "
+        @for (index, grant) in found.grants.iter().enumerate() {
+            @if index > 0 { ", " } (grant.role) " on " (ui::id(&grant.scope))
+            @if grant.state() != v1::grant::State::Active { " " (ui::grant_state(grant)) }
+        }
+        @if !found.next_page_token.is_empty() { " and others" } ". "
+        a href=(cx.visit.url("/ui/access", &[("q", subject), ("tenant", "system")])) { "See its page in the tenant system" } "."
+    };
+    Ok((!found.grants.is_empty()).then(|| ui::notice(ui::Tone::Info, &text)))
 }

@@ -122,7 +122,9 @@ fn effect(target: &Subject) -> Markup {
             "Every check by a direct or nested member of " (ui::id(&name)) " is denied. "
         } @else {
             "Every check by " (ui::id(&name)) ", on it and on its descendants is denied. "
-            "If it is a group, its members keep their access, also what the group gives them: to lock them out, lock " (ui::id(&format!("{name}#member"))) ". "
+            @if !name.starts_with("user:") {
+                "If it is a group, its members keep their access, also what the group gives them: to lock them out, lock " (ui::id(&format!("{name}#member"))) ". "
+            }
         }
         "The grants and relationships below stay stored."
     }

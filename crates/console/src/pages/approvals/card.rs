@@ -6,6 +6,7 @@ use portcullis_wire::v1::access_request::{State, Use};
 use portcullis_wire::v1::{self, AccessRequest};
 
 use super::{DECIDE, INBOX, REQUEST, WITHDRAW};
+use crate::pages::my_access;
 use crate::ui::{self, Tone};
 use crate::{Context, HOME};
 
@@ -47,11 +48,13 @@ pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Markup {
 pub(super) async fn render(cx: &Context, standing: &RequestStanding, controls: &Markup) -> Result<Markup, Error> {
     let request = &standing.request;
     let risk = risk(cx, &request.beneficiary).await?;
+    let present_end = my_access::present_end(cx, request).await;
     let is_pending = request.state() == State::Pending && !standing.obstacle.is_some_and(Obstacle::is_final);
     let is_for_self =
         request.requested_by.as_ref().is_some_and(|by| by.caller == request.beneficiary && by.on_behalf_of.is_empty());
     let facts = ui::facts(&[
         ("Duration", html! { strong { (ui::duration(request.duration.as_ref())) } }),
+        ("Ends unless renewed", ui::time(present_end.as_ref())),
         ("Longest without a new review", html! { (ui::duration(request.max_total.as_ref())) }),
         (
             "Ticket",

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use maud::{Markup, html};
 use portcullis_model::limit;
-use portcullis_service::{Code, Error, ReviewSheet, error};
+use portcullis_service::{Code, Error, ReviewSheet};
 use portcullis_wire::v1::{self, Fate};
 use ring::digest::{self, SHA256};
 
@@ -101,7 +101,7 @@ pub(super) async fn decide(cx: &Context) -> Outcome {
         return Ok(Reply::Redirect(url(cx), Tone::Info, text.to_owned()));
     }
     if grants.is_empty() {
-        return Err(error::invalid("grant", "nothing is selected: select at least one grant"));
+        return Err(Error::without_reason(Code::InvalidArgument, "select at least one grant"));
     }
     if fate == Fate::Revoke && cx.param("confirmed").is_empty() {
         return Box::pin(confirmation(cx, &grants, is_all)).await;

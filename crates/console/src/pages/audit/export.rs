@@ -32,22 +32,28 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         }
         Err(error) => return failed(cx, &Markup::default(), error),
     };
-    let fields = html! {
-        (ui::field("First record", "from", "").placeholder("0"))
-        (ui::field("Stop before", "to", "").placeholder("the end"))
-        (ui::field("Contents", "records", "").options(&[("", "Summaries"), ("yes", "With values before and after")]))
-        button.primary { "Download" }
-    };
     let export = html! {
         p { "The export covers all tenants. Anyone with the public key can verify it offline:" }
         pre.code.wrapped { "portcullis audit verify audit.jsonl --key '" (head.public_key) "'" }
-        (ui::search(cx, "/ui/audit/export.jsonl", &fields))
+        (form(cx))
+        p.muted.small { "With summaries only, that command says that the export omits the records. It still verifies every summary." }
     };
     let signed = html! {
         p { "Keep this head and the key outside the cluster, to prove later that the first " (head.tree_size) " records have not changed." }
         pre.code.wrapped { (head.checkpoint) }
     };
     Ok(page(cx, &html! { (ui::card("Verifiable export", &export)) (ui::card("Signed head", &signed)) }).into())
+}
+
+fn form(cx: &Context) -> Markup {
+    let contents = [("", "Summaries"), ("yes", "With values before and after")];
+    let fields = html! {
+        (ui::field("First record", "from", cx.param("from")).placeholder("0"))
+        (ui::field("Stop before", "to", cx.param("to")).placeholder("the end"))
+        (ui::field("Contents", "records", cx.param("records")).options(&contents))
+        button.primary { "Download" }
+    };
+    ui::search(cx, "/ui/audit/export.jsonl", &fields)
 }
 
 /// Returns the page for an auditor of one tenant.
@@ -62,6 +68,12 @@ fn of_tenant(cx: &Context) -> Page {
 
 pub(super) async fn download(cx: &Context) -> Outcome {
     let range = (number(cx, "from")?.unwrap_or_default(), number(cx, "to")?);
+    let size = head(cx).await?.tree_size;
+    if range.0 > size || range.1 > Some(size) {
+        let field = if range.0 > size { "First record" } else { "Stop before" };
+        let problem = format!("the log has {size} records, numbered from 0: give a lower number as “{field}”");
+        return failed(cx, &form(cx), Error::without_reason(Code::InvalidArgument, problem));
+    }
     let with_records = !cx.param("records").is_empty();
     let (chunks, received) = mpsc::channel(1);
     let mut io =

@@ -36,7 +36,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         ("Revision", html! { (leaf.revision) }),
         ("Repeats revision", html! { @if let Some(revision) = leaf.repeats { (revision) } }),
         ("Reason", html! { (leaf.reason.as_deref().unwrap_or_default()) }),
-        ("Refusal", html! { (text(&json["refusal"])) }),
+        ("Refusal", html! { (refusal(&json["refusal"])) }),
     ]);
     let caveat = match record.verification() {
         Verification::Erased => "An erasure has modified this record, so it no longer matches its leaf.",
@@ -85,6 +85,37 @@ fn change(ordinal: usize, change: &Value, has_before: bool) -> Markup {
         @if !fields.is_empty() { (ui::table(&title, &["Field", "Before", "After"], &rows)) }
     };
     ui::card(&title, &body)
+}
+
+/// Words a stored refusal: the name of its innermost variant, and that variant's values.
+fn refusal(mut value: &Value) -> String {
+    let mut name = "";
+    while let Some((key, inner)) = value.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next())
+        && key.starts_with(char::is_uppercase)
+    {
+        (name, value) = (key.as_str(), inner);
+    }
+    let values = match value {
+        Value::Object(fields) => {
+            let field = |(name, value): (&String, &Value)| format!("{} {}", words(name), text(value));
+            fields.iter().map(field).collect::<Vec<_>>().join(", ")
+        }
+        other => text(other),
+    };
+    if name.is_empty() { values } else { format!("{}: {values}", words(name)) }
+}
+
+/// Splits a name in camel case.
+fn words(name: &str) -> String {
+    let mut words = String::new();
+    for letter in name.chars() {
+        if letter.is_uppercase() && !words.is_empty() {
+            words.extend([' ', letter.to_ascii_lowercase()]);
+        } else {
+            words.push(letter);
+        }
+    }
+    words
 }
 
 fn text(value: &Value) -> String {

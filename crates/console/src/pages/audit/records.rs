@@ -82,7 +82,9 @@ fn period(cx: &Context) -> Result<(Option<Timestamp>, Option<Timestamp>), Error>
     if since.zip(until).is_some_and(|(since, until)| since > until.last()) {
         return Err(error::invalid("until", "the end is before the start: swap them"));
     }
-    Ok((since, until.map(|span| span.end)))
+    // Rows show whole seconds, and a time that is copied from one must include it.
+    let is_second = |span: times::Span| span.start == span.end && span.end.0 % 1_000 == 0;
+    Ok((since, until.map(|span| if is_second(span) { span.end.plus_ms(1_000) } else { span.end })))
 }
 
 pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::AuditRecord, Error> {
@@ -198,12 +200,12 @@ fn row(cx: &Context, leaf: &Leaf) -> Markup {
     let more = leaf.changed.saturating_sub(leaf.changes.len().min(CHANGES_SHOWN) as u64);
     html! {
         tr {
-            td.nowrap { (time(leaf)) }
+            td { (time(leaf)) }
             td { (actor(leaf)) }
             td {
                 (leaf.command)
                 @if leaf.refused { " " (ui::badge(Tone::Bad, "Refused")) }
-                @if leaf.tenant != cx.tenant { div.muted.small { "in " (leaf.tenant) } }
+                @if leaf.tenant != cx.tenant { div.muted.small { "recorded in " (leaf.tenant) } }
             }
             td.prose {
                 @for change in leaf.changes.iter().take(CHANGES_SHOWN) { div { (ui::with_times(change)) } }

@@ -88,7 +88,7 @@ impl Findings<'_> {
 
     fn grant(&self, scopes: &[String]) -> Markup {
         html! {
-            "A grant of "
+            "An active grant of "
             @for (index, role) in self.roles.iter().take(ROLES_SHOWN).enumerate() {
                 @if index > 0 { " or " }
                 (record_link(self.cx, "role", role.as_str()))

@@ -72,7 +72,7 @@ fn tried_grants(steps: &[Step<'_>]) -> Option<Vertex> {
         // With a schema, the steps do not list the subject's groups.
         Statement::Holders(names) => Some(format!("to {} or any group of the subject", names.join(", "))),
         Statement::Scopes(names) => Some(format!("on {}", names.join(", "))),
-        Statement::NoGrant => Some("there is none".to_owned()),
+        Statement::NoGrant => Some("none is active".to_owned()),
         _ => None,
     };
     let notes: Vec<String> = statements(steps).filter_map(note).collect();

@@ -38,7 +38,11 @@ pub(super) fn draw<'a>(cx: &Context, subjects: impl Iterator<Item = &'a [PastAcc
                     ul { @for one in intervals { li { (describe(cx, one, period)) } } }
                 }
             }
-            p.muted.small { "An amber bar depends on a caveat. Where several paths gave access at once, one is shown." }
+            p.muted.small {
+                "An amber bar depends on a caveat. Where several paths gave access at once, one is shown, here and in the CSV file. "
+                "Emergency access can therefore be hidden behind another path"
+                @if cx.may("audit") { ": see the " a href=(cx.url("/ui/audit/alerts", &[])) { "alerts" } } "."
+            }
         }
     }
 }
@@ -89,7 +93,7 @@ fn describe(cx: &Context, access: &PastAccess, period: Period) -> Markup {
             }
         }
         @for source in &access.grants { (origin(cx, source)) }
-        pre.code tabindex="0" { @for step in &one.steps { (ui::with_times(step)) "\n" } @if one.truncated { "…" } }
+        pre.code.wrapped { @for step in &one.steps { (ui::with_times(step)) "\n" } @if one.truncated { "…" } }
     }
 }
 

@@ -166,12 +166,28 @@ pub(crate) async fn period(cx: &Context, request: &v1::AccessRequest) -> Option<
     let message = v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
     // The write that this describes has succeeded, so a failure only shortens its message.
     let grant = Box::pin(cx.service.grant_of_request(cx.request(message))).await.ok()??;
-    let until = format!("until {}", ui::time_text(Some(&grant.ended_at.or(ui::grant_end(&grant))?)));
-    let is_scheduled = grant.state() == v1::grant::State::Scheduled;
-    Some(if is_scheduled { format!("from {} {until}", ui::time_text(grant.start.as_ref())) } else { until })
+    let end = grant.ended_at.or(ui::grant_end(&grant))?;
+    let until = format!("until {}", ui::time_text(Some(&end)));
+    let approved_s = (cx.service.wall_time().0 / 1_000).saturating_add(request.duration?.seconds);
+    Some(if grant.state() == v1::grant::State::Scheduled {
+        format!("from {} {until}", ui::time_text(grant.start.as_ref()))
+    } else if grant.id != request.id && end.seconds > approved_s.saturating_add(SLACK_S) {
+        format!("{until}, as before, because a renewal counts from now and never shortens access")
+    } else {
+        until
+    })
 }
 
-/// Reads a grant for a message about a write, which must not fail because of it.
+/// Returns when the grant that a pending request would renew ends, if the user may read it.
+pub(crate) async fn present_end(cx: &Context, request: &v1::AccessRequest) -> Option<portcullis_wire::Timestamp> {
+    let is_renewal = request.state() == v1::access_request::State::Pending && !request.renews.is_empty();
+    if !is_renewal || !cx.may("read") && request.beneficiary != cx.subject {
+        return None;
+    }
+    grant(cx, &request.renews).await.filter(|grant| grant.ended_at.is_none()).as_ref().and_then(ui::grant_end)
+}
+
+/// Reads a grant for a remark, whose page or write must not fail because of it.
 async fn grant(cx: &Context, id: &str) -> Option<v1::Grant> {
     let message = v1::GetGrantRequest { tenant: cx.tenant.clone(), id: id.to_owned(), consistency: None };
     Box::pin(cx.service.get_grant(cx.request(message))).await.ok()?.grant
