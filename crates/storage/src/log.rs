@@ -8,9 +8,12 @@
 //! last acknowledged position and vote are therefore kept in a separate file, [`acked`], and a log that does not reach
 //! them fails to open.
 //!
-//! INVARIANT: the batch is synced, then `ACKED` is synced, then the write is acknowledged. Before a batch that
-//! truncates the log, `ACKED` is lowered. So after a crash at any point, and barring corruption, the log reaches at
-//! least the position in `ACKED`, which is at least the last acknowledged position.
+//! INVARIANT: a batch is synced before it is acknowledged, and before `ACKED` names any of it. Before a batch that
+//! truncates the log, `ACKED` is lowered. So after a crash at any point, and barring corruption, the log has everything
+//! that was acknowledged, and reaches at least the position in `ACKED`.
+//!
+//! Votes, truncations and purges are in `ACKED` before they are acknowledged. Appends follow after a short delay, or
+//! when the log is closed, so that they wait for only one sync.
 
 mod acked;
 mod identity;

@@ -4,6 +4,9 @@
 //! log why. In the latter case it is removed permanently, as an operator would do, and replaced by a node with a new
 //! ID. Only one node is corrupted until it has been replaced, so a majority is always intact.
 //!
+//! A node is killed before a flip, and shut down before a truncation: after a crash, it cannot notice the loss of the
+//! entries that it acknowledged last, and the guarantee assumes that they survive.
+//!
 //! Clients know only the initial nodes. A majority of those must remain or the workload would stop, so later faults
 //! target the newest node instead.
 
@@ -26,7 +29,7 @@ use crate::cluster::membership::{let_go, promote};
 use crate::injector::FaultContext;
 use crate::schedule::{Chooser, Target};
 
-/// The timeout for a corrupted node to serve reads or refuse to start.
+/// The timeout for a node to shut down, and for a corrupted one to serve reads or refuse to start.
 const DECIDE_PATIENCE: Duration = Duration::from_mins(1);
 /// How long a node that serves reads is still monitored.
 const WATCHED: Duration = Duration::from_secs(4);
@@ -101,6 +104,8 @@ struct Spoiling {
 }
 
 enum Stage {
+    /// The node was stopped, or asked to shut down.
+    Stopping { since: Instant },
     /// The node was restarted with a corrupted file.
     Deciding { since: Instant, ready: JoinSet<()> },
     /// The node serves reads.
@@ -124,22 +129,27 @@ impl Injection for Spoiling {
             self.stage = Stage::Over(Some("the node was not running".to_owned()));
             return Ok(());
         }
-        field.cluster.kill(node)?;
+        match self.damage {
+            Damage::Flip => field.cluster.kill(node)?,
+            Damage::CutTail | Damage::Cut => field.cluster.terminate(node)?,
+        }
         field.observer.forget(node);
-        let description = spoil(field.cluster.data_dir(node), self.damage, &mut StdRng::seed_from_u64(self.rng))?;
-        eprintln!("            node {node}: {description}");
-        // The node may detect the corruption at any time, and must log it then.
-        field.excuse(node)?;
-        field.cluster.restart(node)?;
-        let mut ready = JoinSet::new();
-        ready.spawn(field.cluster.readiness(node)?);
-        self.stage = Stage::Deciding { since: Instant::now(), ready };
+        self.stage = Stage::Stopping { since: Instant::now() };
         Ok(())
     }
 
     fn go_on(&mut self, field: &mut FaultContext<'_>) -> anyhow::Result<Progress> {
         let runs = field.cluster.runs(self.node) || field.is_down(self.node);
         match &mut self.stage {
+            Stage::Stopping { since } if field.cluster.is_stopping(self.node) => {
+                if since.elapsed() >= DECIDE_PATIENCE {
+                    field.cluster.give_up_stopping(self.node, DECIDE_PATIENCE)?;
+                }
+            }
+            Stage::Stopping { .. } if runs => {
+                self.stage = Stage::Over(Some("another fault took over the node".to_owned()));
+            }
+            Stage::Stopping { .. } => self.stage = self.restart_corrupted(field)?,
             Stage::Deciding { .. } | Stage::Watched { .. } if !runs => {
                 let why = field.cluster.excused(self.node)?.first().cloned();
                 let why = why.unwrap_or_else(|| "it exited without logging a reason".to_owned());
@@ -170,10 +180,25 @@ impl Injection for Spoiling {
     fn end(&mut self, _victims: &[u64], _field: &mut FaultContext<'_>) -> anyhow::Result<Effect> {
         match &self.stage {
             Stage::Over(Some(why)) => Ok(Effect::Nothing(why.clone())),
+            Stage::Stopping { .. } => Ok(Effect::Nothing("the node had not stopped".to_owned())),
             Stage::Over(None) | Stage::Deciding { .. } | Stage::Watched { .. } | Stage::Replaced { .. } => {
                 Ok(Effect::Bit)
             }
         }
+    }
+}
+
+impl Spoiling {
+    fn restart_corrupted(&self, field: &mut FaultContext<'_>) -> anyhow::Result<Stage> {
+        let node = self.node;
+        let description = spoil(field.cluster.data_dir(node), self.damage, &mut StdRng::seed_from_u64(self.rng))?;
+        eprintln!("            node {node}: {description}");
+        // The node may detect the corruption at any time, and must log it then.
+        field.excuse(node)?;
+        field.cluster.restart(node)?;
+        let mut ready = JoinSet::new();
+        ready.spawn(field.cluster.readiness(node)?);
+        Ok(Stage::Deciding { since: Instant::now(), ready })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the log's durability guarantee: after any crash or corruption, either all acknowledged data is present, or
 //! opening or reading returns an error.
 
+mod acked;
 mod crash;
 mod damage;
 mod model;
@@ -12,10 +13,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
 use portcullis_fault::{Hook, HookAction, Point, Points};
 use tempfile::TempDir;
 
+use super::acked::{Acked, AckedFile, Found};
 use super::{Bounds, Done, Entry, Log, LogId, OpenError, Options, Owner, Vote, Writing};
 
 const OWNER: Owner = Owner { group: 1, node: 3 };
@@ -70,6 +73,21 @@ fn append(log: &Log, entries: Vec<Entry>) -> io::Result<()> {
 
 fn vote(term: u64, node: u64, committed: bool) -> Vote {
     Vote { term, node, committed }
+}
+
+/// Reads `ACKED`.
+fn recorded(path: &Path) -> Acked {
+    let Found::Acked(_, acked) = AckedFile::read(&path.join("ACKED")).unwrap() else { panic!("no slot is intact") };
+    acked
+}
+
+/// Waits until `ACKED` names the last entry.
+fn until_recorded(log: &Log, path: &Path) {
+    let deadline = Instant::now() + Duration::from_mins(1);
+    while recorded(path).last != log.bounds().last {
+        assert!(Instant::now() < deadline, "`ACKED` stays at {:?}", recorded(path));
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// The logical contents of a log.

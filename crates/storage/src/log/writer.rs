@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use portcullis_fault::{Fault, Faults, Point, Points};
@@ -17,6 +17,8 @@ use super::{Done, Entry, LogId, Options, Shared, Vote};
 
 /// The entry bytes at which a batch is closed. A batch always holds at least one operation.
 const BATCH_BYTES_MAX: usize = 16 * 1_024 * 1_024;
+/// How long appends may be missing from `ACKED` before it is written. The batch in progress and that write add two syncs.
+const ACKED_LAG: Duration = Duration::from_millis(50);
 /// How long the `AckBeforeSync` mutant delays writing a batch that it has already acknowledged.
 const LATE: Duration = Duration::from_millis(200);
 
@@ -64,7 +66,9 @@ pub(super) enum Writer {
 
 impl Writer {
     pub(super) fn start(shared: Arc<Shared>, acked: AckedFile, options: &Options) -> io::Result<Self> {
-        let work = Work { shared, acked, faults: options.faults, points: options.points.clone(), failure: None };
+        let synced = acked.acked();
+        let work =
+            Work { shared, acked, synced, faults: options.faults, points: options.points.clone(), failure: None };
         match &options.writing {
             Writing::Thread => Thread::start(work, options.queue_max).map(Self::Thread),
             Writing::Scheduled(begin) => Ok(Self::Scheduled(ScheduledWriter::new(work, Arc::clone(begin)))),
@@ -134,6 +138,7 @@ pub enum Writing {
     Thread,
     /// By an external scheduler, which receives each [`WritePermit`] through this callback. It must not take the
     /// permit before the callback returns. This lets a simulation control when a sync completes and what a crash loses.
+    /// There is no timer, so appends reach `ACKED` only with the next operation of another kind.
     Scheduled(Arc<dyn Fn(WritePermit) + Send + Sync>),
 }
 
@@ -216,6 +221,8 @@ impl ScheduledWriter {
 struct Work {
     shared: Arc<Shared>,
     acked: AckedFile,
+    /// The last entry and vote on disk, which `acked` trails.
+    synced: Acked,
     faults: Faults,
     points: Points,
     /// The first write failure. Nothing is written after it, because the contents of the disk are unknown.
@@ -224,13 +231,27 @@ struct Work {
 
 impl Work {
     fn run(&mut self, operations: &Receiver<(Operation, Done)>) {
-        while let Ok(first) = operations.recv() {
-            let mut batch = batch(first, || operations.try_recv().ok());
+        let mut due: Option<Instant> = None;
+        loop {
+            if due.take_if(|due| *due <= Instant::now()).is_some() {
+                self.attempt(Self::update_acked);
+            }
+            let first = match due {
+                Some(due) => operations.recv_timeout(due.saturating_duration_since(Instant::now())),
+                None => operations.recv().map_err(RecvTimeoutError::from),
+            };
+            let mut batch = match first {
+                Ok(first) => batch(first, || operations.try_recv().ok()),
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => return self.attempt(Self::update_acked),
+            };
             if self.faults.has(Fault::AckBeforeSync) {
                 acknowledge(&mut batch);
                 std::thread::sleep(LATE);
             }
-            for (done, written) in self.execute(batch) {
+            let results = self.execute(batch);
+            due = (self.synced != self.acked.acked()).then(|| due.unwrap_or_else(|| Instant::now() + ACKED_LAG));
+            for (done, written) in results {
                 done(written);
             }
         }
@@ -240,7 +261,7 @@ impl Work {
     fn execute(&mut self, batch: Vec<(Operation, Done)>) -> Vec<(Done, io::Result<()>)> {
         let (batch, callbacks): (Vec<Operation>, Vec<Done>) = batch.into_iter().unzip();
         if !batch.is_empty() {
-            self.try_write(&batch);
+            self.attempt(|work| work.write(&batch));
         }
         let written = || match &self.failure {
             None => Ok(()),
@@ -249,9 +270,10 @@ impl Work {
         callbacks.into_iter().map(|done| (done, written())).collect()
     }
 
-    fn try_write(&mut self, batch: &[Operation]) {
+    /// Runs a write, unless an earlier one has failed.
+    fn attempt(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>) {
         if self.failure.is_none()
-            && let Err(error) = self.write(batch)
+            && let Err(error) = write(self)
         {
             tracing::error!(%error, "the log cannot be written any more");
             self.failure = Some(Arc::new(error));
@@ -259,8 +281,8 @@ impl Work {
     }
 
     fn write(&mut self, operations: &[Operation]) -> io::Result<()> {
-        let mut acked = self.acked.acked();
-        let mut lowest = acked;
+        let mut acked = self.synced;
+        let mut lowest = self.acked.acked();
         let mut batch = WriteBatch::default();
         for operation in operations {
             self.add(&mut batch, &mut acked, operation);
@@ -277,8 +299,9 @@ impl Work {
         options.set_sync(true);
         self.shared.rows.db.write_opt(batch, &options).map_err(io::Error::other)?;
         self.points.fail(Point::LogBatchSynced)?;
-        if acked != self.acked.acked() {
-            self.acked.write(acked)?;
+        self.synced = acked;
+        if !operations.iter().all(|operation| matches!(operation, Operation::Append(_))) {
+            self.update_acked()?;
         }
         self.points.fail(Point::LogAckedWritten)?;
         if let Some(last) = acked.last {
@@ -286,6 +309,10 @@ impl Work {
             view.tail.flushed(last);
         }
         Ok(())
+    }
+
+    fn update_acked(&mut self) -> io::Result<()> {
+        if self.synced == self.acked.acked() { Ok(()) } else { self.acked.write(self.synced) }
     }
 
     fn add(&self, batch: &mut WriteBatch, acked: &mut Acked, operation: &Operation) {

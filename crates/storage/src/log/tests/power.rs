@@ -30,10 +30,13 @@ impl History {
         // log.
         let log = open(path).unwrap();
         let mut moments = Vec::new();
-        let moment = |log: &Log| Moment {
-            kept: Kept::of(log).unwrap(),
-            wal_bytes: fs::metadata(only_file(path, ".log")).unwrap().len(),
-            acked: fs::read(path.join("ACKED")).unwrap(),
+        let moment = |log: &Log| {
+            until_recorded(log, path);
+            Moment {
+                kept: Kept::of(log).unwrap(),
+                wal_bytes: fs::metadata(only_file(path, ".log")).unwrap().len(),
+                acked: fs::read(path.join("ACKED")).unwrap(),
+            }
         };
         moments.push(moment(&log));
         append(&log, entries(1, 20..23)).unwrap();

@@ -1,8 +1,8 @@
 //! Tests that queued operations share a batch and complete in order.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::super::acked::{AckedFile, Found};
 use super::*;
 
 /// Returns an entry that fills a batch, so that operations queued after it go into a later batch.
@@ -24,19 +24,24 @@ fn hold(log: &Log) -> mpsc::Sender<()> {
     release
 }
 
-fn batches(path: &Path) -> u64 {
-    match AckedFile::read(&path.join("ACKED")).unwrap() {
-        Found::Acked(sequence, _) => sequence,
-        Found::Nothing | Found::Damaged => panic!("there is no sequence number"),
+#[derive(Default)]
+struct Batches(AtomicU64);
+
+impl Hook for Batches {
+    fn pass(&self, point: Point) -> HookAction {
+        self.0.fetch_add(u64::from(point == Point::LogBatchSynced), Ordering::Relaxed);
+        HookAction::Nothing
     }
 }
 
 #[test]
 fn queued_operations_share_a_batch_and_complete_in_order() {
     let folder = folder();
-    let log = open(folder.path()).unwrap();
+    let batches = Arc::new(Batches::default());
+    let options = Options { points: Points::with_hook(batches.clone()), ..Options::default() };
+    let log = Log::open(folder.path(), &options, OWNER).unwrap();
     let release = hold(&log);
-    let before = batches(folder.path());
+    let before = batches.0.load(Ordering::Relaxed);
     let answered = Arc::new(Mutex::new(Vec::new()));
     for index in 0..3_000 {
         let answered = Arc::clone(&answered);
@@ -52,8 +57,8 @@ fn queued_operations_share_a_batch_and_complete_in_order() {
     release.send(()).unwrap();
     wait(|done| log.append(entries(1, 3_000..3_001), done)).unwrap();
     assert!(answered.lock().unwrap().iter().copied().eq(0..3_000));
-    let batches = batches(folder.path()) - before;
-    assert!(batches <= 2, "{batches} batches for what was queued at once");
+    let batches = batches.0.load(Ordering::Relaxed) - before;
+    assert!((1..=2).contains(&batches), "{batches} batches for what was queued at once");
 }
 
 #[test]
