@@ -1,4 +1,4 @@
-//! Bounds the allocations of a check, from the bytes of the request to those of the response.
+//! Bounds the allocations of a check and of a write, from the bytes of the request to those of the response.
 
 use portcullis_consensus::Timing;
 use portcullis_decisions::Log;
@@ -19,6 +19,9 @@ use super::*;
 /// Raise this only for an allocation that every check needs.
 const ALLOCATIONS_PER_CHECK_MAX: u64 = 16;
 const CHECKS: u64 = 500;
+/// Raise this only for an allocation that every write needs. About an eighth is left for the node's timers on a slow machine.
+const ALLOCATIONS_PER_WRITE_MAX: u64 = 300;
+const WRITES: u64 = 200;
 const SCHEMA: &str = "definition user {} definition group { relation member: user }
     definition folder { relation viewer: group#member }
     definition document { relation parent: folder relation banned: user permission view = parent->viewer - banned }";
@@ -40,6 +43,23 @@ fn a_check_makes_a_bounded_number_of_allocations() {
     let per_check = allocation_counter::measure(run).count_total / CHECKS;
     assert!((1..=ALLOCATIONS_PER_CHECK_MAX).contains(&per_check), "a check makes {per_check} allocations");
     others.block_on(node.stop());
+}
+
+#[test]
+fn a_write_makes_a_bounded_number_of_allocations() {
+    // The listener, consensus and the state machine run on this thread. The log writer and RocksDB are not counted.
+    let (others, serving) = (Runtime::new().unwrap(), Builder::new_current_thread().enable_all().build().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let node = serving.block_on(start_node(folder.path()));
+    let (_stop, stopped) = watch::channel(false);
+    let address = serving.block_on(serve(&node, stopped));
+    let channel = others.block_on(async { Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy() });
+    serving.block_on(others.spawn(load(channel.clone()))).unwrap();
+    let run = |first| serving.block_on(others.spawn(write_repeatedly(channel.clone(), first))).unwrap();
+    run(0);
+    let per_write = allocation_counter::measure(|| run(WRITES)).count_total / WRITES;
+    assert!((1..=ALLOCATIONS_PER_WRITE_MAX).contains(&per_write), "a write makes {per_write} allocations");
+    serving.block_on(node.stop());
 }
 
 pub(crate) async fn start_node(folder: &std::path::Path) -> Arc<Node> {
@@ -104,5 +124,14 @@ async fn check_repeatedly(channel: Channel) {
     let (mut client, request) = (AuthorizationClient::new(channel), v1::CheckRequest { item, ..<_>::default() });
     for _ in 0..CHECKS {
         assert_eq!(client.check(request.clone()).await.unwrap().get_ref().decision(), v1::Decision::Allow);
+    }
+}
+
+async fn write_repeatedly(channel: Channel, first: u64) {
+    let (mut client, operation) = (RelationshipsClient::new(channel), v1::relationship_update::Operation::Touch.into());
+    for nth in first..first + WRITES {
+        let updates =
+            vec![v1::RelationshipUpdate { operation, relationship: format!("document:w{nth}#banned@user:ann") }];
+        client.write_relationships(v1::WriteRelationshipsRequest { updates, ..<_>::default() }).await.unwrap();
     }
 }
