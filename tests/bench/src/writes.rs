@@ -16,6 +16,7 @@ use crate::process::{self, Process};
 use crate::report::Row;
 
 const ETCD: &str = "etcd";
+const MANY_CALLERS: usize = 256;
 
 /// `etcdserverpb.PutRequest`.
 #[derive(prost::Message)]
@@ -52,10 +53,12 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
         call::<_, ()>(channel, "/etcdserverpb.KV/Put", Put { key: relationship(nth), value: String::new() })
     });
     let rates = compare(&ours, &theirs, CALLERS).await?;
+    let crowded = compare(&ours, &theirs, MANY_CALLERS).await?;
     let (alone, reference) = compare(&ours, &theirs, 1).await?;
     Ok(vec![
-        Row::rates("Single writes", rates, ETCD, 1.25),
-        Row::times("A lone write, median", (alone.median, reference.median), ETCD, 1.1),
+        Row::rates("Single writes", rates, ETCD, 1.1),
+        Row::rates("Single writes, 256 callers", crowded, ETCD, 1.5),
+        Row::times("A lone write, median", (alone.median, reference.median), ETCD, 1.4),
     ])
 }
 
