@@ -86,7 +86,7 @@ fn until_recorded(log: &Log, path: &Path) {
     let deadline = Instant::now() + Duration::from_mins(1);
     while recorded(path).last != log.bounds().last {
         assert!(Instant::now() < deadline, "`ACKED` stays at {:?}", recorded(path));
-        std::thread::sleep(Duration::from_millis(1));
+        std::thread::yield_now();
     }
 }
 
