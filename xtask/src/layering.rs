@@ -1,5 +1,5 @@
-//! `layering`: checks the dependencies between crates. `docs/internals/architecture.md` repeats the table; change both in one
-//! commit.
+//! `layering`: checks the dependencies between crates. `docs/reference/source-layout.md` repeats the table; change both in
+//! one commit.
 
 mod graph;
 mod sources;

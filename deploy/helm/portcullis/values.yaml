@@ -33,7 +33,7 @@ settings:
   # 35 days, as long as the decision log.
   history-retention-s: 3024000
 
-# The contents of the callers file (docs/operate/authentication.md). A change restarts the nodes.
+# The contents of the callers file (docs/operate/security.md). A change restarts the nodes.
 callers: ""
 
 tls:

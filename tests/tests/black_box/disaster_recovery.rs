@@ -15,7 +15,9 @@ use crate::doc_walkthroughs::{Shell, lines};
 use crate::endpoint::Endpoint;
 use crate::shell::{CommandOutput, run_by, run_in};
 
-const PROCEDURES: &str = include_str!("../../../docs/operate/disaster-recovery.md");
+pub(crate) const GUIDE: &str = include_str!("../../../docs/operate/backup.md");
+/// The heading at which the guide's second walkthrough starts, in a new folder. `point_in_time` runs that one.
+pub(crate) const EARLIER_POINT: &str = "\n## Rehearsing a restore to an earlier point\n";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_procedures_work() -> anyhow::Result<()> {
@@ -25,7 +27,8 @@ async fn the_documented_procedures_work() -> anyhow::Result<()> {
     let network = format!("127.{high}.{low}.");
     let mut shell = Shell::start(&format!("{network}1:8620"))?;
     shell.expect("trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT", "").await?;
-    let lines = lines(PROCEDURES);
+    let (procedures, _) = GUIDE.split_once(EARLIER_POINT).context("the guide lacks the heading")?;
+    let lines = lines(procedures);
     ensure!(lines.len() >= 30, "the document has fewer commands than expected");
     for line in lines {
         let command = line.command.replace("127.0.0.", &network);

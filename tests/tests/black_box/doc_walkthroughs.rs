@@ -1,20 +1,37 @@
-//! Runs the walkthroughs in `docs/` on three real nodes.
+//! Runs the walkthroughs in `docs/`, each page on a fresh cluster of three real nodes.
 //!
 //! A `console` block contains commands after `$ `, each followed by its output, in which `…` matches any text.
 
+use std::net::TcpListener;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
+use futures::FutureExt;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use portcullis_tests::{Cluster, binary};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-const ELEVATION: &str = include_str!("../../../docs/govern/elevation.md");
-const ACCESS_REVIEWS: &str = include_str!("../../../docs/govern/access-reviews.md");
-const AUDIT: &str = include_str!("../../../docs/govern/audit.md");
-const SIGNALS: &str = include_str!("../../../docs/govern/signals.md");
-const EXEC: &str = include_str!("../../../docs/govern/exec.md");
-const OFFBOARDING: &str = include_str!("../../../docs/govern/offboarding.md");
+/// The folders that must have a walkthrough. Each has its own test, so that they run in parallel.
+const GUIDES: [&str; 5] = ["docs/start/", "docs/model/", "docs/integrate/", "docs/govern/", "docs/operate/"];
+const NOT_GUIDES: [&str; 2] = ["docs/reference/", "docs/internals/"];
+/// The pages whose `console` blocks need their own set-up, each with the test that runs them.
+const PLAYED_ELSEWHERE: [(&str, &str); 3] = [
+    ("docs/govern/database-access.md", "tests/interop/broker/suite.py"),
+    ("docs/operate/backup.md", "disaster_recovery::the_documented_procedures_work"),
+    ("docs/operate/backup.md", "point_in_time::the_documented_procedure_works"),
+];
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+/// The harness replaces the addresses in this command with those of its nodes.
+const SET_ENDPOINT: &str = "export PORTCULLIS_ENDPOINT=";
+/// The harness replaces this address of a webhook's receiver with one that it owns.
+const RECEIVER: &str = "127.0.0.1:9000";
+/// A command that contains one of these would use a port that the test does not own.
+const FIXED_PORTS: [&str; 4] = ["127.0.0.", "localhost:", "portcullis serve", "portcullis dev"];
 /// The marker that the shell prints after a command's output.
 const MARK: &str = "--- done ";
 /// The harness runs this command itself, so that it knows that the node's exit is expected.
@@ -68,62 +85,147 @@ fn is_as_written(printed: &str, expected: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_elevation_walkthrough_works() -> anyhow::Result<()> {
-    play(ELEVATION, 26).await
+async fn the_start_walkthroughs_work() -> anyhow::Result<()> {
+    play_folder("docs/start/").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_offboarding_walkthrough_works() -> anyhow::Result<()> {
-    play(OFFBOARDING, 10).await
+async fn the_model_walkthroughs_work() -> anyhow::Result<()> {
+    play_folder("docs/model/").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_access_review_walkthrough_works() -> anyhow::Result<()> {
-    play(ACCESS_REVIEWS, 15).await
+async fn the_integrate_walkthroughs_work() -> anyhow::Result<()> {
+    play_folder("docs/integrate/").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_audit_walkthrough_works() -> anyhow::Result<()> {
-    play(AUDIT, 20).await
+async fn the_govern_walkthroughs_work() -> anyhow::Result<()> {
+    play_folder("docs/govern/").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_signals_walkthrough_works() -> anyhow::Result<()> {
-    play(SIGNALS, 9).await
+async fn the_operate_walkthroughs_work() -> anyhow::Result<()> {
+    play_folder("docs/operate/").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_exec_walkthrough_works() -> anyhow::Result<()> {
-    play(EXEC, 4).await
+async fn the_walkthroughs_outside_those_folders_work() -> anyhow::Result<()> {
+    let mut pages = walkthroughs()?;
+    pages.retain(|page| !GUIDES.iter().chain(&NOT_GUIDES).any(|folder| page.path.starts_with(folder)));
+    play_all(&pages).await
 }
 
-/// Runs the commands of a document, which must have at least `least` of them.
-async fn play(story: &str, least: usize) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(3).await?;
+#[test]
+fn the_pages_that_other_tests_play_exist() -> anyhow::Result<()> {
+    for (path, test) in PLAYED_ELSEWHERE {
+        ensure!(Page::read(path)?.is_walkthrough(), "{path} has no `console` block for {test} to run");
+    }
+    Ok(())
+}
+
+/// A Markdown file, with its path from the root of the repository.
+pub(crate) struct Page {
+    pub(crate) path: String,
+    pub(crate) text: String,
+}
+
+impl Page {
+    pub(crate) fn read(path: &str) -> anyhow::Result<Self> {
+        let text = std::fs::read_to_string(root().join(path)).with_context(|| format!("cannot read {path}"))?;
+        Ok(Self { path: path.to_owned(), text })
+    }
+
+    /// Returns the pages below a folder, sorted by path.
+    pub(crate) fn below(folder: &str) -> anyhow::Result<Vec<Self>> {
+        let mut pages = Vec::new();
+        for entry in std::fs::read_dir(root().join(folder))? {
+            let entry = entry?;
+            let path = format!("{folder}/{}", entry.file_name().display());
+            if entry.file_type()?.is_dir() {
+                pages.extend(Self::below(&path)?);
+            } else if entry.path().extension().is_some_and(|extension| extension == "md") {
+                pages.push(Self::read(&path)?);
+            }
+        }
+        pages.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(pages)
+    }
+
+    fn is_walkthrough(&self) -> bool {
+        self.text.contains("```console\n")
+    }
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// Returns the pages with a `console` block that no other test runs.
+fn walkthroughs() -> anyhow::Result<Vec<Page>> {
+    let mut pages = Page::below("docs")?;
+    pages.retain(|page| page.is_walkthrough() && PLAYED_ELSEWHERE.iter().all(|(path, _)| page.path != *path));
+    Ok(pages)
+}
+
+async fn play_folder(folder: &str) -> anyhow::Result<()> {
+    let mut pages = walkthroughs()?;
+    pages.retain(|page| page.path.starts_with(folder));
+    ensure!(!pages.is_empty(), "{folder} has no walkthrough");
+    play_all(&pages).await
+}
+
+/// Plays every page, even after one has failed.
+async fn play_all(pages: &[Page]) -> anyhow::Result<()> {
+    let mut failures = Vec::new();
+    for Page { path, text } in pages {
+        let played = AssertUnwindSafe(play(text)).catch_unwind().await;
+        if let Err(error) = played.unwrap_or_else(|_| Err(anyhow!("the test panicked"))) {
+            failures.push(format!("{path} fails:\n{error:#}"));
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    Ok(())
+}
+
+async fn play(story: &str) -> anyhow::Result<()> {
+    ensure!(!story.contains(" ```console\n"), "an indented `console` block cannot be run");
+    for Line { command, .. } in lines(story).iter().filter(|line| !line.command.starts_with(SET_ENDPOINT)) {
+        let is_fixed = FIXED_PORTS.iter().any(|text| command.replace(RECEIVER, "").contains(text));
+        ensure!(!is_fixed, "`{command}` uses a fixed port: give the page its own test, or use an `sh` block");
+    }
+    let receiver = TcpListener::bind("127.0.0.1:0")?;
+    let story = story.replace(RECEIVER, &receiver.local_addr()?.to_string());
+    // The guides assume `portcullis dev`, which lets webhooks call this machine.
+    let mut cluster = Cluster::start_with(3, &["--webhook-allow", "127.0.0.1/32"]).await?;
     let endpoints: Vec<&str> = (1..=3).map(|id| cluster.node(id).client_address.as_str()).collect();
     let endpoints = endpoints.join(",");
     let mut shell = Shell::start(&endpoints)?;
-    let lines = lines(story);
-    ensure!(lines.len() >= least, "the document has fewer commands than expected");
     let mut differs = Vec::new();
-    for Line { command, prints } in lines {
+    for Line { command, prints } in lines(&story) {
         if command == KILL {
             cluster.kill(1)?;
             continue;
         }
         // The nodes of the test have other addresses.
-        let command = match command.strip_prefix("export PORTCULLIS_ENDPOINT=") {
-            Some(_) => format!("export PORTCULLIS_ENDPOINT={endpoints}"),
+        let command = match command.strip_prefix(SET_ENDPOINT) {
+            Some(_) => format!("{SET_ENDPOINT}{endpoints}"),
             None => command.to_owned(),
         };
-        differs.extend(shell.expect(&command, &prints).await.err().map(|error| error.to_string()));
+        let Ok(ran) = tokio::time::timeout(COMMAND_TIMEOUT, shell.expect(&command, &prints)).await else {
+            differs.push(format!("`{command}` did not end"));
+            break;
+        };
+        differs.extend(ran.err().map(|error| error.to_string()));
     }
+    drop(shell);
     ensure!(differs.is_empty(), "{}", differs.join("\n"));
     cluster.finish()
 }
 
-/// A shell in an empty folder. It exits when this is dropped, which closes its input.
+/// A shell in an empty folder. Dropping it kills the shell and the commands that are still running.
 pub(crate) struct Shell {
+    process: Child,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
     _folder: tempfile::TempDir,
@@ -136,15 +238,15 @@ impl Shell {
         let (mut shell, folder) = (Command::new("bash"), tempfile::tempdir()?);
         shell.current_dir(folder.path()).env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped());
         // A page that does not set the endpoint must not reach a cluster on the default port.
-        let mut shell = shell.env("PORTCULLIS_ENDPOINT", endpoints).spawn()?;
+        let mut shell = shell.env("PORTCULLIS_ENDPOINT", endpoints).process_group(0).spawn()?;
         let input = shell.stdin.take().context("the shell listens")?;
         let output = BufReader::new(shell.stdout.take().context("the shell prints")?).lines();
-        Ok(Self { input, output, _folder: folder })
+        Ok(Self { process: shell, input, output, _folder: folder })
     }
 
     /// Runs a command, which must succeed and print the expected text.
     pub(crate) async fn expect(&mut self, command: &str, prints: &str) -> anyhow::Result<()> {
-        self.input.write_all(format!("{{ {command}\n}} 2>&1; echo \"{MARK}$?\"\n").as_bytes()).await?;
+        self.input.write_all(format!("{{ {command}\n}} 2>&1 < /dev/null; echo \"{MARK}$?\"\n").as_bytes()).await?;
         let mut printed = String::new();
         let status = loop {
             let line = self.output.next_line().await?.with_context(|| format!("the shell ended at `{command}`"))?;
@@ -161,5 +263,14 @@ impl Shell {
         let is_expected = status == "0" && is_as_written(&printed, prints);
         ensure!(is_expected, "`{command}` ended with {status} and printed\n{printed}and not\n{prints}");
         Ok(())
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        // The shell is never waited for, so no other process can have its id.
+        if let Some(id) = self.process.id() {
+            killpg(Pid::from_raw(id.cast_signed()), Signal::SIGKILL).ok();
+        }
     }
 }

@@ -36,6 +36,7 @@ mod decision_log;
 mod default_tenant;
 mod dev_regions;
 mod disaster_recovery;
+mod doc_commands;
 mod doc_walkthroughs;
 mod elevated_only;
 mod endpoint;

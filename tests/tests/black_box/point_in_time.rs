@@ -7,10 +7,9 @@ use anyhow::{Context, ensure};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, ports, schedule, wait};
 
+use crate::disaster_recovery::{EARLIER_POINT, GUIDE};
 use crate::doc_walkthroughs::{Shell, lines};
 use crate::shell::{CommandOutput, run_in};
-
-const PROCEDURE: &str = include_str!("../../../docs/operate/point-in-time-recovery.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_procedure_works() -> anyhow::Result<()> {
@@ -20,7 +19,8 @@ async fn the_documented_procedure_works() -> anyhow::Result<()> {
     let network = format!("127.{high}.{low}.");
     let mut shell = Shell::start(&format!("{network}1:8620"))?;
     shell.expect("trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT", "").await?;
-    let lines = lines(PROCEDURE);
+    let (_, procedure) = GUIDE.split_once(EARLIER_POINT).context("the guide lacks the heading")?;
+    let lines = lines(procedure);
     ensure!(lines.len() >= 19, "the document has fewer commands than expected");
     for line in lines {
         let command = line.command.replace("127.0.0.", &network);

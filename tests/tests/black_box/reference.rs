@@ -1,5 +1,7 @@
 //! The generated reference pages are current. `UPDATE_REFERENCE=1 cargo xtask test --black-box reference::` rewrites them.
 
+mod metrics;
+
 use std::fmt::Write;
 use std::path::Path;
 
@@ -24,13 +26,13 @@ fn compare(page: &str, title: &str, source: &str, body: &str) -> anyhow::Result<
     Ok(())
 }
 
-async fn printed(args: &[&str]) -> anyhow::Result<String> {
+pub(crate) async fn printed(args: &[&str]) -> anyhow::Result<String> {
     // Help is wrapped to the terminal's width.
     Ok(run_in(&[("COLUMNS", "100")], args).await?.done())
 }
 
 /// Returns the names of the commands that a help text lists.
-fn subcommands(help: &str) -> Vec<String> {
+pub(crate) fn subcommands(help: &str) -> Vec<String> {
     let is_list = |block: &&str| {
         !["Usage", "Options", "Arguments", "Global", "Examples"].iter().any(|other| block.starts_with(other))
     };
@@ -156,19 +158,4 @@ pub(crate) fn sources(folder: &Path) -> anyhow::Result<String> {
         }
     }
     Ok(text)
-}
-
-#[test]
-fn every_metric_is_documented() -> anyhow::Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let (code, page) =
-        (sources(&root.join("crates"))?, std::fs::read_to_string(root.join("docs/operate/monitoring.md"))?);
-    let is_name = |word: &&str| {
-        word.starts_with("portcullis_") && word.bytes().all(|byte| byte == b'_' || byte.is_ascii_lowercase())
-    };
-    let metrics: Vec<&str> = code.split('"').filter(is_name).collect();
-    ensure!(metrics.len() > 30, "too few metrics found in the sources: {metrics:?}");
-    let missing: Vec<&str> = metrics.into_iter().filter(|metric| !page.contains(metric)).collect();
-    ensure!(missing.is_empty(), "docs/operate/monitoring.md does not document {missing:?}");
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operate/enabling-tls.md` on three nodes.
+//! Runs the commands of the migration to TLS in `docs/operate/security.md` on three nodes.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -13,7 +13,7 @@ use crate::checks::{make_viewer, may_view, views};
 use crate::endpoint::Endpoint;
 use crate::shell::run_in;
 
-const PROCEDURE: &str = include_str!("../../../docs/operate/enabling-tls.md");
+const GUIDE: &str = include_str!("../../../docs/operate/security.md");
 const USUAL_FLAGS: [&str; 2] = ["--webhook-allow", "127.0.0.0/8"];
 
 /// Runs a shell block. Its exported variables carry over to the next.
@@ -52,8 +52,10 @@ async fn a_plain_cluster_migrates_to_tls_and_authentication() -> anyhow::Result<
     let identity = plain.status(v1::StatusRequest {}).await?.cluster_id;
     let read = |name: &str| std::fs::read_to_string(folder.join(name));
 
+    let (_, rest) = GUIDE.split_once("\n## Migrating a cluster to TLS\n").context("the guide has no migration")?;
+    let procedure = rest.split_once("\n## ").map_or(rest, |(section, _)| section);
     // Every other piece lies between two fences.
-    for fenced in PROCEDURE.split("\n```").skip(1).step_by(2) {
+    for fenced in procedure.split("\n```").skip(1).step_by(2) {
         match fenced.split_once('\n').context("a block is empty")? {
             ("sh each-node", line) => {
                 let flags: Vec<&str> = line.split_whitespace().skip_while(|word| *word != "…").skip(1).collect();
