@@ -75,7 +75,7 @@ points! {
     Fails LogAckedLowered = "log.acked.lowered",
     /// A batch is synced, but `ACKED` does not yet record it.
     Fails LogBatchSynced = "log.batch.synced",
-    /// `ACKED` is synced, but no caller has been notified.
+    /// A batch is synced, and so is `ACKED` unless the batch only appends. No caller has been notified.
     Fails LogAckedWritten = "log.acked.written",
     /// Entries are registered, but not yet submitted to the log.
     Waits LogAppendRegistered = "log.append.registered",
