@@ -1,5 +1,5 @@
-//! An in-memory row cache, for the rows that every command reads and the rows that the current batch of entries has
-//! read.
+//! An in-memory row cache, for the rows that every command reads, the salts of recurring names, and the rows that the
+//! current batch of entries has read.
 //!
 //! A command reads most of its rows more than once. For example, it checks that an ID is new when the command is
 //! evaluated and again when the rows are written. Each RocksDB lookup costs microseconds, even for a row that does not
@@ -13,12 +13,15 @@ use std::sync::Mutex;
 
 use foldhash::fast::FixedState;
 
-use super::keys::Key;
+use super::keys::{self, Key};
 use super::pending::{Known, Pending};
 use super::tables;
+use super::tables::audit::SALT;
 
-/// The size limit of each cache, in bytes. When it is exceeded, that cache is cleared and refilled by later reads.
+/// The size limit of the common rows, and that of a batch's rows, in bytes.
 const BYTES_MAX: usize = 4 * 1_024 * 1_024;
+/// The size limit of the salts, which is enough for about 4,000 names.
+const SALT_BYTES_MAX: usize = 256 * 1_024;
 
 #[derive(Default)]
 pub(super) struct RowCache {
@@ -28,21 +31,33 @@ pub(super) struct RowCache {
 #[derive(Default)]
 struct Rows {
     /// Rows that every command reads.
-    lasting: Kept,
+    lasting: Kept<BYTES_MAX>,
+    /// Salts that were read and found. Most names, such as those of new resources, never recur, so a salt is not cached
+    /// when it is written.
+    salts: Kept<SALT_BYTES_MAX>,
     /// Rows read since the last batch was written.
-    passing: Kept,
+    passing: Kept<BYTES_MAX>,
 }
 
-/// Cached rows. `None` marks a row that is known not to exist.
+/// Cached rows. `None` marks a row that is known not to exist. Beyond `MAX` bytes, all are dropped, and later reads
+/// refill the cache.
 #[derive(Default)]
-struct Kept {
+struct Kept<const MAX: usize> {
     by_key: HashMap<Key, Option<Vec<u8>>, FixedState>,
     bytes: usize,
 }
 
 impl RowCache {
     pub(super) fn get(&self, key: &Key) -> Known<Vec<u8>> {
-        match self.lock().of(key).by_key.get(key) {
+        let rows = self.lock();
+        let by_key = if is_read_by_all(key) {
+            &rows.lasting.by_key
+        } else if is_salt(key) {
+            &rows.salts.by_key
+        } else {
+            &rows.passing.by_key
+        };
+        match by_key.get(key) {
             Some(Some(value)) => Known::Row(value.clone()),
             Some(None) => Known::Absent,
             None => Known::Unknown,
@@ -50,7 +65,14 @@ impl RowCache {
     }
 
     pub(super) fn put(&self, key: &Key, value: Option<&[u8]>) {
-        self.lock().of(key).put(key, value);
+        let mut rows = self.lock();
+        if is_read_by_all(key) {
+            rows.lasting.put(key, value);
+        } else if !is_salt(key) {
+            rows.passing.put(key, value);
+        } else if value.is_some() {
+            rows.salts.put(key, value);
+        }
     }
 
     /// Updates the cache after a batch has been written.
@@ -58,10 +80,15 @@ impl RowCache {
         let mut rows = self.lock();
         rows.passing = Kept::default();
         if !written.dropped().is_empty() {
-            rows.lasting = Kept::default();
+            *rows = Rows::default();
         }
-        for (key, value) in written.rows().filter(|(key, _)| is_read_by_all(key)) {
-            rows.lasting.put(key, value);
+        for (key, value) in written.rows() {
+            if is_read_by_all(key) {
+                rows.lasting.put(key, value);
+            } else if is_salt(key) && rows.salts.by_key.contains_key(key) {
+                // Only an erasure or a move changes a salt.
+                rows.salts = Kept::default();
+            }
         }
     }
 
@@ -70,16 +97,10 @@ impl RowCache {
     }
 }
 
-impl Rows {
-    fn of(&mut self, key: &Key) -> &mut Kept {
-        if is_read_by_all(key) { &mut self.lasting } else { &mut self.passing }
-    }
-}
-
-impl Kept {
+impl<const MAX: usize> Kept<MAX> {
     fn put(&mut self, key: &Key, value: Option<&[u8]>) {
         let bytes = |value: Option<&[u8]>| key.as_bytes().len() + value.map_or(0, <[u8]>::len);
-        if self.bytes + bytes(value) > BYTES_MAX {
+        if self.bytes + bytes(value) > MAX {
             *self = Self::default();
         }
         self.bytes += bytes(value);
@@ -92,6 +113,10 @@ impl Kept {
 /// Whether a row belongs to one of the few tables that all kinds of commands read.
 fn is_read_by_all(key: &Key) -> bool {
     tables::of(key.as_bytes()).is_some_and(|table| table.is_cached)
+}
+
+fn is_salt(key: &Key) -> bool {
+    keys::tag(key.as_bytes()) == Some(SALT.info.tag)
 }
 
 #[cfg(test)]
@@ -129,6 +154,20 @@ mod tests {
         pending.put(absent.clone(), Some(b"5".to_vec()));
         hot.settle(&pending);
         assert_eq!([&role, &absent].map(|key| hot.get(key)), [Known::Unknown, row(b"5")]);
+    }
+
+    #[test]
+    fn salt_is_cached_from_its_first_read_until_it_changes() {
+        let salt = |name| Key::new(GroupId::FIRST, None, SALT.info.tag).text(name);
+        let (hot, mut pending) = (RowCache::default(), Pending::default());
+        hot.put(&salt("known"), Some(b"1"));
+        hot.put(&salt("new"), None);
+        pending.put(salt("new"), Some(b"2".to_vec()));
+        hot.settle(&pending);
+        assert_eq!(["known", "new"].map(|name| hot.get(&salt(name))), [row(b"1"), Known::Unknown]);
+        pending.put(salt("known"), None);
+        hot.settle(&pending);
+        assert_eq!(hot.get(&salt("known")), Known::Unknown);
     }
 
     #[test]
