@@ -16,6 +16,8 @@ use crate::{Change, Command, Effect, Read, inert_effect};
 pub trait Holdings: GraphSource {
     /// All roles of a tenant.
     fn roles_of(&self, tenant: &TenantId) -> Read<Vec<Role>>;
+    /// Whether a tenant has a role, without which it has no live grant.
+    fn has_roles(&self, tenant: &TenantId) -> Read<bool>;
     /// Up to `max` live grants that match.
     fn grants_of(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>>;
 }
@@ -146,6 +148,10 @@ impl<S: Holdings> Person<'_, S> {
     /// A relationship gives access if it makes the author a member of a userset that has a grant, however indirectly.
     fn by_group(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Object>> {
         let Relationship { resource, relation, subject } = relationship;
+        // Many tenants have only relationships, and the searches below cost more than the write itself.
+        if !self.after.has_roles(tenant)? {
+            return Ok(None);
+        }
         if !self.is(tenant, subject)? && !self.may_be_behind_arrow(tenant, relationship)? {
             return Ok(None);
         }
@@ -207,6 +213,10 @@ mod tests {
     impl Holdings for Memory {
         fn roles_of(&self, tenant: &TenantId) -> Read<Vec<Role>> {
             Ok(self.roles(tenant))
+        }
+
+        fn has_roles(&self, tenant: &TenantId) -> Read<bool> {
+            Ok(!self.roles(tenant).is_empty())
         }
 
         fn grants_of(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>> {

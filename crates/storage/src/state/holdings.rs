@@ -17,6 +17,8 @@ struct Past {
     reader: HistoricalReader,
     /// The first schema that was read, because a change may have thousands of effects in one tenant.
     schema: OnceCell<(TenantId, Option<Schema>)>,
+    /// Likewise, whether the first tenant has a role.
+    has_roles: OnceCell<(TenantId, bool)>,
 }
 
 impl Reader {
@@ -24,8 +26,11 @@ impl Reader {
     /// is no longer in the history cannot be judged.
     pub fn expansion(&self, change: &Change) -> Read<Option<Object>> {
         let previous = Revision(change.revision.0.saturating_sub(1));
-        let [before, after] =
-            [previous, change.revision].map(|revision| Past { reader: self.past(revision), schema: OnceCell::new() });
+        let [before, after] = [previous, change.revision].map(|revision| Past {
+            reader: self.past(revision),
+            schema: OnceCell::new(),
+            has_roles: OnceCell::new(),
+        });
         match portcullis_machine::expansion(&before, &after, change) {
             Err(_) if previous < self.history_floor()? => Ok(None),
             judged => judged,
@@ -66,6 +71,15 @@ impl GraphSource for Past {
 impl Holdings for Past {
     fn roles_of(&self, tenant: &TenantId) -> Read<Vec<Role>> {
         Ok(self.reader.roles(tenant, None, usize::MAX).map_err(unreadable)?.items)
+    }
+
+    fn has_roles(&self, tenant: &TenantId) -> Read<bool> {
+        if let Some((_, has_roles)) = self.has_roles.get().filter(|(of, _)| of == tenant) {
+            return Ok(*has_roles);
+        }
+        let has_roles = !self.reader.roles(tenant, None, 1).map_err(unreadable)?.items.is_empty();
+        self.has_roles.get_or_init(|| (tenant.clone(), has_roles));
+        Ok(has_roles)
     }
 
     fn grants_of(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>> {
