@@ -38,7 +38,7 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
     let book = root.join("target/docs");
     files::create_empty_dir(&book)?;
     files::write(&book.join("book.toml"), SETTINGS)?;
-    let summary = summary(&tree);
+    let summary = with_linked_pages(&tree, summary(&tree));
     files::write(&book.join("src/SUMMARY.md"), &summary)?;
     for (_, page) in links::links(&summary) {
         copy_page(root, &tree, page, &book.join("src"))?;
@@ -85,6 +85,24 @@ fn summary(tree: &Tree) -> String {
     summary.join("\n")
 }
 
+/// Adds the pages that can only be reached by links, such as the SDKs' own. mdBook renders only what the contents list.
+fn with_linked_pages(tree: &Tree, summary: String) -> String {
+    let mut pages: Vec<String> = links::links(&summary).into_iter().map(|(_, page)| page.to_owned()).collect();
+    let mut summary = summary + "\n\n# SDKs, examples and tests\n";
+    let mut next = 0;
+    while let Some(page) = pages.get(next).cloned() {
+        next += 1;
+        for (_, target) in links::links(tree.text(&page).unwrap_or_default()) {
+            let Some(target) = file_of(&page, target).filter(|target| !pages.contains(target)) else { continue };
+            let Some((_, text)) = tree.markdown().find(|(path, _)| *path == target) else { continue };
+            let title = text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(&target);
+            summary.extend(["\n- [", title, "](", &target, ")"]);
+            pages.push(target);
+        }
+    }
+    summary
+}
+
 /// Returns the title and the path of the first link on a line of an index.
 fn entry<'a>(index: &str, line: &'a str) -> Option<(&'a str, String)> {
     let (title, rest) = line.split_once('[')?.1.split_once("](")?;
@@ -123,5 +141,18 @@ mod tests {
         assert!(summary(&tree).ends_with(listed), "{}", summary(&tree));
         let missing: Vec<String> = check_index(&tree).into_iter().map(|finding| finding.path).collect();
         assert_eq!(missing, ["docs/start/lost.md"]);
+    }
+
+    #[test]
+    fn pages_that_are_only_linked_to_join_the_contents_once() {
+        let tree = Tree::of(&[
+            (INDEX, "* [One](one.md)"),
+            ("docs/one.md", "[SDK](../sdk/README.md#install), [again](../sdk/README.md) and [code](../sdk/main.py)"),
+            ("sdk/README.md", "# The SDK\n[Back](../docs/one.md), and [tests](tests.md)"),
+            ("sdk/tests.md", "# Its tests"),
+            ("sdk/main.py", ""),
+        ]);
+        let summary = with_linked_pages(&tree, summary(&tree));
+        assert!(summary.ends_with("tests\n\n- [The SDK](sdk/README.md)\n- [Its tests](sdk/tests.md)"), "{summary}");
     }
 }
