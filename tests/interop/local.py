@@ -2,8 +2,10 @@
 
 import json
 import os
+import re
 import socket
 import subprocess
+import textwrap
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -55,6 +57,36 @@ def start(stack: ExitStack, log: Path, *command: object, cwd: Path | None = None
 
     stack.push(stop)
     return process
+
+
+def shell_blocks(page: str) -> list[str]:
+    """Returns the `sh` blocks of a page, whose path starts at the root of the repository."""
+    text = (Path(__file__).resolve().parents[2] / page).read_text()
+    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?\n) *```", text, re.DOTALL)]
+
+
+def replaced(script: str, changes: dict[str, str]) -> str:
+    """Replaces parts of a script. Each must occur, so that a changed page cannot lead a test to a server of others."""
+    for old, new in changes.items():
+        assert old in script, f"`{old}` is missing from: {script}"
+        script = script.replace(old, new)
+    return script
+
+
+def run_script(script: str, folder: Path, programs: dict[str, Path], **variables: str) -> str:
+    """Runs a script with `folder` as its home and `programs` on its path, and returns its output. No command may fail."""
+    links = folder / "bin"
+    links.mkdir(exist_ok=True)
+    for name, program in programs.items():
+        (links / name).unlink(missing_ok=True)
+        (links / name).symlink_to(program)
+    kept = {name: value for name, value in environment().items() if not name.startswith(("FGA_", "ZED_"))}
+    kept |= {"HOME": str(folder), "XDG_CONFIG_HOME": str(folder), "PATH": f"{links}:{kept['PATH']}", "NO_COLOR": "1"}
+    options = {"cwd": folder, "env": kept | variables, "stdin": subprocess.DEVNULL, "timeout": TIMEOUT_S}
+    words = ["bash", "-euo", "pipefail", "-c", script]
+    done = subprocess.run(words, capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+    return done.stdout.strip()
 
 
 class Dev:

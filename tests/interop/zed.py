@@ -8,7 +8,10 @@ import tempfile
 import threading
 import time
 import unittest
+from contextlib import ExitStack
 from pathlib import Path
+
+from local import Dev, replaced, run_script, shell_blocks
 
 PORTCULLIS, ZED = map(os.path.abspath, sys.argv[1:3])
 TIMEOUT_S = 120
@@ -119,6 +122,16 @@ class Zed(unittest.TestCase):
         # Only the version check requests the version. It contacts GitHub after a successful call, so this one must fail.
         self.command[-2:] = ["wrong-key"]
         self.assertRegex(self.zed("version"), r"service: v\d+\.\d+\.\d+\+portcullis")
+
+
+class Guide(unittest.TestCase):
+    def test_the_commands_of_the_guide_work(self):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        dev = Dev(self.enterContext(ExitStack()), PORTCULLIS, folder, "--nodes=1")
+        (block,) = shell_blocks("docs/integrate/spicedb.md")
+        # The version check would contact GitHub.
+        script = replaced(block, {"127.0.0.1:8620": f"{dev.nodes[0]['client']} --skip-version-check"})
+        self.assertEqual(run_script(script, folder, {"zed": Path(ZED)}).split()[-1], "true")
 
 
 unittest.main(argv=[sys.argv[0], "--verbose", *sys.argv[3:]])

@@ -35,6 +35,7 @@ from systems import (
 
 PORTCULLIS, TOOLS = (Path(argument).resolve() for argument in sys.argv[1:3])
 GUIDE = Path(__file__).parents[3] / "docs/govern/database-access.md"
+BROKER_GUIDE = Path(__file__).parents[3] / "docs/govern/broker.md"
 FOLDER = Path(tempfile.mkdtemp())
 STACK = contextlib.ExitStack()
 TENANTS = (f"t{number}" for number in itertools.count())
@@ -291,6 +292,41 @@ class Guide(unittest.TestCase):
                 self.assertTrue(re.fullmatch(pattern, printed.strip(), re.DOTALL), f"`{command}` printed\n{printed}")
         print(f"the session ended {took['wait'] * 1000:.0f} ms after the deactivation returned", file=sys.stderr)
         self.assertLess(took["wait"], 1)
+
+    def test_the_commands_of_the_broker_guide_work(self):
+        # The other guide uses the same names, so this one has its own servers.
+        folder = Path(tempfile.mkdtemp(dir=FOLDER))
+        own = Cluster(folder, PORTCULLIS)
+        self.addCleanup(own.process.stop)
+        server = Postgres(FOLDER)
+        self.addCleanup(server.process.stop)
+        server.sql("CREATE ROLE broker LOGIN PASSWORD 'secret' CREATEROLE IN ROLE pg_signal_backend")
+        server.sql("CREATE ROLE orders_admin ADMIN broker; CREATE ROLE ann LOGIN PASSWORD 'secret'")
+        text = BROKER_GUIDE.read_text()
+        config = re.search(r"```toml\n(\[postgresql.*?)```", text, re.DOTALL)[1]
+        config, count = re.subn(r'host = .*\nport = \d+', f'host = "127.0.0.1"\nport = {server.port}', config)
+        self.assertEqual(count, 1)
+        (folder / "broker.toml").write_text(config)
+        (folder / "postgres.password").write_text("secret\n")
+        (folder / "postgres-ca.pem").write_bytes((FOLDER / "ca.crt").read_bytes())
+        path = f"{PORTCULLIS.parent}:{os.environ['PATH']}"
+        options = {"cwd": folder, "env": os.environ | own.environment | {"PATH": path}}
+
+        def shell(command):
+            return run("bash", "-c", command, **options)
+
+        (*prepare, serve), (get, revoke) = map(str.splitlines, re.findall(r"```sh\n(.*?)```", text, re.DOTALL))
+        shell("portcullis role create orders-admin --permission database#administer")
+        shell("portcullis grant user:ann orders-admin database:orders --id repair-1")
+        for command in prepare:
+            shell(command)
+        self.assertNotEqual(server.attempt("SET ROLE orders_admin", "ann").returncode, 0)
+        broker = Process(folder / "broker.log", "bash", "-c", f"exec {serve}", **options)
+        self.addCleanup(broker.stop)
+        until("the access", lambda: re.search(get.split("# ")[1].replace(" ", r"\s+"), shell(get)))
+        server.sql("SET ROLE orders_admin", "ann")
+        shell(revoke)
+        self.assertNotEqual(server.attempt("SET ROLE orders_admin", "ann").returncode, 0)
 
 
 class PostgreSQL(Case):

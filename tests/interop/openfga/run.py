@@ -20,6 +20,7 @@ PARTS = {
     "differential": "differential",
     "clients": "clients",
     "import": "store_import",
+    "guide": "guide",
     "bench": "bench",
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A `console` block contains commands after `$ `, each followed by its output, in which `…` matches any text.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,45 @@ const PLAYED_ELSEWHERE: [(&str, &str); 3] = [
     ("docs/operate/backup.md", "disaster_recovery::the_documented_procedures_work"),
     ("docs/operate/backup.md", "point_in_time::the_documented_procedure_works"),
 ];
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+const DOC_GUIDES: &str = "tests/tests/black_box/doc_guides.rs";
+const README: &str = "tests/tests/black_box/readme.rs";
+/// The guides that have `sh` blocks but no `console` block, each with the file and the name of a test that runs them.
+const SH_TESTED: [(&str, &str, &str); 18] = [
+    ("docs/start/quickstart.md", README, "the_commands_and_programs_of_the_quickstart_work"),
+    ("docs/start/secured.md", "tests/tests/black_box/secured_walkthrough.rs", "the_secured_cluster_walkthrough_works"),
+    (
+        "docs/integrate/application.md",
+        "examples/documents/tests/test_guide.py",
+        "test_the_guide_s_commands_print_what_it_says",
+    ),
+    ("docs/integrate/authzen.md", README, "the_commands_of_the_http_guides_work"),
+    ("docs/integrate/check-streams.md", DOC_GUIDES, "a_followed_check_prints_each_change"),
+    ("docs/integrate/http-api.md", README, "the_commands_of_the_http_guides_work"),
+    (
+        "docs/integrate/kubernetes-authorization.md",
+        DOC_GUIDES,
+        "the_kubernetes_webhook_allows_olga_until_the_revocation",
+    ),
+    ("docs/integrate/openfga.md", "tests/interop/openfga/guide.py", "run"),
+    ("docs/integrate/spicedb.md", "tests/interop/zed.py", "test_the_commands_of_the_guide_work"),
+    ("docs/govern/broker.md", "tests/interop/broker/suite.py", "test_the_commands_of_the_broker_guide_work"),
+    ("docs/govern/console.md", DOC_GUIDES, "the_sample_console_offers_the_users_of_the_guide"),
+    ("docs/govern/decision-log.md", DOC_GUIDES, "the_decision_log_is_exported_verified_and_replayed"),
+    ("docs/operate/change-retention.md", DOC_GUIDES, "the_retention_settings_prune_records"),
+    ("docs/operate/containers.md", DOC_GUIDES, "the_portcullis_commands_of_the_deployment_guides_work"),
+    ("docs/operate/kubernetes.md", DOC_GUIDES, "the_portcullis_commands_of_the_deployment_guides_work"),
+    ("docs/operate/membership.md", DOC_GUIDES, "a_node_is_added_and_removed"),
+    ("docs/operate/membership.md", DOC_GUIDES, "a_dead_node_is_replaced"),
+    ("docs/operate/sizing.md", DOC_GUIDES, "the_sizing_benchmark_runs"),
+];
+/// The guides of that kind with commands that no test can run, each with the reason.
+const SH_UNTESTED: [(&str, &str); 4] = [
+    ("docs/start/install.md", "it installs system packages and starts a systemd service"),
+    ("docs/integrate/kubernetes-authorization.md", "`kubectl` needs an API server"),
+    ("docs/operate/containers.md", "the image and Compose commands need Docker and a registry"),
+    ("docs/operate/kubernetes.md", "`kubectl` and `helm` need a cluster with a kubelet"),
+];
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// The harness replaces the addresses in this command with those of its nodes.
 const SET_ENDPOINT: &str = "export PORTCULLIS_ENDPOINT=";
 /// The harness replaces this address of a webhook's receiver with one that it owns.
@@ -120,6 +159,23 @@ async fn the_walkthroughs_outside_those_folders_work() -> anyhow::Result<()> {
 fn the_pages_that_other_tests_play_exist() -> anyhow::Result<()> {
     for (path, test) in PLAYED_ELSEWHERE {
         ensure!(Page::read(path)?.is_walkthrough(), "{path} has no `console` block for {test} to run");
+    }
+    Ok(())
+}
+
+#[test]
+fn every_guide_with_commands_has_a_test_or_a_reason() -> anyhow::Result<()> {
+    let mut pages = Page::below("docs")?;
+    pages.retain(|page| GUIDES.iter().any(|folder| page.path.starts_with(folder)));
+    pages.retain(|page| page.text.contains("```sh") && !page.is_walkthrough());
+    let found: BTreeSet<&str> = pages.iter().map(|page| page.path.as_str()).collect();
+    let listed: BTreeSet<&str> = SH_TESTED.iter().map(|row| row.0).chain(SH_UNTESTED.iter().map(|row| row.0)).collect();
+    let differing: Vec<_> = found.symmetric_difference(&listed).collect();
+    ensure!(differing.is_empty(), "add {differing:?} to `SH_TESTED` or `SH_UNTESTED`, or remove the outdated rows");
+    for (path, file, test) in SH_TESTED {
+        let source = std::fs::read_to_string(root().join(file)).with_context(|| format!("cannot read {file}"))?;
+        ensure!(source.contains(&format!(" {test}(")), "{file} has no test `{test}`");
+        ensure!(source.contains(&format!("{path}\"")), "{file} does not read {path}");
     }
     Ok(())
 }

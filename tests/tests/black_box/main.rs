@@ -37,6 +37,7 @@ mod default_tenant;
 mod dev_regions;
 mod disaster_recovery;
 mod doc_commands;
+mod doc_guides;
 mod doc_walkthroughs;
 mod elevated_only;
 mod endpoint;
