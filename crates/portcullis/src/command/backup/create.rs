@@ -36,7 +36,8 @@ pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow
     };
     if flags.selection.shard.is_none() && all_shards::list(client, &[]).await.is_ok_and(|shards| shards.len() > 1) {
         eprintln!(
-            "warning: the backup holds only the root: repeat the command with `--shard NAME` for each other shard"
+            "warning: the backup holds only the root: repeat the command for each other shard, with `--shard NAME` and a \
+             folder of its own"
         );
     }
     if !done.encrypted {
