@@ -79,8 +79,8 @@ services! {
         fn retract_review(v1::RetractReviewRequest) -> v1::RetractReviewResponse;
         fn withdraw_access_request(v1::WithdrawAccessRequestRequest) -> v1::WithdrawAccessRequestResponse;
         fn cancel_access_request(v1::CancelAccessRequestRequest) -> v1::CancelAccessRequestResponse;
-        fn get_request_standing(v1::GetAccessRequestRequest) -> v1::GetRequestStandingResponse;
-        fn list_request_standings(v1::ListAccessRequestsRequest) -> v1::ListRequestStandingsResponse => standings;
+        fn get_approval_status(v1::GetAccessRequestRequest) -> v1::GetApprovalStatusResponse;
+        fn list_approval_statuses(v1::ListAccessRequestsRequest) -> v1::ListApprovalStatusesResponse => statuses;
         fn approve_access_request(v1::ApproveAccessRequestRequest) -> v1::ReviewAccessRequestResponse;
     }
     access_reviews_server::{AccessReviews, AccessReviewsServer} {

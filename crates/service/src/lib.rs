@@ -62,7 +62,7 @@ use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 
-pub use access_requests::queue::{Obstacle, RequestOrder, RequestPage, RequestStanding};
+pub use access_requests::queue::{ApprovalStatus, Obstacle, RequestOrder, RequestPage};
 pub use access_requests::shown::permissions_digest;
 pub use access_reviews::sheet::{ReviewRow, ReviewSheet};
 pub use audit::tls_migration::{TlsMigrationError, complete_tls_migration};

@@ -245,7 +245,7 @@ type AccessRequest struct {
 	ModifiedRevision uint64 `protobuf:"varint,19,opt,name=modified_revision,json=modifiedRevision,proto3" json:"modified_revision,omitempty"`
 	// The longest time for which the role can be held without another review, including renewals. Unset if the entitlement
 	// has changed since the request was made. This and the following fields are set by `GetAccessRequest`, by
-	// `ListAccessRequests` with `to_review`, by `RenewGrant`, and in a `RequestStanding`.
+	// `ListAccessRequests` with `to_review`, by `RenewGrant`, and in an `ApprovalStatus`.
 	MaxTotal *durationpb.Duration `protobuf:"bytes,20,opt,name=max_total,json=maxTotal,proto3" json:"max_total,omitempty"`
 	// The permissions of the role, including inherited ones, at the revision that was read.
 	RolePermissions []string `protobuf:"bytes,21,rep,name=role_permissions,json=rolePermissions,proto3" json:"role_permissions,omitempty"`
@@ -1721,7 +1721,7 @@ func (x *CancelAccessRequestResponse) GetPosition() *Position {
 }
 
 // An access request, with what a reviewer needs in order to approve it.
-type RequestStanding struct {
+type ApprovalStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The access request.
 	Request *AccessRequest `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
@@ -1735,20 +1735,20 @@ type RequestStanding struct {
 	sizeCache         protoimpl.SizeCache
 }
 
-func (x *RequestStanding) Reset() {
-	*x = RequestStanding{}
+func (x *ApprovalStatus) Reset() {
+	*x = ApprovalStatus{}
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RequestStanding) String() string {
+func (x *ApprovalStatus) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RequestStanding) ProtoMessage() {}
+func (*ApprovalStatus) ProtoMessage() {}
 
-func (x *RequestStanding) ProtoReflect() protoreflect.Message {
+func (x *ApprovalStatus) ProtoReflect() protoreflect.Message {
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1760,57 +1760,57 @@ func (x *RequestStanding) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RequestStanding.ProtoReflect.Descriptor instead.
-func (*RequestStanding) Descriptor() ([]byte, []int) {
+// Deprecated: Use ApprovalStatus.ProtoReflect.Descriptor instead.
+func (*ApprovalStatus) Descriptor() ([]byte, []int) {
 	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{18}
 }
 
-func (x *RequestStanding) GetRequest() *AccessRequest {
+func (x *ApprovalStatus) GetRequest() *AccessRequest {
 	if x != nil {
 		return x.Request
 	}
 	return nil
 }
 
-func (x *RequestStanding) GetObstacle() *Objection {
+func (x *ApprovalStatus) GetObstacle() *Objection {
 	if x != nil {
 		return x.Obstacle
 	}
 	return nil
 }
 
-func (x *RequestStanding) GetPermissionsDigest() string {
+func (x *ApprovalStatus) GetPermissionsDigest() string {
 	if x != nil {
 		return x.PermissionsDigest
 	}
 	return ""
 }
 
-// The response of `AccessRequests.GetRequestStanding`.
-type GetRequestStandingResponse struct {
+// The response of `AccessRequests.GetApprovalStatus`.
+type GetApprovalStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The requested access request.
-	Standing *RequestStanding `protobuf:"bytes,1,opt,name=standing,proto3" json:"standing,omitempty"`
+	Status *ApprovalStatus `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
 	// The log position at which the data was read.
 	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *GetRequestStandingResponse) Reset() {
-	*x = GetRequestStandingResponse{}
+func (x *GetApprovalStatusResponse) Reset() {
+	*x = GetApprovalStatusResponse{}
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *GetRequestStandingResponse) String() string {
+func (x *GetApprovalStatusResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*GetRequestStandingResponse) ProtoMessage() {}
+func (*GetApprovalStatusResponse) ProtoMessage() {}
 
-func (x *GetRequestStandingResponse) ProtoReflect() protoreflect.Message {
+func (x *GetApprovalStatusResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1822,30 +1822,30 @@ func (x *GetRequestStandingResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use GetRequestStandingResponse.ProtoReflect.Descriptor instead.
-func (*GetRequestStandingResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use GetApprovalStatusResponse.ProtoReflect.Descriptor instead.
+func (*GetApprovalStatusResponse) Descriptor() ([]byte, []int) {
 	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{19}
 }
 
-func (x *GetRequestStandingResponse) GetStanding() *RequestStanding {
+func (x *GetApprovalStatusResponse) GetStatus() *ApprovalStatus {
 	if x != nil {
-		return x.Standing
+		return x.Status
 	}
 	return nil
 }
 
-func (x *GetRequestStandingResponse) GetPosition() *Position {
+func (x *GetApprovalStatusResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
 	}
 	return nil
 }
 
-// The response of `AccessRequests.ListRequestStandings`.
-type ListRequestStandingsResponse struct {
+// The response of `AccessRequests.ListApprovalStatuses`.
+type ListApprovalStatusesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The requests, ordered by ID.
-	Standings []*RequestStanding `protobuf:"bytes,1,rep,name=standings,proto3" json:"standings,omitempty"`
+	Statuses []*ApprovalStatus `protobuf:"bytes,1,rep,name=statuses,proto3" json:"statuses,omitempty"`
 	// The token for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The log position at which the data was read.
@@ -1854,20 +1854,20 @@ type ListRequestStandingsResponse struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ListRequestStandingsResponse) Reset() {
-	*x = ListRequestStandingsResponse{}
+func (x *ListApprovalStatusesResponse) Reset() {
+	*x = ListApprovalStatusesResponse{}
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ListRequestStandingsResponse) String() string {
+func (x *ListApprovalStatusesResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ListRequestStandingsResponse) ProtoMessage() {}
+func (*ListApprovalStatusesResponse) ProtoMessage() {}
 
-func (x *ListRequestStandingsResponse) ProtoReflect() protoreflect.Message {
+func (x *ListApprovalStatusesResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_portcullis_v1_access_requests_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1879,26 +1879,26 @@ func (x *ListRequestStandingsResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ListRequestStandingsResponse.ProtoReflect.Descriptor instead.
-func (*ListRequestStandingsResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use ListApprovalStatusesResponse.ProtoReflect.Descriptor instead.
+func (*ListApprovalStatusesResponse) Descriptor() ([]byte, []int) {
 	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{20}
 }
 
-func (x *ListRequestStandingsResponse) GetStandings() []*RequestStanding {
+func (x *ListApprovalStatusesResponse) GetStatuses() []*ApprovalStatus {
 	if x != nil {
-		return x.Standings
+		return x.Statuses
 	}
 	return nil
 }
 
-func (x *ListRequestStandingsResponse) GetNextPageToken() string {
+func (x *ListApprovalStatusesResponse) GetNextPageToken() string {
 	if x != nil {
 		return x.NextPageToken
 	}
 	return ""
 }
 
-func (x *ListRequestStandingsResponse) GetPosition() *Position {
+func (x *ListApprovalStatusesResponse) GetPosition() *Position {
 	if x != nil {
 		return x.Position
 	}
@@ -1912,7 +1912,7 @@ type ApproveAccessRequestRequest struct {
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The ID of the access request.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// The `permissions_digest` of the `RequestStanding` that the approver was shown. Required.
+	// The `permissions_digest` of the `ApprovalStatus` that the approver was shown. Required.
 	PermissionsDigest string `protobuf:"bytes,3,opt,name=permissions_digest,json=permissionsDigest,proto3" json:"permissions_digest,omitempty"`
 	// If set, limits the grant to this duration, which must not be longer than that of the request.
 	Duration *durationpb.Duration `protobuf:"bytes,4,opt,name=duration,proto3" json:"duration,omitempty"`
@@ -2124,16 +2124,16 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x8a\x01\n" +
 	"\x1bCancelAccessRequestResponse\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.portcullis.v1.AccessRequestR\arequest\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xae\x01\n" +
-	"\x0fRequestStanding\x126\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xad\x01\n" +
+	"\x0eApprovalStatus\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.portcullis.v1.AccessRequestR\arequest\x124\n" +
 	"\bobstacle\x18\x02 \x01(\v2\x18.portcullis.v1.ObjectionR\bobstacle\x12-\n" +
-	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest\"\x8d\x01\n" +
-	"\x1aGetRequestStandingResponse\x12:\n" +
-	"\bstanding\x18\x01 \x01(\v2\x1e.portcullis.v1.RequestStandingR\bstanding\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xb9\x01\n" +
-	"\x1cListRequestStandingsResponse\x12<\n" +
-	"\tstandings\x18\x01 \x03(\v2\x1e.portcullis.v1.RequestStandingR\tstandings\x12&\n" +
+	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest\"\x87\x01\n" +
+	"\x19GetApprovalStatusResponse\x125\n" +
+	"\x06status\x18\x01 \x01(\v2\x1d.portcullis.v1.ApprovalStatusR\x06status\x123\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xb6\x01\n" +
+	"\x1cListApprovalStatusesResponse\x129\n" +
+	"\bstatuses\x18\x01 \x03(\v2\x1d.portcullis.v1.ApprovalStatusR\bstatuses\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x123\n" +
 	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xe2\x01\n" +
 	"\x1bApproveAccessRequestRequest\x12\x16\n" +
@@ -2145,7 +2145,7 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_APPROVE\x10\x01\x12\x10\n" +
-	"\fVERDICT_DENY\x10\x022\xcb\t\n" +
+	"\fVERDICT_DENY\x10\x022\xc9\t\n" +
 	"\x0eAccessRequests\x12l\n" +
 	"\x13CreateAccessRequest\x12).portcullis.v1.CreateAccessRequestRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12c\n" +
 	"\x10GetAccessRequest\x12&.portcullis.v1.GetAccessRequestRequest\x1a'.portcullis.v1.GetAccessRequestResponse\x12i\n" +
@@ -2154,9 +2154,9 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\rRetractReview\x12#.portcullis.v1.RetractReviewRequest\x1a$.portcullis.v1.RetractReviewResponse\x12r\n" +
 	"\x15WithdrawAccessRequest\x12+.portcullis.v1.WithdrawAccessRequestRequest\x1a,.portcullis.v1.WithdrawAccessRequestResponse\x12l\n" +
 	"\x13CancelAccessRequest\x12).portcullis.v1.CancelAccessRequestRequest\x1a*.portcullis.v1.CancelAccessRequestResponse\x12\x86\x01\n" +
-	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12g\n" +
-	"\x12GetRequestStanding\x12&.portcullis.v1.GetAccessRequestRequest\x1a).portcullis.v1.GetRequestStandingResponse\x12m\n" +
-	"\x14ListRequestStandings\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListRequestStandingsResponse\x12n\n" +
+	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12e\n" +
+	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\x12m\n" +
+	"\x14ListApprovalStatuses\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListApprovalStatusesResponse\x12n\n" +
 	"\x14ApproveAccessRequest\x12*.portcullis.v1.ApproveAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
@@ -2195,9 +2195,9 @@ var file_portcullis_v1_access_requests_proto_goTypes = []any{
 	(*WithdrawAccessRequestResponse)(nil),           // 18: portcullis.v1.WithdrawAccessRequestResponse
 	(*CancelAccessRequestRequest)(nil),              // 19: portcullis.v1.CancelAccessRequestRequest
 	(*CancelAccessRequestResponse)(nil),             // 20: portcullis.v1.CancelAccessRequestResponse
-	(*RequestStanding)(nil),                         // 21: portcullis.v1.RequestStanding
-	(*GetRequestStandingResponse)(nil),              // 22: portcullis.v1.GetRequestStandingResponse
-	(*ListRequestStandingsResponse)(nil),            // 23: portcullis.v1.ListRequestStandingsResponse
+	(*ApprovalStatus)(nil),                          // 21: portcullis.v1.ApprovalStatus
+	(*GetApprovalStatusResponse)(nil),               // 22: portcullis.v1.GetApprovalStatusResponse
+	(*ListApprovalStatusesResponse)(nil),            // 23: portcullis.v1.ListApprovalStatusesResponse
 	(*ApproveAccessRequestRequest)(nil),             // 24: portcullis.v1.ApproveAccessRequestRequest
 	(*durationpb.Duration)(nil),                     // 25: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil),                   // 26: google.protobuf.Timestamp
@@ -2252,12 +2252,12 @@ var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
 	28, // 42: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 43: portcullis.v1.CancelAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
 	29, // 44: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	3,  // 45: portcullis.v1.RequestStanding.request:type_name -> portcullis.v1.AccessRequest
-	8,  // 46: portcullis.v1.RequestStanding.obstacle:type_name -> portcullis.v1.Objection
-	21, // 47: portcullis.v1.GetRequestStandingResponse.standing:type_name -> portcullis.v1.RequestStanding
-	29, // 48: portcullis.v1.GetRequestStandingResponse.position:type_name -> portcullis.v1.Position
-	21, // 49: portcullis.v1.ListRequestStandingsResponse.standings:type_name -> portcullis.v1.RequestStanding
-	29, // 50: portcullis.v1.ListRequestStandingsResponse.position:type_name -> portcullis.v1.Position
+	3,  // 45: portcullis.v1.ApprovalStatus.request:type_name -> portcullis.v1.AccessRequest
+	8,  // 46: portcullis.v1.ApprovalStatus.obstacle:type_name -> portcullis.v1.Objection
+	21, // 47: portcullis.v1.GetApprovalStatusResponse.status:type_name -> portcullis.v1.ApprovalStatus
+	29, // 48: portcullis.v1.GetApprovalStatusResponse.position:type_name -> portcullis.v1.Position
+	21, // 49: portcullis.v1.ListApprovalStatusesResponse.statuses:type_name -> portcullis.v1.ApprovalStatus
+	29, // 50: portcullis.v1.ListApprovalStatusesResponse.position:type_name -> portcullis.v1.Position
 	25, // 51: portcullis.v1.ApproveAccessRequestRequest.duration:type_name -> google.protobuf.Duration
 	28, // 52: portcullis.v1.ApproveAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	5,  // 53: portcullis.v1.AccessRequests.CreateAccessRequest:input_type -> portcullis.v1.CreateAccessRequestRequest
@@ -2268,8 +2268,8 @@ var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
 	17, // 58: portcullis.v1.AccessRequests.WithdrawAccessRequest:input_type -> portcullis.v1.WithdrawAccessRequestRequest
 	19, // 59: portcullis.v1.AccessRequests.CancelAccessRequest:input_type -> portcullis.v1.CancelAccessRequestRequest
 	6,  // 60: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:input_type -> portcullis.v1.CreateAccessRequestWithKeepAliveRequest
-	9,  // 61: portcullis.v1.AccessRequests.GetRequestStanding:input_type -> portcullis.v1.GetAccessRequestRequest
-	11, // 62: portcullis.v1.AccessRequests.ListRequestStandings:input_type -> portcullis.v1.ListAccessRequestsRequest
+	9,  // 61: portcullis.v1.AccessRequests.GetApprovalStatus:input_type -> portcullis.v1.GetAccessRequestRequest
+	11, // 62: portcullis.v1.AccessRequests.ListApprovalStatuses:input_type -> portcullis.v1.ListAccessRequestsRequest
 	24, // 63: portcullis.v1.AccessRequests.ApproveAccessRequest:input_type -> portcullis.v1.ApproveAccessRequestRequest
 	7,  // 64: portcullis.v1.AccessRequests.CreateAccessRequest:output_type -> portcullis.v1.CreateAccessRequestResponse
 	10, // 65: portcullis.v1.AccessRequests.GetAccessRequest:output_type -> portcullis.v1.GetAccessRequestResponse
@@ -2279,8 +2279,8 @@ var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
 	18, // 69: portcullis.v1.AccessRequests.WithdrawAccessRequest:output_type -> portcullis.v1.WithdrawAccessRequestResponse
 	20, // 70: portcullis.v1.AccessRequests.CancelAccessRequest:output_type -> portcullis.v1.CancelAccessRequestResponse
 	7,  // 71: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:output_type -> portcullis.v1.CreateAccessRequestResponse
-	22, // 72: portcullis.v1.AccessRequests.GetRequestStanding:output_type -> portcullis.v1.GetRequestStandingResponse
-	23, // 73: portcullis.v1.AccessRequests.ListRequestStandings:output_type -> portcullis.v1.ListRequestStandingsResponse
+	22, // 72: portcullis.v1.AccessRequests.GetApprovalStatus:output_type -> portcullis.v1.GetApprovalStatusResponse
+	23, // 73: portcullis.v1.AccessRequests.ListApprovalStatuses:output_type -> portcullis.v1.ListApprovalStatusesResponse
 	14, // 74: portcullis.v1.AccessRequests.ApproveAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
 	64, // [64:75] is the sub-list for method output_type
 	53, // [53:64] is the sub-list for method input_type

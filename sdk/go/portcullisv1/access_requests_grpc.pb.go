@@ -27,8 +27,8 @@ const (
 	AccessRequests_WithdrawAccessRequest_FullMethodName            = "/portcullis.v1.AccessRequests/WithdrawAccessRequest"
 	AccessRequests_CancelAccessRequest_FullMethodName              = "/portcullis.v1.AccessRequests/CancelAccessRequest"
 	AccessRequests_CreateAccessRequestWithKeepAlive_FullMethodName = "/portcullis.v1.AccessRequests/CreateAccessRequestWithKeepAlive"
-	AccessRequests_GetRequestStanding_FullMethodName               = "/portcullis.v1.AccessRequests/GetRequestStanding"
-	AccessRequests_ListRequestStandings_FullMethodName             = "/portcullis.v1.AccessRequests/ListRequestStandings"
+	AccessRequests_GetApprovalStatus_FullMethodName                = "/portcullis.v1.AccessRequests/GetApprovalStatus"
+	AccessRequests_ListApprovalStatuses_FullMethodName             = "/portcullis.v1.AccessRequests/ListApprovalStatuses"
 	AccessRequests_ApproveAccessRequest_FullMethodName             = "/portcullis.v1.AccessRequests/ApproveAccessRequest"
 )
 
@@ -58,9 +58,9 @@ type AccessRequestsClient interface {
 	// none. Needs cluster version 9.
 	CreateAccessRequestWithKeepAlive(ctx context.Context, in *CreateAccessRequestWithKeepAliveRequest, opts ...grpc.CallOption) (*CreateAccessRequestResponse, error)
 	// Like `GetAccessRequest`, and also says why the request cannot be approved.
-	GetRequestStanding(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetRequestStandingResponse, error)
+	GetApprovalStatus(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetApprovalStatusResponse, error)
 	// Like `ListAccessRequests`, and also says why each request cannot be approved.
-	ListRequestStandings(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListRequestStandingsResponse, error)
+	ListApprovalStatuses(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListApprovalStatusesResponse, error)
 	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
 	// role has others now.
 	ApproveAccessRequest(ctx context.Context, in *ApproveAccessRequestRequest, opts ...grpc.CallOption) (*ReviewAccessRequestResponse, error)
@@ -154,20 +154,20 @@ func (c *accessRequestsClient) CreateAccessRequestWithKeepAlive(ctx context.Cont
 	return out, nil
 }
 
-func (c *accessRequestsClient) GetRequestStanding(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetRequestStandingResponse, error) {
+func (c *accessRequestsClient) GetApprovalStatus(ctx context.Context, in *GetAccessRequestRequest, opts ...grpc.CallOption) (*GetApprovalStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(GetRequestStandingResponse)
-	err := c.cc.Invoke(ctx, AccessRequests_GetRequestStanding_FullMethodName, in, out, cOpts...)
+	out := new(GetApprovalStatusResponse)
+	err := c.cc.Invoke(ctx, AccessRequests_GetApprovalStatus_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *accessRequestsClient) ListRequestStandings(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListRequestStandingsResponse, error) {
+func (c *accessRequestsClient) ListApprovalStatuses(ctx context.Context, in *ListAccessRequestsRequest, opts ...grpc.CallOption) (*ListApprovalStatusesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListRequestStandingsResponse)
-	err := c.cc.Invoke(ctx, AccessRequests_ListRequestStandings_FullMethodName, in, out, cOpts...)
+	out := new(ListApprovalStatusesResponse)
+	err := c.cc.Invoke(ctx, AccessRequests_ListApprovalStatuses_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -210,9 +210,9 @@ type AccessRequestsServer interface {
 	// none. Needs cluster version 9.
 	CreateAccessRequestWithKeepAlive(context.Context, *CreateAccessRequestWithKeepAliveRequest) (*CreateAccessRequestResponse, error)
 	// Like `GetAccessRequest`, and also says why the request cannot be approved.
-	GetRequestStanding(context.Context, *GetAccessRequestRequest) (*GetRequestStandingResponse, error)
+	GetApprovalStatus(context.Context, *GetAccessRequestRequest) (*GetApprovalStatusResponse, error)
 	// Like `ListAccessRequests`, and also says why each request cannot be approved.
-	ListRequestStandings(context.Context, *ListAccessRequestsRequest) (*ListRequestStandingsResponse, error)
+	ListApprovalStatuses(context.Context, *ListAccessRequestsRequest) (*ListApprovalStatusesResponse, error)
 	// Approves an access request for the permissions that the approver was shown. Fails with `PERMISSIONS_CHANGED` if the
 	// role has others now.
 	ApproveAccessRequest(context.Context, *ApproveAccessRequestRequest) (*ReviewAccessRequestResponse, error)
@@ -250,11 +250,11 @@ func (UnimplementedAccessRequestsServer) CancelAccessRequest(context.Context, *C
 func (UnimplementedAccessRequestsServer) CreateAccessRequestWithKeepAlive(context.Context, *CreateAccessRequestWithKeepAliveRequest) (*CreateAccessRequestResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateAccessRequestWithKeepAlive not implemented")
 }
-func (UnimplementedAccessRequestsServer) GetRequestStanding(context.Context, *GetAccessRequestRequest) (*GetRequestStandingResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method GetRequestStanding not implemented")
+func (UnimplementedAccessRequestsServer) GetApprovalStatus(context.Context, *GetAccessRequestRequest) (*GetApprovalStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetApprovalStatus not implemented")
 }
-func (UnimplementedAccessRequestsServer) ListRequestStandings(context.Context, *ListAccessRequestsRequest) (*ListRequestStandingsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListRequestStandings not implemented")
+func (UnimplementedAccessRequestsServer) ListApprovalStatuses(context.Context, *ListAccessRequestsRequest) (*ListApprovalStatusesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListApprovalStatuses not implemented")
 }
 func (UnimplementedAccessRequestsServer) ApproveAccessRequest(context.Context, *ApproveAccessRequestRequest) (*ReviewAccessRequestResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ApproveAccessRequest not implemented")
@@ -424,38 +424,38 @@ func _AccessRequests_CreateAccessRequestWithKeepAlive_Handler(srv interface{}, c
 	return interceptor(ctx, in, info, handler)
 }
 
-func _AccessRequests_GetRequestStanding_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _AccessRequests_GetApprovalStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetAccessRequestRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(AccessRequestsServer).GetRequestStanding(ctx, in)
+		return srv.(AccessRequestsServer).GetApprovalStatus(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: AccessRequests_GetRequestStanding_FullMethodName,
+		FullMethod: AccessRequests_GetApprovalStatus_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AccessRequestsServer).GetRequestStanding(ctx, req.(*GetAccessRequestRequest))
+		return srv.(AccessRequestsServer).GetApprovalStatus(ctx, req.(*GetAccessRequestRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _AccessRequests_ListRequestStandings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _AccessRequests_ListApprovalStatuses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAccessRequestsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(AccessRequestsServer).ListRequestStandings(ctx, in)
+		return srv.(AccessRequestsServer).ListApprovalStatuses(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: AccessRequests_ListRequestStandings_FullMethodName,
+		FullMethod: AccessRequests_ListApprovalStatuses_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AccessRequestsServer).ListRequestStandings(ctx, req.(*ListAccessRequestsRequest))
+		return srv.(AccessRequestsServer).ListApprovalStatuses(ctx, req.(*ListAccessRequestsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -518,12 +518,12 @@ var AccessRequests_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _AccessRequests_CreateAccessRequestWithKeepAlive_Handler,
 		},
 		{
-			MethodName: "GetRequestStanding",
-			Handler:    _AccessRequests_GetRequestStanding_Handler,
+			MethodName: "GetApprovalStatus",
+			Handler:    _AccessRequests_GetApprovalStatus_Handler,
 		},
 		{
-			MethodName: "ListRequestStandings",
-			Handler:    _AccessRequests_ListRequestStandings_Handler,
+			MethodName: "ListApprovalStatuses",
+			Handler:    _AccessRequests_ListApprovalStatuses_Handler,
 		},
 		{
 			MethodName: "ApproveAccessRequest",

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::secured::Secured;
 
 const APPROVE: &str = "portcullis.v1.AccessRequests/ApproveAccessRequest";
-const STANDING: &str = "portcullis.v1.AccessRequests/GetRequestStanding";
+const STATUS: &str = "portcullis.v1.AccessRequests/GetApprovalStatus";
 
 /// A node on which Olga has made the request `r`, which needs both Lena and Leo.
 struct Office {
@@ -93,9 +93,9 @@ async fn an_approval_with_a_digest_applies_to_what_was_shown_or_fails() -> anyho
     assert!(!node.by(lena, "request get r").await?.contains("approved by"));
 
     assert!(node.by(lena, &format!("review approve r --digest {new} --for 10m")).await?.contains("PENDING"));
-    let standing = node.post(leo, STANDING, &json!({"id": "r"})).await?.ok();
+    let status = node.post(leo, STATUS, &json!({"id": "r"})).await?.ok();
     let approval = json!({
-        "id": "r", "permissionsDigest": standing["standing"]["permissionsDigest"], "options": {"idempotencyKey": "k"},
+        "id": "r", "permissionsDigest": status["status"]["permissionsDigest"], "options": {"idempotencyKey": "k"},
     });
     for _ in 0..2 {
         let request = &node.post(leo, APPROVE, &approval).await?.ok()["request"];
@@ -134,7 +134,7 @@ async fn a_request_says_why_it_cannot_be_approved() -> anyhow::Result<()> {
         assert_eq!(obstacle("r").await?, "");
     }
     let eve = node.key("user:eve").await?;
-    assert_eq!(node.post(&eve, STANDING, &json!({"id": "r"})).await?.status, 404);
+    assert_eq!(node.post(&eve, STATUS, &json!({"id": "r"})).await?.status, 404);
     assert_eq!(node.by(&eve, "request list -o json").await?, "");
 
     node.by(&olga, "request create prod --id unwanted").await?;

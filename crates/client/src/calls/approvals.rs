@@ -15,16 +15,16 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::get_access_request`].
-        get_request_standing: AccessRequestsClient, GetAccessRequestRequest => GetRequestStandingResponse, call, tenant
+        get_approval_status: AccessRequestsClient, GetAccessRequestRequest => GetApprovalStatusResponse, call, tenant
     );
     method!(
-        /// Lists access requests, each as [`Client::get_request_standing`] returns it.
+        /// Lists access requests, each as [`Client::get_approval_status`] returns it.
         ///
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_request_standings: AccessRequestsClient,
-        ListAccessRequestsRequest => ListRequestStandingsResponse, call, tenant
+        list_approval_statuses: AccessRequestsClient,
+        ListAccessRequestsRequest => ListApprovalStatusesResponse, call, tenant
     );
     method!(
         /// Approves an access request for the permissions that the approver was shown.

@@ -45,9 +45,9 @@ async fn inbox(cx: &Context) -> Outcome {
     let found =
         cx.service.list_requests_by_age(cx.request(message), None, RequestOrder::OldestFirst, shown.start).await?;
     let mut cards = Vec::new();
-    for standing in &found.requests {
-        let controls = card::decision(cx, &standing.request);
-        cards.push(card::render(cx, standing, &controls).await?);
+    for status in &found.requests {
+        let controls = card::decision(cx, &status.request);
+        cards.push(card::render(cx, status, &controls).await?);
     }
     let reviews = reviews::waiting(cx).await?;
     let body = html! {
@@ -68,8 +68,8 @@ async fn details(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let id = cx.required("id")?.to_owned();
     let message = v1::GetAccessRequestRequest { tenant: tenant.clone(), id, consistency: None };
-    let standing = cx.service.standing_for_caller(cx.request(message)).await?;
-    let request = &standing.request;
+    let status = cx.service.approval_status_for_caller(cx.request(message)).await?;
+    let request = &status.request;
     let mut grant = None;
     if request.state() == State::Approved && (cx.may("read") || request.beneficiary == cx.subject) {
         let id = if request.renews.is_empty() { &request.id } else { &request.renews };
@@ -85,7 +85,7 @@ async fn details(cx: &Context) -> Outcome {
     let may_judge =
         request.r#use() == v1::access_request::Use::ToReview && !is_own && !has_reviewed && cx.may("review");
     let controls = html! {
-        @if standing.awaits_caller || may_judge { (card::decision(cx, request)) }
+        @if status.awaits_caller || may_judge { (card::decision(cx, request)) }
         @if request.state() == State::Pending && is_own { div.row { (card::withdraw(cx, request)) } }
         @if is_open && has_reviewed || may_cancel {
             div.row {
@@ -94,7 +94,7 @@ async fn details(cx: &Context) -> Outcome {
             }
         }
     };
-    let shown = card::render(cx, &standing, &controls).await?;
+    let shown = card::render(cx, &status, &controls).await?;
     let mut granted = maud::Markup::default();
     if let Some(grant) = &grant {
         let state = my_access::status(cx, grant).await?;

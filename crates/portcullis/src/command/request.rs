@@ -168,27 +168,27 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListAccessRequestsRequest::default()
             };
-            let standings = match all_pages!(client.list_request_standings(request.clone()).standings) {
+            let statuses = match all_pages!(client.list_approval_statuses(request.clone()).statuses) {
                 Err(error) if may_be_unknown_method(&error) => {
                     all_pages!(client.list_access_requests(request).requests)?.into_iter().map(bare).collect()
                 }
                 found => found?,
             };
-            list(output, &standings, to_review)?;
+            list(output, &statuses, to_review)?;
         }
         Command::Get { id, as_of } => {
             let id = id.to_string();
             let consistency = super::as_of(client, &as_of).await?;
             let request = v1::GetAccessRequestRequest { tenant, id, consistency };
-            let standing = match client.get_request_standing(request.clone()).await {
+            let status = match client.get_approval_status(request.clone()).await {
                 Err(error) if may_be_unknown_method(&error) => {
                     client.get_access_request(request).await?.request.map(bare)
                 }
-                found => found?.standing,
+                found => found?.status,
             };
-            match (output, standing.unwrap_or_default()) {
-                (Output::Json, standing) => print_json(&standing)?,
-                (Output::Table | Output::Csv, standing) => output::one(output, &standing, describe),
+            match (output, status.unwrap_or_default()) {
+                (Output::Json, status) => print_json(&status)?,
+                (Output::Table | Output::Csv, status) => output::one(output, &status, describe),
             }
         }
         Command::Watch { since } => {
@@ -306,20 +306,20 @@ fn print(output: Output, request: &v1::AccessRequest) {
     output::one(output, request, |request| format!("{} {}", request.id, request_state_text(request)));
 }
 
-/// Returns whether an error may come from a node of release 0.2.0, which has no standings. Any other cause repeats itself.
+/// Returns whether an error may come from a node of release 0.2.0, which lacks these RPCs. Any other cause repeats itself.
 fn may_be_unknown_method(error: &Error) -> bool {
     error.kind() == Kind::Invalid && error.reason().is_empty()
 }
 
-fn bare(request: v1::AccessRequest) -> v1::RequestStanding {
-    v1::RequestStanding { request: Some(request), ..v1::RequestStanding::default() }
+fn bare(request: v1::AccessRequest) -> v1::ApprovalStatus {
+    v1::ApprovalStatus { request: Some(request), ..v1::ApprovalStatus::default() }
 }
 
-/// Prints the fields of the request at the top level, where scripts expect them, beside the other fields of its standing.
-fn print_json(standing: &v1::RequestStanding) -> anyhow::Result<()> {
-    let mut json = to_json(&standing.request.clone().unwrap_or_default())?;
-    json["permissionsDigest"] = standing.permissions_digest.as_str().into();
-    if let Some(obstacle) = &standing.obstacle {
+/// Prints the fields of the request at the top level, where scripts expect them, beside the other fields of its status.
+fn print_json(status: &v1::ApprovalStatus) -> anyhow::Result<()> {
+    let mut json = to_json(&status.request.clone().unwrap_or_default())?;
+    json["permissionsDigest"] = status.permissions_digest.as_str().into();
+    if let Some(obstacle) = &status.obstacle {
         json["obstacle"] = to_json(obstacle)?;
     }
     output::line(json);
@@ -334,23 +334,23 @@ fn state_text(request: &v1::AccessRequest, obstacle: Option<&v1::Objection>) -> 
 }
 
 /// Prints requests, with the details that a reviewer needs if they are `to_review`.
-fn list(output: Output, standings: &[v1::RequestStanding], to_review: bool) -> anyhow::Result<()> {
+fn list(output: Output, statuses: &[v1::ApprovalStatus], to_review: bool) -> anyhow::Result<()> {
     if output == Output::Json {
-        return standings.iter().try_for_each(print_json);
+        return statuses.iter().try_for_each(print_json);
     }
     let mut header = vec!["id", "beneficiary", "role", "scope", "state", "expires"];
     if to_review {
         header.extend(["duration", "max total", "ticket", "permissions", "requester", "renews", "digest"]);
     }
-    output::many(output, standings, &header, |standing| {
-        let request = &standing.request.clone().unwrap_or_default();
+    output::many(output, statuses, &header, |status| {
+        let request = &status.request.clone().unwrap_or_default();
         let v1::AccessRequest { id, beneficiary, role, scope, expires, ticket, renews, .. } = request.clone();
         let mut row = vec![
             id,
             beneficiary,
             role,
             scope,
-            state_text(request, standing.obstacle.as_ref()),
+            state_text(request, status.obstacle.as_ref()),
             expires.as_ref().map(time).unwrap_or_default(),
         ];
         if to_review {
@@ -363,7 +363,7 @@ fn list(output: Output, standings: &[v1::RequestStanding], to_review: bool) -> a
                 request.role_permissions.join(" "),
                 actor(request.requested_by.as_ref()),
                 renews,
-                standing.permissions_digest.clone(),
+                status.permissions_digest.clone(),
             ]);
         }
         row.into_iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).collect()
@@ -372,24 +372,24 @@ fn list(output: Output, standings: &[v1::RequestStanding], to_review: bool) -> a
 }
 
 /// Formats a request and its reviews.
-fn describe(standing: &v1::RequestStanding) -> String {
-    let request = &standing.request.clone().unwrap_or_default();
+fn describe(status: &v1::ApprovalStatus) -> String {
+    let request = &status.request.clone().unwrap_or_default();
     let v1::AccessRequest { id, beneficiary, role, scope, entitlement, .. } = request;
-    let state = state_text(request, standing.obstacle.as_ref());
+    let state = state_text(request, status.obstacle.as_ref());
     let mut lines = vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {state}")];
     let is_open =
         request.state() == v1::access_request::State::Pending || request.r#use() == v1::access_request::Use::ToReview;
     let [duration, total] =
         [request.duration, request.max_total].map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
     let details = [
-        ("why", standing.obstacle.as_ref().map(|obstacle| obstacle.message.clone()).unwrap_or_default()),
+        ("why", status.obstacle.as_ref().map(|obstacle| obstacle.message.clone()).unwrap_or_default()),
         ("renews", request.renews.clone()),
         ("requested by", actor(request.requested_by.as_ref())),
         ("start", request.start.as_ref().map(time).unwrap_or_default()),
         ("duration", duration),
         ("longest possible total", total),
         ("permissions", request.role_permissions.join(" ")),
-        ("digest", if is_open { standing.permissions_digest.clone() } else { String::new() }),
+        ("digest", if is_open { status.permissions_digest.clone() } else { String::new() }),
         ("ticket", request.ticket.clone()),
         ("reason", request.reason.clone()),
     ];

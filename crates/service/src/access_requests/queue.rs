@@ -12,7 +12,7 @@ use crate::{Call, Error, Request, Service, error, grants};
 const SORTED_MAX: usize = 100_000;
 
 /// A request with its details, as it stands for the caller.
-pub struct RequestStanding {
+pub struct ApprovalStatus {
     pub request: v1::AccessRequest,
     /// Why a pending request cannot be approved now, or why a cancelled one could not have been.
     pub obstacle: Option<Obstacle>,
@@ -43,7 +43,7 @@ pub enum RequestOrder {
 }
 
 pub struct RequestPage {
-    pub requests: Vec<RequestStanding>,
+    pub requests: Vec<ApprovalStatus>,
     /// The number of requests on all pages.
     pub total: usize,
 }
@@ -56,28 +56,28 @@ pub(super) struct Selection {
 }
 
 impl Service {
-    pub async fn get_request_standing(
+    pub async fn get_approval_status(
         &self,
         request: Request<v1::GetAccessRequestRequest>,
-    ) -> Result<v1::GetRequestStandingResponse, Error> {
+    ) -> Result<v1::GetApprovalStatusResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
-        Ok(v1::GetRequestStandingResponse {
-            standing: Some(standing(&call.node, &source, &tenant, &found, false)?.into()),
+        Ok(v1::GetApprovalStatusResponse {
+            status: Some(status(&call.node, &source, &tenant, &found, false)?.into()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }
 
-    pub async fn list_request_standings(
+    pub async fn list_approval_statuses(
         &self,
         request: Request<v1::ListAccessRequestsRequest>,
-    ) -> Result<v1::ListRequestStandingsResponse, Error> {
+    ) -> Result<v1::ListApprovalStatusesResponse, Error> {
         let call = Call::new(self, request).await?;
         let Page { tenant, source, requests, next_page_token } = page(&call).await?;
-        let standings = requests.iter().map(|one| standing(&call.node, &source, &tenant, one, false).map(Into::into));
-        Ok(v1::ListRequestStandingsResponse {
-            standings: standings.collect::<Result<_, _>>()?,
+        let statuses = requests.iter().map(|one| status(&call.node, &source, &tenant, one, false).map(Into::into));
+        Ok(v1::ListApprovalStatusesResponse {
+            statuses: statuses.collect::<Result<_, _>>()?,
             next_page_token,
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
@@ -99,16 +99,16 @@ impl Service {
         Ok(grants::shown(&call.with(()), &source, &tenant, grant.as_slice()).await?.pop())
     }
 
-    /// Like [`Service::get_request_standing`], as a value.
-    pub async fn standing_for_caller(
+    /// Like [`Service::get_approval_status`], as a value.
+    pub async fn approval_status_for_caller(
         &self,
         request: Request<v1::GetAccessRequestRequest>,
-    ) -> Result<RequestStanding, Error> {
+    ) -> Result<ApprovalStatus, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
         let awaits_caller = call.node.reads().reviewer(&tenant, call.admission.actor.person())?.is_awaited_by(&found);
-        standing(&call.node, &source, &tenant, &found, awaits_caller)
+        status(&call.node, &source, &tenant, &found, awaits_caller)
     }
 
     /// Like [`Service::list_access_requests`], but ordered by age across all pages. Returns `page_size` requests after the first
@@ -139,7 +139,7 @@ impl Service {
             found.reverse();
         }
         let page = found.iter().skip(skip).take(call.message.page_size as usize);
-        let requests = page.map(|request| standing(&call.node, &source, &tenant, request, selection.to_review));
+        let requests = page.map(|request| status(&call.node, &source, &tenant, request, selection.to_review));
         Ok(RequestPage { requests: requests.collect::<Result<_, _>>()?, total: found.len() })
     }
 }
@@ -204,8 +204,8 @@ impl Obstacle {
     }
 }
 
-impl From<RequestStanding> for v1::RequestStanding {
-    fn from(RequestStanding { request, obstacle, .. }: RequestStanding) -> Self {
+impl From<ApprovalStatus> for v1::ApprovalStatus {
+    fn from(ApprovalStatus { request, obstacle, .. }: ApprovalStatus) -> Self {
         Self {
             permissions_digest: permissions_digest(&request.role_permissions),
             obstacle: obstacle.map(Obstacle::objection),
@@ -214,16 +214,16 @@ impl From<RequestStanding> for v1::RequestStanding {
     }
 }
 
-fn standing(
+fn status(
     node: &Node,
     source: &Source,
     tenant: &TenantId,
     request: &AccessRequest,
     awaits_caller: bool,
-) -> Result<RequestStanding, Error> {
+) -> Result<ApprovalStatus, Error> {
     let obstacle = obstacle(node, source, tenant, request)?;
     let awaits_caller = awaits_caller && !obstacle.is_some_and(Obstacle::is_final);
-    Ok(RequestStanding { request: detailed(node, source, tenant, request)?, obstacle, awaits_caller })
+    Ok(ApprovalStatus { request: detailed(node, source, tenant, request)?, obstacle, awaits_caller })
 }
 
 fn obstacle(

@@ -1,7 +1,7 @@
 //! An access request, with everything that its reviewer needs to know.
 
 use maud::{Markup, html};
-use portcullis_service::{Code, Error, Obstacle, RequestStanding, permissions_digest};
+use portcullis_service::{ApprovalStatus, Code, Error, Obstacle, permissions_digest};
 use portcullis_wire::v1::access_request::{State, Use};
 use portcullis_wire::v1::{self, AccessRequest};
 
@@ -17,7 +17,7 @@ pub(crate) fn url(cx: &Context, id: &str) -> String {
     cx.url(REQUEST, &[("id", id)])
 }
 
-pub(crate) fn state(RequestStanding { request, obstacle, .. }: &RequestStanding) -> Markup {
+pub(crate) fn state(ApprovalStatus { request, obstacle, .. }: &ApprovalStatus) -> Markup {
     let (tone, text) = match (request.r#use(), request.state()) {
         (Use::ToReview, _) => (Tone::Bad, "Emergency access, to review"),
         (Use::Right, _) => (Tone::Good, "Emergency access, justified"),
@@ -45,11 +45,11 @@ pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Markup {
     }
 }
 
-pub(super) async fn render(cx: &Context, standing: &RequestStanding, controls: &Markup) -> Result<Markup, Error> {
-    let request = &standing.request;
+pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Markup) -> Result<Markup, Error> {
+    let request = &status.request;
     let risk = risk(cx, &request.beneficiary).await?;
     let present_end = my_access::present_end(cx, request).await;
-    let is_pending = request.state() == State::Pending && !standing.obstacle.is_some_and(Obstacle::is_final);
+    let is_pending = request.state() == State::Pending && !status.obstacle.is_some_and(Obstacle::is_final);
     let is_for_self =
         request.requested_by.as_ref().is_some_and(|by| by.caller == request.beneficiary && by.on_behalf_of.is_empty());
     let facts = ui::facts(&[
@@ -82,9 +82,9 @@ pub(super) async fn render(cx: &Context, standing: &RequestStanding, controls: &
                         (request.beneficiary) span.muted { " as " } (request.role) span.muted { " on " } (request.scope)
                     }
                 }
-                span data-state { (state(standing)) }
+                span data-state { (state(status)) }
             }
-            @if let Some(obstacle) = standing.obstacle { (explain(cx, request, obstacle)) }
+            @if let Some(obstacle) = status.obstacle { (explain(cx, request, obstacle)) }
             @if !request.reason.is_empty() { p.quote { (request.reason) } }
             (facts)
             (controls)
