@@ -410,7 +410,7 @@ def record_names(checkout, out):
                        if 'tests' not in path.relative_to(checkout).with_suffix('').parts)
 
     product = source('crates/*/src/**/*.rs')
-    reasons = set(re.findall(r'"([A-Z][A-Z_]+)"', product)) & set(re.findall(r'`(\w+)`', next(checkout.glob('docs/**/errors.md')).read_text()))
+    reasons = set(re.findall(r'(?:"|reason::)([A-Z][A-Z_]+)\b', product)) & set(re.findall(r'`(\w+)`', next(checkout.glob('docs/**/errors.md')).read_text()))
     literals = sorted(set(re.findall(r'"(portcullis_[a-z_0-9]+)"', product))) + sorted(reasons)
     (out / 'literals.txt').write_text(''.join(f'{literal}\n' for literal in literals))
 

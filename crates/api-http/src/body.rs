@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use futures::future::poll_immediate;
 use portcullis_model::limit;
-use portcullis_service::{Code, error};
+use portcullis_service::{error, reason};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::failure::Failure;
@@ -79,7 +79,7 @@ impl Budget {
         }
         tokio::time::timeout(RECEIVE_TIMEOUT, received).await.unwrap_or_else(|_| {
             let message = format!("the body did not arrive within {RECEIVE_TIMEOUT:?}: send a smaller one");
-            Err(Failure::new(Code::DeadlineExceeded, "MESSAGE_LATE", message).with_http(StatusCode::REQUEST_TIMEOUT))
+            Err(Failure::new(reason::MESSAGE_LATE, message).with_http(StatusCode::REQUEST_TIMEOUT))
         })
     }
 
@@ -199,16 +199,16 @@ pub(crate) fn malformed(problem: &serde_path_to_error::Error<serde_json::Error>)
 
 pub(crate) fn too_large(what: &str) -> Failure {
     let message = format!("{what} exceeds the limit of {} bytes: split the request", limit::MESSAGE_BYTES_MAX);
-    Failure::new(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message).with_http(StatusCode::PAYLOAD_TOO_LARGE)
+    Failure::new(reason::MESSAGE_TOO_LARGE, message).with_http(StatusCode::PAYLOAD_TOO_LARGE)
 }
 
 fn unsupported(message: String) -> Failure {
-    Failure::new(Code::InvalidArgument, "MEDIA_TYPE_UNSUPPORTED", message).with_http(StatusCode::UNSUPPORTED_MEDIA_TYPE)
+    Failure::new(reason::MEDIA_TYPE_UNSUPPORTED, message).with_http(StatusCode::UNSUPPORTED_MEDIA_TYPE)
 }
 
 fn crowded() -> Failure {
     let message = format!("the HTTP requests in progress exceed {BUDGET_BYTES} bytes: retry later");
-    Failure::new(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
+    Failure::new(reason::CONNECTION_CROWDED, message)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use axum::http::HeaderMap;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
-use portcullis_service::{Code, error};
+use portcullis_service::{error, reason};
 
 use crate::failure::Failure;
 
@@ -47,7 +47,7 @@ impl Hosts {
             let origin = String::from_utf8_lossy(origin.as_bytes());
             if origin.split_once("://").is_none_or(|(_, authority)| host != authority) {
                 let message = format!("pages from `{origin:.200}` may not call this API: call it from a server");
-                return Err(Failure::new(Code::PermissionDenied, "ORIGIN_NOT_ALLOWED", message));
+                return Err(Failure::new(reason::ORIGIN_NOT_ALLOWED, message));
             }
         }
         Ok(host)
@@ -71,7 +71,7 @@ impl Hosts {
             Rule::Listed(_) | Rule::Any => None,
         };
         if let Some(message) = refusal {
-            return Err(Failure::new(Code::PermissionDenied, "HOST_NOT_ALLOWED", message));
+            return Err(Failure::new(reason::HOST_NOT_ALLOWED, message));
         }
         Ok(host)
     }

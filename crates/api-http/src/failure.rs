@@ -6,6 +6,7 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use portcullis_service::Error;
+use portcullis_service::reason::Reason;
 use prost::Message;
 use prost_reflect::DynamicMessage;
 use serde_json::{Value, json};
@@ -30,8 +31,8 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub(crate) fn new(code: portcullis_service::Code, reason: &str, message: String) -> Self {
-        Error::new(code, reason, message).into()
+    pub(crate) fn new(reason: Reason, message: String) -> Self {
+        reason.error(message).into()
     }
 
     /// Replaces the HTTP status that follows from the code.

@@ -14,8 +14,8 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use portcullis_model::TenantId;
 use portcullis_service::{
-    CheckRouteRequest, Code, Error, Forwarded, Guarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, UserCredential,
-    error, is_override,
+    CheckRouteRequest, Forwarded, Guarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, UserCredential, error,
+    is_override, reason,
 };
 use portcullis_transport::{ConnectionInfo, MeasuredCall};
 
@@ -106,7 +106,7 @@ async fn check(
     let connection = head.extensions.remove::<ConnectionInfo>();
     // `Origin` is the client's. A page cannot set the required headers without a preflight, which is never granted.
     let admitted = api.hosts.admit_host(given);
-    admitted.map_err(|failure| Error::new(Code::PermissionDenied, "HOST_NOT_ALLOWED", failure.message().to_owned()))?;
+    admitted.map_err(|failure| reason::HOST_NOT_ALLOWED.error(failure.message().to_owned()))?;
     let required = |name: &'static str| {
         single(given, name)
             .ok_or_else(|| error::invalid(name, "the header is missing or repeated: have the proxy set it"))

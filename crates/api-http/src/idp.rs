@@ -9,7 +9,7 @@ use axum::http::header::RETRY_AFTER;
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::response::Response;
-use portcullis_service::{Error, TENANT_HEADER, error};
+use portcullis_service::{Error, TENANT_HEADER, reason};
 use portcullis_transport::MeasuredCall;
 use serde_json::Value;
 
@@ -68,7 +68,7 @@ fn request<T>(mut head: Parts, message: T) -> Result<portcullis_service::Request
 
 fn method_not_allowed(head: &Parts, allowed: &'static str) -> Response {
     let message = format!("this route does not accept {}: use {allowed}", head.method);
-    let failure = Failure::new(error::Code::InvalidArgument, "METHOD_NOT_ALLOWED", message);
+    let failure = Failure::new(reason::METHOD_NOT_ALLOWED, message);
     let rejection = failure.with_http(StatusCode::METHOD_NOT_ALLOWED).into();
     let is_scim = split_tenant(head.uri.path()).1.starts_with(SCIM);
     let mut response = if is_scim { scim::rejected(rejection) } else { signals::rejected(rejection) };

@@ -33,7 +33,7 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use portcullis_service::{Code, Service};
+use portcullis_service::{Service, reason};
 use portcullis_transport::{HttpHandler, MeasuredCall, Replacement};
 use tonic::service::Routes;
 
@@ -132,8 +132,7 @@ impl Api {
             let failure = if route.target.style() == Style::Gateway {
                 Failure::from(tonic::Status::unimplemented(message))
             } else {
-                Failure::new(Code::InvalidArgument, "METHOD_NOT_ALLOWED", message)
-                    .with_http(StatusCode::METHOD_NOT_ALLOWED)
+                Failure::new(reason::METHOD_NOT_ALLOWED, message).with_http(StatusCode::METHOD_NOT_ALLOWED)
             };
             let response = failure.respond(route.target.style());
             return Ok(([(ALLOW, method.as_str())], response).into_response());

@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{self, HeaderName, HeaderValue};
 use portcullis_model::TenantId;
-use portcullis_service::{Code, TENANT_HEADER, error};
+use portcullis_service::{TENANT_HEADER, error, reason};
 use prost_reflect::MethodDescriptor;
 
 use crate::authzen::Endpoint;
@@ -58,7 +58,7 @@ impl Route {
         let Some(target) = target else {
             let message =
                 format!("there is no route `{whole:.200}`: see `/openapi.json`, or the page of the interface");
-            return Err((Failure::new(Code::NotFound, "ROUTE_NOT_FOUND", message), style));
+            return Err((Failure::new(reason::ROUTE_NOT_FOUND, message), style));
         };
         let tenant = tenant.map(|tenant| portcullis_wire::field("tenant", tenant)).transpose();
         Ok(Self { target, tenant: tenant.map_err(|problem| (error::field(problem).into(), style))? })

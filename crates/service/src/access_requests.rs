@@ -18,7 +18,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
 use crate::call::{Call, check_dry_run, position};
-use crate::{Error, Request, Service, credentials, entitlements, error, paging};
+use crate::{Error, Request, Service, credentials, entitlements, error, paging, reason};
 pub(crate) use details::detailed;
 use queue::Selection;
 
@@ -372,7 +372,7 @@ pub(crate) fn state_only(request: v1::AccessRequest) -> v1::AccessRequest {
 }
 
 fn missing(id: &RequestId) -> Error {
-    error::not_found("REQUEST_NOT_FOUND", format!("request `{id}` does not exist: see `request list`"))
+    reason::REQUEST_NOT_FOUND.error(format!("request `{id}` does not exist: see `request list`"))
 }
 
 impl<T> Call<T> {

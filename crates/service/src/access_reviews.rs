@@ -13,7 +13,7 @@ use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, grants, paging};
+use crate::{Error, Request, Service, error, grants, paging, reason};
 
 impl Service {
     pub async fn create_access_review(
@@ -180,10 +180,7 @@ async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTree
 }
 
 fn missing(id: &AccessReviewId) -> Error {
-    error::not_found(
-        "ACCESS_REVIEW_NOT_FOUND",
-        format!("access review `{id}` does not exist: see `access-review list`"),
-    )
+    reason::ACCESS_REVIEW_NOT_FOUND.error(format!("access review `{id}` does not exist: see `access-review list`"))
 }
 
 fn end(id: &str, how: ReviewEnd) -> Result<EndReview, Error> {

@@ -15,7 +15,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, position};
-use crate::{Code, Error, Request, Service, Stream, error, size};
+use crate::{Error, Request, Service, Stream, error, reason, size};
 use signing::Signing;
 
 /// The number of leaves that one call searches for a name.
@@ -185,7 +185,7 @@ impl Service {
         // During a migration to TLS, the new cluster key would derive a signing key that was never published.
         if self.credentials.is_some() && call.node.is_root() && call.node.admin().trust_here()?.authorities.is_empty() {
             let message = "the cluster has not installed its certificate authority yet: retry";
-            return Err(Error::new(Code::Unavailable, "NOT_INITIALISED", message.to_owned()));
+            return Err(reason::NOT_INITIALISED.error(message.to_owned()));
         }
         let signing = Signing::new(self.credentials.as_ref(), cluster).in_shard(call.node.group_id());
         let evidence = call.node.history().evidence()?;
@@ -262,9 +262,9 @@ fn text(leaf: Vec<u8>) -> String {
 
 fn refused(problem: &AuditLogError) -> Error {
     match problem {
-        AuditLogError::LeafMissing { .. } => error::not_found("LEAF_NOT_FOUND", problem.to_string()),
-        AuditLogError::TreeSmaller { .. } => Error::new(Code::OutOfRange, "TREE_SMALLER", problem.to_string()),
-        AuditLogError::Pruned { .. } => Error::new(Code::OutOfRange, "CHANGES_PRUNED", problem.to_string()),
+        AuditLogError::LeafMissing { .. } => reason::LEAF_NOT_FOUND.error(problem.to_string()),
+        AuditLogError::TreeSmaller { .. } => reason::TREE_SMALLER.error(problem.to_string()),
+        AuditLogError::Pruned { .. } => reason::CHANGES_PRUNED.error(problem.to_string()),
         AuditLogError::Backwards { .. } => error::invalid("from", &problem.to_string()),
         AuditLogError::View(problem) => error::view(problem),
     }

@@ -34,7 +34,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::{Error, Request, Service, error, meter};
+use crate::{Error, Request, Service, error, meter, reason};
 use cache::{AuthCache, Presented};
 pub(crate) use escalation::RequestedGrant;
 use tokens::Unverified;
@@ -221,7 +221,7 @@ impl Service {
         let Some(replica) = replica.or_else(|| (!self.callers.are_authenticated()).then(|| Arc::clone(&self.node)))
         else {
             let why = "this node hosts no shard, so it cannot authorize callers by itself".to_owned();
-            return Err(Error::new(crate::Code::Unavailable, "NOT_FRESH", why));
+            return Err(reason::NOT_FRESH.error(why));
         };
         let service = Self { node: replica.into(), ..self.clone() };
         service.admit(request, refusals::Origin::of(request), &needed, deadline).await.map(drop)

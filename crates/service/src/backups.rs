@@ -26,7 +26,7 @@ use self::job::{BackupJob, in_background};
 use self::location::{Finding, Location};
 use crate::call::Call;
 use crate::relay::relay;
-use crate::{Code, Error, Request, Service, Stream, error};
+use crate::{Error, Request, Service, Stream, error, reason};
 
 const MESSAGE_BYTES: usize = 256 * 1_024;
 /// The maximum number of backups that a node streams at once.
@@ -111,11 +111,11 @@ impl Service {
         if recipients.is_empty() && self.credentials.is_some() {
             let message = "a backup of a secured cluster contains the cluster key, so it must be encrypted: create a \
                            key with `portcullis backup keygen FILE`, and pass its output as `--recipient`";
-            return Err(Error::new(Code::FailedPrecondition, "BACKUP_NEEDS_RECIPIENT", message.to_owned()));
+            return Err(reason::BACKUP_NEEDS_RECIPIENT.error(message.to_owned()));
         }
         let permit = Arc::clone(&self.backups.streams).try_acquire_owned().map_err(|_| {
             let message = format!("this node is already streaming {STREAMS_MAX} backups: wait, or use another node");
-            Error::new(Code::ResourceExhausted, "TOO_MANY_BACKUPS", message)
+            reason::TOO_MANY_BACKUPS.error(message)
         })?;
         let job = BackupJob::open(&call.node, self.credentials.as_ref(), recipients, call.deadline).await;
         let job = job.map_err(|error| call.record_failure(error))?;
@@ -132,7 +132,7 @@ impl Service {
         Ok(call.while_admitted(relay(
             ReceiverStream::new(produced).boxed(),
             self.stopped.clone(),
-            "BACKUP_INTERRUPTED",
+            reason::BACKUP_INTERRUPTED,
         )))
     }
 

@@ -25,7 +25,7 @@ use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
 use crate::shards::routing::Routed;
-use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter};
+use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
 pub(crate) use premises::Premise;
 use premises::Premises;
@@ -103,8 +103,8 @@ impl<T: RequiresPermissions> Call<T> {
 fn check_serves(node: &Node) -> Result<(), Error> {
     match node.process().withheld() {
         None => Ok(()),
-        Some(why @ Withheld::Asking) => Err(Error::new(Code::Unavailable, "NOT_FRESH", why.to_string())),
-        Some(Withheld::Split(cause)) => Err(Error::new(Code::Unavailable, "CLUSTER_SPLIT", cause)),
+        Some(why @ Withheld::Asking) => Err(reason::NOT_FRESH.error(why.to_string())),
+        Some(Withheld::Split(cause)) => Err(reason::CLUSTER_SPLIT.error(cause)),
     }
 }
 
@@ -176,7 +176,7 @@ impl<T> Call<T> {
         let shards = self.node.shards();
         match (&self.routed, freshness, source) {
             (Routed::Not, ..) if shards.has_moved_tenants() => {
-                Err(Error::new(Code::Unavailable, "NOT_FRESH", "this node has just learnt of shards: retry".to_owned()))
+                Err(reason::NOT_FRESH.error("this node has just learnt of shards: retry".to_owned()))
             }
             (Routed::ToTenant(tenant), Freshness::Exactly(token), _) => {
                 Ok(shards.require_since_arrival(tenant, token, false)?)

@@ -16,7 +16,7 @@ use portcullis_schema::Schema;
 
 use crate::call::Call;
 use crate::error::Cause;
-use crate::{Code, Error, Guarded, Service, error, meter};
+use crate::{Error, Guarded, Service, error, meter, reason};
 
 /// The state that a result was evaluated on.
 #[derive(Clone, Copy)]
@@ -130,7 +130,7 @@ impl<T> Call<T> {
     ) -> Result<Guarded<R>, Error> {
         let too_large = || {
             let message = "the traces of this batch are too large: omit `with_tracing`, or send fewer checks";
-            Error::new(Code::ResourceExhausted, "TRACE_TOO_LARGE", message.to_owned())
+            reason::TRACE_TOO_LARGE.error(message.to_owned())
         };
         let traced = self.node.checks().trace_all(freshness, &tenant, &queries, self.deadline).await;
         let (answers, steps, served) =
@@ -271,5 +271,5 @@ fn check_error(node: &Node, tenant: &TenantId, error: &CheckError) -> Error {
 fn trace_too_large() -> Error {
     let message = "the trace has more than 1,000 steps or is more than 45 levels deep: omit `with_tracing`, or check a part \
      of the permission";
-    Error::new(Code::ResourceExhausted, "TRACE_TOO_LARGE", message.to_owned())
+    reason::TRACE_TOO_LARGE.error(message.to_owned())
 }

@@ -15,7 +15,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::auth;
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, credentials, error};
+use crate::{Error, Request, Service, credentials, error, reason};
 
 impl Service {
     pub async fn init(&self, request: Request<v1::InitRequest>) -> Result<v1::InitResponse, Error> {
@@ -145,7 +145,7 @@ impl Service {
                 "the state hash at revision {revision} is not available: this node has discarded it or has not \
              reached that revision"
             );
-            error::not_found("STATE_HASH_NOT_KEPT", message)
+            reason::STATE_HASH_NOT_KEPT.error(message)
         })?;
         let hash = wire::page_token(Some(&hash.to_bytes()));
         Ok(v1::StateHashResponse { revision: revision.0, hash })

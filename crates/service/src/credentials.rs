@@ -18,7 +18,7 @@ use v1::create_api_key_request::Until;
 
 use crate::auth::default_tenant;
 use crate::call::{Call, position};
-use crate::{Code, Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, reason};
 use secrets::{Secrets, grant_id, key_of, number};
 
 /// Maximum number of valid secrets per key.
@@ -141,7 +141,7 @@ impl Service {
         });
         let Some((key, source)) = found else {
             let message = format!("API key `{id}` was not created by `key create`: create another one");
-            return Err(error::not_found("API_KEY_NOT_FOUND", message));
+            return Err(reason::API_KEY_NOT_FOUND.error(message));
         };
         let tenant = default_tenant::of_key(&call.node, &source, *id)?;
         let api_key = Some(v1::ApiKey { default_tenant: tenant.map(String::from).unwrap_or_default(), ..key });
@@ -153,7 +153,7 @@ async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1:
     let (id, secrets) = authorize(&call, &message.id).await?;
     let Some(last) = secrets.live.last() else {
         let message = format!("API key `{id}` was revoked or has expired: create another with `key create`");
-        return Err(error::not_found("API_KEY_NOT_FOUND", message));
+        return Err(reason::API_KEY_NOT_FOUND.error(message));
     };
     if secrets.live.len() >= SECRETS_MAX {
         let message = format!(
@@ -161,7 +161,7 @@ async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1:
              revoke {id} --secret {}`",
             number(secrets.live.first()).unwrap_or(1)
         );
-        return Err(Error::new(Code::FailedPrecondition, "TOO_MANY_SECRETS", message));
+        return Err(reason::TOO_MANY_SECRETS.error(message));
     }
     // A key that is revoked meanwhile must not get a new secret.
     call.rely_on(&TenantId::system(), Fact::Grant(last.id.clone(), Some(last.modified)));
@@ -199,7 +199,7 @@ async fn authorize(call: &Call<()>, id: &str) -> Result<(KeyId, Secrets), Error>
     if !is_own {
         call.require(OVER_OTHERS, &TenantId::system()).await?;
     }
-    let missing = || error::not_found("API_KEY_NOT_FOUND", format!("API key `{id}` does not exist: see `key list`"));
+    let missing = || reason::API_KEY_NOT_FOUND.error(format!("API key `{id}` does not exist: see `key list`"));
     Ok((id, secrets.ok_or_else(missing)?))
 }
 

@@ -11,7 +11,7 @@ use portcullis_node::{Right, Source};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
     pub async fn create_entitlement(
@@ -193,5 +193,5 @@ fn to_message<T>(
 }
 
 pub(crate) fn missing(id: &EntitlementId) -> Error {
-    error::not_found("ENTITLEMENT_NOT_FOUND", format!("entitlement `{id}` does not exist: see `entitlement list`"))
+    reason::ENTITLEMENT_NOT_FOUND.error(format!("entitlement `{id}` does not exist: see `entitlement list`"))
 }

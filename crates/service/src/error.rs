@@ -13,6 +13,8 @@ use portcullis_node::{
 use portcullis_webhook::send::SendError;
 use portcullis_wire::{Domain, FieldError};
 
+use crate::reason;
+
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The metadata key that holds the token from which to resume a watch.
@@ -76,6 +78,7 @@ pub enum Cause {
 }
 
 impl Error {
+    /// For a reason of another domain, or one that is passed on. [`reason`] declares the others.
     pub fn new(code: Code, reason: &str, message: String) -> Self {
         Self::without_reason(code, message).with(|details| {
             details.reason = Some(reason.to_owned());
@@ -146,7 +149,7 @@ convert! {
 fn over_quota(over: &OverQuota) -> Error {
     let about =
         [("tenant", over.tenant.to_string()), ("quota", over.quota.to_string()), ("most", over.max.to_string())];
-    Error::new(Code::ResourceExhausted, "QUOTA_EXCEEDED", over.to_string()).with(|details| {
+    reason::QUOTA_EXCEEDED.error(over.to_string()).with(|details| {
         details.metadata = about.map(|(name, value)| (name.to_owned(), value)).into();
         details.retry_after = over.wait;
     })
@@ -154,12 +157,12 @@ fn over_quota(over: &OverQuota) -> Error {
 
 /// The tenant has too many concurrent requests.
 pub(crate) fn crowded(crowded: &Overloaded) -> Error {
-    let error = Error::new(Code::ResourceExhausted, "TENANT_CROWDED", crowded.to_string());
+    let error = reason::TENANT_CROWDED.error(crowded.to_string());
     error.with(|details| details.retry_after = Some(RETRY_AFTER))
 }
 
 pub fn field(error: FieldError) -> Error {
-    Error::new(Code::InvalidArgument, "INVALID_FIELD", error.to_string()).with(|details| details.field = Some(error))
+    reason::INVALID_FIELD.error(error.to_string()).with(|details| details.field = Some(error))
 }
 
 pub fn invalid(name: &str, problem: &str) -> Error {
@@ -168,28 +171,24 @@ pub fn invalid(name: &str, problem: &str) -> Error {
 
 pub(crate) fn too_many(what: &str, given: usize, max: usize) -> Error {
     let message = format!("{given} {what} exceed the limit of {max}: split the request");
-    Error::new(Code::ResourceExhausted, "TOO_MANY", message)
-}
-
-pub(crate) fn not_found(reason: &str, message: String) -> Error {
-    Error::new(Code::NotFound, reason, message)
+    reason::TOO_MANY.error(message)
 }
 
 pub(crate) fn tls_required(so: &str) -> Error {
     let message = format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
-    Error::new(Code::FailedPrecondition, "TLS_REQUIRED", message)
+    reason::TLS_REQUIRED.error(message)
 }
 
 pub(crate) fn webhook_url(problem: &SendError) -> Error {
-    Error::new(Code::InvalidArgument, "WEBHOOK_URL_FORBIDDEN", problem.to_string())
+    reason::WEBHOOK_URL_FORBIDDEN.error(problem.to_string())
 }
 
 pub(crate) fn unauthenticated(why: String) -> Error {
-    Error::new(Code::Unauthenticated, "UNAUTHENTICATED", why)
+    reason::UNAUTHENTICATED.error(why)
 }
 
 pub(crate) fn too_many_failures(problem: &TooMany) -> Error {
-    let error = Error::new(Code::ResourceExhausted, "TOO_MANY_FAILURES", problem.to_string());
+    let error = reason::TOO_MANY_FAILURES.error(problem.to_string());
     error.with(|details| details.retry_after = Some(problem.wait))
 }
 
@@ -213,11 +212,11 @@ pub(crate) fn rights(error: &RightsError) -> Error {
 /// A query has no results, and names a type that the schema lacks.
 pub(crate) fn type_unknown(object_type: &TypeName) -> Error {
     let message = format!("the schema has no definition `{object_type}`: correct the type, or add a definition");
-    Error::new(Code::FailedPrecondition, "TYPE_NOT_FOUND", message)
+    reason::TYPE_NOT_FOUND.error(message)
 }
 
 pub(crate) fn denied(message: String) -> Error {
-    Error::new(Code::PermissionDenied, "PERMISSION_DENIED", message)
+    reason::PERMISSION_DENIED.error(message)
 }
 
 /// Converts the error of a write for which the caller gave no idempotency key. The write failed or has an unknown
@@ -248,20 +247,21 @@ pub(crate) fn keyed_write(error: &WriteError) -> Error {
         WriteError::Refused { refusal, .. } => {
             refused(refusal).with(|details| details.cause = Some(Cause::Refused(refusal.clone())))
         }
-        WriteError::LowDisk(_) => Error::new(Code::ResourceExhausted, "DISK_RESERVE", message),
-        WriteError::AckTooEarly => Error::new(Code::InvalidArgument, "ACK_TOO_EARLY", message),
-        WriteError::TooManyPending(_) => Error::new(Code::ResourceExhausted, "TOO_MANY_PENDING", message),
+        WriteError::LowDisk(_) => reason::DISK_RESERVE.error(message),
+        WriteError::AckTooEarly => reason::ACK_TOO_EARLY.error(message),
+        WriteError::TooManyPending(_) => reason::TOO_MANY_PENDING.error(message),
         WriteError::OverQuota(over) => over_quota(over),
         WriteError::Crowded(error) => crowded(error),
-        WriteError::ClockDeviates(_) => Error::new(Code::Unavailable, "CLOCK_DEVIATES", message),
-        WriteError::NoLeader | WriteError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
-        WriteError::Unknown(_) => Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message),
-        WriteError::Unconfirmed(unconfirmed) => Error::new(Code::Unavailable, "SHARD_UNCONFIRMED", message)
+        WriteError::ClockDeviates(_) => reason::CLOCK_DEVIATES.error(message),
+        WriteError::NoLeader | WriteError::NoCluster => reason::NO_LEADER.error(message),
+        WriteError::Unknown(_) => reason::OUTCOME_UNKNOWN.error(message),
+        WriteError::Unconfirmed(unconfirmed) => reason::SHARD_UNCONFIRMED
+            .error(message)
             .with(|details| details.metadata = [("shards".to_owned(), unconfirmed.shards.join(","))].into()),
-        WriteError::UnexpectedOutcome => Error::new(Code::Internal, "UNEXPECTED_OUTCOME", message),
+        WriteError::UnexpectedOutcome => reason::UNEXPECTED_OUTCOME.error(message),
         WriteError::RightLost(_) => denied(message),
-        WriteError::RightsChanging => Error::new(Code::Unavailable, "RIGHTS_CHANGING", message),
-        WriteError::Failed(_) => Error::new(Code::Unavailable, "NODE_FAILED", message),
+        WriteError::RightsChanging => reason::RIGHTS_CHANGING.error(message),
+        WriteError::Failed(_) => reason::NODE_FAILED.error(message),
     }
 }
 
@@ -276,32 +276,31 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
         RefusalKind::NotAllowed => Code::PermissionDenied,
         RefusalKind::Internal => Code::Internal,
     };
-    Error::new(code, refusal.reason(), refusal.to_string())
+    reason::named(code, refusal.reason(), refusal.to_string())
 }
 
 pub(crate) fn view(error: &ViewError) -> Error {
     let message = error.to_string();
     match error {
-        ViewError::NotFresh(_) => Error::new(Code::Unavailable, "NOT_FRESH", message),
-        ViewError::OtherGroup { .. } => Error::new(Code::InvalidArgument, "TOKEN_OF_OTHER_GROUP", message),
-        ViewError::Lost { .. } => Error::new(Code::OutOfRange, "REVISION_LOST", message),
-        ViewError::Moving(_) => Error::new(Code::Unavailable, "TENANT_MOVING", message),
+        ViewError::NotFresh(_) => reason::NOT_FRESH.error(message),
+        ViewError::OtherGroup { .. } => reason::TOKEN_OF_OTHER_GROUP.error(message),
+        ViewError::Lost { .. } => reason::REVISION_LOST.error(message),
+        ViewError::Moving(_) => reason::TENANT_MOVING.error(message),
         // After a move, callers need no new code: they read the current state, as for any history that is gone.
         ViewError::NotRetained { .. } | ViewError::Moved { is_time: false, .. } => {
-            Error::new(Code::OutOfRange, "REVISION_NOT_RETAINED", message)
+            reason::REVISION_NOT_RETAINED.error(message)
         }
-        ViewError::Pruned { .. } => Error::new(Code::OutOfRange, "CHANGES_PRUNED", message),
-        ViewError::TimeNotOver { .. } => Error::new(Code::OutOfRange, "TIME_NOT_OVER", message),
+        ViewError::Pruned { .. } => reason::CHANGES_PRUNED.error(message),
+        ViewError::TimeNotOver { .. } => reason::TIME_NOT_OVER.error(message),
         ViewError::TimeNotRetained { begins, .. } | ViewError::Moved { at: begins, .. } => {
-            Error::new(Code::OutOfRange, "TIME_NOT_RETAINED", message)
-                .with(|details| details.cause = Some(Cause::HistoryBegins(*begins)))
+            reason::TIME_NOT_RETAINED.error(message).with(|details| details.cause = Some(Cause::HistoryBegins(*begins)))
         }
-        ViewError::TimeNotSettled { .. } => Error::new(Code::Unavailable, "TIME_NOT_SETTLED", message),
-        ViewError::PastTooLarge(_) => Error::new(Code::ResourceExhausted, "PAST_TOO_LARGE", message),
-        ViewError::PartlyErased(_) => Error::new(Code::Unavailable, "ERASURE_INCOMPLETE", message),
-        ViewError::Late => Error::new(Code::DeadlineExceeded, "DEADLINE_EXCEEDED", message),
-        ViewError::Failed => Error::new(Code::Unavailable, "NODE_FAILED", message),
-        ViewError::Stopping => Error::new(Code::Unavailable, "NODE_STOPPING", message),
+        ViewError::TimeNotSettled { .. } => reason::TIME_NOT_SETTLED.error(message),
+        ViewError::PastTooLarge(_) => reason::PAST_TOO_LARGE.error(message),
+        ViewError::PartlyErased(_) => reason::ERASURE_INCOMPLETE.error(message),
+        ViewError::Late => reason::DEADLINE_EXCEEDED.error(message),
+        ViewError::Failed => reason::NODE_FAILED.error(message),
+        ViewError::Stopping => reason::NODE_STOPPING.error(message),
     }
 }
 
@@ -318,13 +317,13 @@ pub(crate) fn lookback(error: &LookbackError) -> Error {
     match error {
         LookbackError::Decide(error) => decide(error),
         LookbackError::Backwards { .. } => invalid("last", &error.to_string()),
-        LookbackError::TenantDeleted { .. } => not_found("TENANT_NOT_FOUND", error.to_string()),
-        LookbackError::TooLong { .. } => Error::new(Code::ResourceExhausted, "PAST_TOO_LONG", error.to_string()),
+        LookbackError::TenantDeleted { .. } => reason::TENANT_NOT_FOUND.error(error.to_string()),
+        LookbackError::TooLong { .. } => reason::PAST_TOO_LONG.error(error.to_string()),
     }
 }
 
 pub(crate) fn check(error: &CheckError) -> Error {
-    Error::new(check_code(error), error.reason(), error.to_string())
+    reason::named(check_code(error), error.reason(), error.to_string())
 }
 
 fn check_code(error: &CheckError) -> Code {
@@ -349,10 +348,10 @@ pub(crate) fn watch(error: &WatchError) -> Error {
     let message = error.to_string();
     match error {
         WatchError::View(error) => view(error),
-        WatchError::TenantMissing(_) | WatchError::TenantRecreated { .. } => not_found("TENANT_NOT_FOUND", message),
-        WatchError::Stale { .. } => Error::new(Code::Unavailable, "NOT_FRESH", message),
+        WatchError::TenantMissing(_) | WatchError::TenantRecreated { .. } => reason::TENANT_NOT_FOUND.error(message),
+        WatchError::Stale { .. } => reason::NOT_FRESH.error(message),
         WatchError::OverQuota(over) => over_quota(over),
-        WatchError::TooMany { .. } => Error::new(Code::ResourceExhausted, "TOO_MANY_WATCHERS", message),
+        WatchError::TooMany { .. } => reason::TOO_MANY_WATCHERS.error(message),
     }
 }
 
@@ -363,7 +362,7 @@ pub(crate) fn watch_ended(error: &WatchError, delivered: Token) -> Error {
 
 pub(crate) fn watch_stopped(delivered: Token) -> Error {
     let message = "the node is stopping: resume the watch on another node".to_owned();
-    resumable(Error::new(Code::Unavailable, "NODE_STOPPING", message), delivered)
+    resumable(reason::NODE_STOPPING.error(message), delivered)
 }
 
 pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
@@ -371,7 +370,7 @@ pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
         "the client read no events for {patience:?}: resume the watch from `{delivered}`, and read faster or use a \
      narrower filter"
     );
-    resumable(Error::new(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), delivered)
+    resumable(reason::WATCHER_TOO_SLOW.error(message), delivered)
 }
 
 fn resumable(error: Error, delivered: Token) -> Error {
@@ -382,39 +381,10 @@ fn resumable(error: Error, delivered: Token) -> Error {
 pub(crate) fn administer(error: &AdministerError) -> Error {
     let message = error.to_string();
     match error {
-        AdministerError::NotInitialised => Error::new(Code::Unavailable, "NOT_INITIALISED", message),
-        AdministerError::Initialised => Error::new(Code::AlreadyExists, "ALREADY_INITIALISED", message),
-        AdministerError::Refused(_) => Error::new(Code::FailedPrecondition, "CLUSTER_CHANGE_REFUSED", message),
-        AdministerError::NoLeader | AdministerError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
-        AdministerError::Unknown(_) => without_retry(Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    const SOURCES: [&str; 9] = [
-        include_str!("../../machine/src/shard/refusal.rs"),
-        include_str!("error.rs"),
-        include_str!("../../transport/src/serving/answer.rs"),
-        include_str!("../../transport/src/serving/http2.rs"),
-        include_str!("../../transport/src/serving/request.rs"),
-        include_str!("../../machine/src/refusal.rs"),
-        include_str!("../../machine/src/elevation/refusal.rs"),
-        include_str!("../../machine/src/witnessed.rs"),
-        include_str!("../../node/src/read/check.rs"),
-    ];
-    const DOCUMENTED: &str = include_str!("../../../docs/reference/errors.md");
-
-    #[test]
-    fn every_reason_is_documented() {
-        let is_reason = |word: &&str| word.len() > 4 && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_');
-        let reasons: Vec<&str> = SOURCES.iter().flat_map(|source| source.split('"')).filter(is_reason).collect();
-        assert!(reasons.len() > 30, "too few reasons found in the sources: {reasons:?}");
-        for reason in reasons {
-            assert!(
-                DOCUMENTED.contains(&format!("| `{reason}` |")),
-                "docs/reference/errors.md does not document {reason}"
-            );
-        }
+        AdministerError::NotInitialised => reason::NOT_INITIALISED.error(message),
+        AdministerError::Initialised => reason::ALREADY_INITIALISED.error(message),
+        AdministerError::Refused(_) => reason::CLUSTER_CHANGE_REFUSED.error(message),
+        AdministerError::NoLeader | AdministerError::NoCluster => reason::NO_LEADER.error(message),
+        AdministerError::Unknown(_) => without_retry(reason::OUTCOME_UNKNOWN.error(message)),
     }
 }

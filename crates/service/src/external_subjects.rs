@@ -5,7 +5,7 @@ use portcullis_model::Object;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, reason};
 
 impl Service {
     pub async fn create_external_subject(
@@ -41,7 +41,7 @@ impl Service {
         let read = call.node.reads().external(&source, &tenant, &subject)?;
         let external = read.found.ok_or_else(|| {
             let message = format!("`{subject}` is not registered as external: see `external list`");
-            error::not_found("EXTERNAL_NOT_FOUND", message)
+            reason::EXTERNAL_NOT_FOUND.error(message)
         })?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         let external_subject = Some(wire::wire_external(&external));

@@ -15,7 +15,7 @@ use portcullis_node::{Answer, CheckError, CheckQuery, Decision, Freshness};
 use crate::auth::gateway_users::UserCredential;
 use crate::call::Call;
 use crate::check::Basis;
-use crate::{Code, Error, Guarded, Request, Service, error};
+use crate::{Code, Error, Guarded, Request, Service, error, reason};
 
 /// The header that names the user in an allowed request.
 pub const SUBJECT_HEADER: &str = "portcullis-subject";
@@ -123,7 +123,7 @@ impl Service {
         let decided = self.decide(&call, tenant.clone(), query, Freshness::Linearizable, respond).await?;
         if !is_allowed {
             let message = "the user lacks the permission that the route rule names: see `route test`".to_owned();
-            return Err(Rejection::new(Verdict::Deny, Error::new(Code::PermissionDenied, "ACCESS_DENIED", message)));
+            return Err(Rejection::new(Verdict::Deny, reason::ACCESS_DENIED.error(message)));
         }
         if !has_same_rules {
             return Err(error::check(&CheckError::Undecided).into());
@@ -194,7 +194,7 @@ impl Rejection {
     fn of_gateway(error: Error) -> Self {
         match error.details().code {
             Code::Unauthenticated | Code::PermissionDenied | Code::ResourceExhausted => {
-                Error::new(Code::PermissionDenied, "GATEWAY_NOT_AUTHORIZED", error.to_string()).into()
+                reason::GATEWAY_NOT_AUTHORIZED.error(error.to_string()).into()
             }
             _ => error.into(),
         }
@@ -203,9 +203,7 @@ impl Rejection {
     fn of_user(error: Error) -> Self {
         match error.details().code {
             Code::Unauthenticated => Self::new(Verdict::Unauthenticated, error),
-            Code::PermissionDenied => {
-                Self::new(Verdict::Deny, Error::new(Code::PermissionDenied, "ACCESS_DENIED", error.to_string()))
-            }
+            Code::PermissionDenied => Self::new(Verdict::Deny, reason::ACCESS_DENIED.error(error.to_string())),
             _ => error.into(),
         }
     }
@@ -223,6 +221,6 @@ impl From<Unrouted> for Rejection {
             Unrouted::NoRule | Unrouted::Resource(..) => (Verdict::NoRoute, "ROUTE_NOT_FOUND"),
             _ => (Verdict::Ambiguous, "REQUEST_AMBIGUOUS"),
         };
-        Self::new(verdict, Error::new(Code::PermissionDenied, reason, why.to_string()))
+        Self::new(verdict, reason::named(Code::PermissionDenied, reason, why.to_string()))
     }
 }

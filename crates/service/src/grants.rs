@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use crate::auth::RequestedGrant;
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, Premise, position};
-use crate::{Error, Request, Service, credentials, error, paging, size};
+use crate::{Error, Request, Service, credentials, error, paging, reason, size};
 use delegation::About;
 pub(crate) use derived::Derived;
 use grant_holder::{Change, Changed};
@@ -58,9 +58,10 @@ impl Service {
         let id: GrantId = wire::field("id", &message.id)?;
         let source = call.source(message.consistency.as_ref()).await?;
         let read = call.node.reads().grant(&source, &tenant, &id)?;
-        let grant = read.found.filter(|grant| reader.sees(grant, read.revision)).ok_or_else(|| {
-            error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
-        })?;
+        let grant = read
+            .found
+            .filter(|grant| reader.sees(grant, read.revision))
+            .ok_or_else(|| reason::GRANT_NOT_FOUND.error(format!("grant `{id}` does not exist: see `grants list`")))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         let grant = reader.restrict(shown(&call, &source, &tenant, &[grant]).await?).pop();
         Ok(v1::GetGrantResponse { grant, position })

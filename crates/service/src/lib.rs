@@ -16,6 +16,7 @@ mod check;
 pub mod error;
 mod meter;
 mod paging;
+pub mod reason;
 mod relay;
 mod request;
 pub mod size;

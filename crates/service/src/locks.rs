@@ -8,7 +8,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::scim::restrictions;
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
     pub async fn create_lock(&self, request: Request<v1::CreateLockRequest>) -> Result<v1::CreateLockResponse, Error> {
@@ -34,9 +34,9 @@ impl Service {
         let id: LockId = wire::field("id", &call.message.id)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
         let read = call.node.reads().lock(&source, &tenant, &id)?;
-        let lock = read.found.ok_or_else(|| {
-            error::not_found("LOCK_NOT_FOUND", format!("lock `{id}` does not exist: see `lock list`"))
-        })?;
+        let lock = read
+            .found
+            .ok_or_else(|| reason::LOCK_NOT_FOUND.error(format!("lock `{id}` does not exist: see `lock list`")))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::GetLockResponse { lock: Some(wire::wire_lock(&lock)), position })
     }

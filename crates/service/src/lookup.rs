@@ -19,7 +19,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 use crate::authorization::{contextual, evaluation};
 use crate::call::{self, Call};
 use crate::check::Basis;
-use crate::{Code, Error, Guarded, Request, Service, Stream, error, size};
+use crate::{Error, Guarded, Request, Service, Stream, error, reason, size};
 
 /// A lookup in progress. Its results come out only as guarded messages.
 pub struct ActiveLookup {
@@ -198,7 +198,7 @@ impl ActiveLookup {
                 "tenant `{}` has no schema to validate types with: write one, or turn `strict` off",
                 self.tenant
             );
-            return Err(Error::new(Code::FailedPrecondition, "TYPE_NOT_FOUND", message));
+            return Err(reason::TYPE_NOT_FOUND.error(message));
         };
         let require = |object_type: &TypeName, relation: Option<&RelationName>| {
             let definition = schema.definition(object_type).ok_or_else(|| error::type_unknown(object_type))?;
@@ -207,7 +207,7 @@ impl ActiveLookup {
             };
             let message =
                 format!("`{object_type}#{unknown}` is not in the schema: correct the name, or add the relation");
-            Err(Error::new(Code::FailedPrecondition, "RELATION_NOT_FOUND", message))
+            Err(reason::RELATION_NOT_FOUND.error(message))
         };
         match self.sought() {
             LookupQuery::Resources { subject, object_type, within, .. } => {
@@ -344,7 +344,7 @@ pub(crate) fn subject_kind(text: &str) -> Result<(TypeName, Option<RelationName>
 }
 
 fn invalid_cursor(error: &CursorError) -> Error {
-    Error::new(Code::InvalidArgument, "CURSOR_INVALID", error.to_string())
+    reason::CURSOR_INVALID.error(error.to_string())
 }
 
 pub(crate) fn names<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> Vec<String> {

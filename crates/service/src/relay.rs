@@ -6,7 +6,8 @@ use futures::{StreamExt, stream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::{Code, Error, Stream};
+use crate::Stream;
+use crate::reason::Reason;
 
 /// How long a caller may leave a message unread. Meanwhile, the node cannot free the space of overwritten rows.
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
@@ -15,7 +16,7 @@ const READ_TIMEOUT: Duration = Duration::from_mins(5);
 pub(crate) fn relay<T: Send + 'static>(
     mut source: Stream<T>,
     mut stopped: watch::Receiver<bool>,
-    reason: &'static str,
+    reason: Reason,
 ) -> Stream<T> {
     let (messages, waiting) = mpsc::channel(1);
     let (end, ended) = oneshot::channel();
@@ -36,7 +37,7 @@ pub(crate) fn relay<T: Send + 'static>(
     });
     let end = stream::once(ended).filter_map(move |why| {
         let why = why.unwrap_or(Some("the node failed to produce the rest"));
-        std::future::ready(why.map(|why| Err(Error::new(Code::Unavailable, reason, format!("{why}: start again")))))
+        std::future::ready(why.map(|why| Err(reason.error(format!("{why}: start again")))))
     });
     Box::pin(ReceiverStream::new(waiting).chain(end))
 }
@@ -51,11 +52,11 @@ mod tests {
     async fn an_unread_stream_releases_its_source_and_fails() {
         let (held, (_stop, stopped)) = (Arc::new(()), watch::channel(false));
         let source = stream::repeat(Arc::clone(&held)).map(|_| Ok(())).boxed();
-        let relayed = relay(source, stopped, "INTERRUPTED");
+        let relayed = relay(source, stopped, crate::reason::EXPORT_INTERRUPTED);
         while Arc::strong_count(&held) > 1 {
             tokio::time::advance(READ_TIMEOUT).await;
         }
         let last = relayed.collect::<Vec<_>>().await.pop().unwrap();
-        assert_eq!(last.unwrap_err().details().reason.as_deref(), Some("INTERRUPTED"));
+        assert_eq!(last.unwrap_err().details().reason.as_deref(), Some("EXPORT_INTERRUPTED"));
     }
 }

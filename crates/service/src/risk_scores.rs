@@ -5,7 +5,7 @@ use portcullis_model::{Object, RiskScore};
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, reason};
 
 impl Service {
     pub async fn set_risk_score(
@@ -30,7 +30,7 @@ impl Service {
         let source = call.source(call.message.consistency.as_ref()).await?;
         let read = call.node.reads().risk(&source, &tenant, &subject)?;
         let risk = read.found.ok_or_else(|| {
-            error::not_found("RISK_SCORE_NOT_FOUND", format!("`{subject}` has no risk score: see `risk list`"))
+            reason::RISK_SCORE_NOT_FOUND.error(format!("`{subject}` has no risk score: see `risk list`"))
         })?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::GetRiskScoreResponse { risk_score: Some(wire::wire_risk(&risk)), position })

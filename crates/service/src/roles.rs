@@ -11,7 +11,7 @@ use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
     pub async fn create_role(&self, request: Request<v1::CreateRoleRequest>) -> Result<v1::CreateRoleResponse, Error> {
@@ -37,9 +37,9 @@ impl Service {
         let id: RoleId = wire::field("id", &call.message.id)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
         let read = call.node.reads().role(&source, &tenant, &id)?;
-        let role = read.found.ok_or_else(|| {
-            error::not_found("ROLE_NOT_FOUND", format!("role `{id}` does not exist: see `role list`"))
-        })?;
+        let role = read
+            .found
+            .ok_or_else(|| reason::ROLE_NOT_FOUND.error(format!("role `{id}` does not exist: see `role list`")))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         let role = Some(to_message(&call, &source, &tenant, &role)?);
         Ok(v1::GetRoleResponse { role, position })

@@ -7,7 +7,7 @@ use portcullis_schema::Schema;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, check_dry_run, position};
-use crate::{Error, Request, Service, error};
+use crate::{Error, Request, Service, reason};
 
 impl Service {
     pub async fn write_schema(
@@ -28,7 +28,7 @@ impl Service {
         let read = call.node.reads().schema(&source, &tenant)?;
         let schema = read.found.ok_or_else(|| {
             let problem = format!("tenant `{tenant}` has no schema: write one with `schema write`");
-            error::not_found("SCHEMA_NOT_FOUND", problem)
+            reason::SCHEMA_NOT_FOUND.error(problem)
         })?;
         Ok(v1::ReadSchemaResponse {
             schema: schema.text,

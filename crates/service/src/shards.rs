@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use self::listing::describe;
 use crate::call::{Call, position};
 use crate::cluster::node_id;
-use crate::{Code, Error, Request, Service, error};
+use crate::{Error, Request, Service, error, reason};
 
 const VOTERS_DEFAULT: usize = 3;
 /// How long a change waits for nodes that only have to hear of it. Those that are down hear of it later.
@@ -257,7 +257,7 @@ impl Call<()> {
         let chosen = choice::nodes(&directory, &all, regions, count);
         if chosen.len() < count {
             let problem = format!(
-                "these regions have {} nodes, and {count} are needed: add nodes, or ask for fewer voters",
+                "these regions have {} nodes, and {count} are needed: add nodes, or lower `--voters`",
                 chosen.len()
             );
             return Err(error::invalid("voters", &problem));
@@ -308,7 +308,7 @@ impl Call<()> {
         if grants.iter().any(|grant| grant.subject.to_string().starts_with(&prefix)) {
             return Ok(());
         }
-        Err(error::not_found("API_KEY_NOT_FOUND", format!("this shard knows no valid API key `{key}`: see `key list`")))
+        Err(reason::API_KEY_NOT_FOUND.error(format!("this shard knows no valid API key `{key}`: see `key list`")))
     }
 }
 
@@ -346,14 +346,14 @@ fn with_reason(reason: String) -> Result<v1::WriteOptions, Error> {
 
 fn still_forming(shard: &Shard, problem: &ShardError) -> Error {
     let why = if let ShardError::Unreachable { why, .. } = problem { why.clone() } else { problem.to_string() };
-    Error::new(Code::FailedPrecondition, "SHARD_FORMING", format!("{why}; {}", Refusal::Forming(shard.name.clone())))
+    reason::SHARD_FORMING.error(format!("{why}; {}", Refusal::Forming(shard.name.clone())))
 }
 
 impl From<ShardError> for Error {
     fn from(problem: ShardError) -> Self {
         match problem {
-            ShardError::Unreachable { .. } => Self::new(Code::Unavailable, "SHARD_UNREACHABLE", problem.to_string()),
-            ShardError::Failed(why) => Self::new(Code::FailedPrecondition, "SHARD_MEMBERSHIP", why),
+            ShardError::Unreachable { .. } => reason::SHARD_UNREACHABLE.error(problem.to_string()),
+            ShardError::Failed(why) => reason::SHARD_MEMBERSHIP.error(why),
             ShardError::Unknown(_) | ShardError::Unconfirmed(_) | ShardError::UnexpectedReply => {
                 error::keyed_write(&WriteError::from(problem))
             }

@@ -20,7 +20,7 @@ use crate::auth::{AUTHORIZATION, default_caller};
 use crate::call::Call;
 use crate::identity_providers::{is_outdated, read};
 use crate::scim::{names_beside, restrictions};
-use crate::{Code, Error, Request, Service, error};
+use crate::{Code, Error, Request, Service, error, reason};
 use receiver::Receiver;
 use rules::Actions;
 use subject::Subjects;
@@ -81,7 +81,7 @@ async fn find(call: &Call<()>, tenant: &TenantId, id: String, is_anonymous: bool
     let found = read(call, tenant, move |rows, tenant| {
         let message = || format!("transmitter `{id:.100}` does not exist: create it with `transmitter set`");
         let found = rows.transmitters(tenant)?.into_iter().find(|transmitter| transmitter.id.as_str() == id);
-        found.ok_or_else(|| error::not_found("TRANSMITTER_NOT_FOUND", message()))
+        found.ok_or_else(|| reason::TRANSMITTER_NOT_FOUND.error(message()))
     });
     match found.await {
         Ok(transmitter) if transmitter.signature_only => Ok(transmitter),
@@ -212,7 +212,7 @@ async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: 
 
 /// Returns the error for a token that will never be accepted. `code` is one of RFC 8935, section 2.4.
 fn rejected(code: &str, message: String) -> Error {
-    Error::new(Code::InvalidArgument, "SIGNAL_INVALID", message).with(|details| {
+    reason::SIGNAL_INVALID.error(message).with(|details| {
         details.metadata.insert(SIGNAL_ERROR.to_owned(), code.to_owned());
     })
 }

@@ -10,7 +10,7 @@ use crate::authorization::step_texts;
 use crate::explanations::use_stored_names;
 use crate::reports::access::{permissions, shown};
 use crate::reports::in_parts;
-use crate::{Call, Code, Error, Request, Service, Stream, error, grants};
+use crate::{Call, Error, Request, Service, Stream, error, grants, reason};
 
 /// The maximum number of entries in a report of held access, which is kept in memory.
 const HELD_MAX: usize = 50_000;
@@ -86,7 +86,7 @@ impl Service {
                 let message = format!(
                     "`{subject}` has more than {HELD_MAX} permissions: list those in force with `report access`"
                 );
-                return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
+                return Err(reason::TOO_MANY.error(message));
             }
             let subject_type = match &subject {
                 Subject::Object(object) | Subject::Userset { object, .. } => &object.object_type,

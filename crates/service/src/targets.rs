@@ -10,7 +10,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::grants::{Derived, delegation};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, reason};
 
 const TARGETS_MAX: usize = 100;
 const ERROR_BYTES_MAX: usize = 1_024;
@@ -77,7 +77,7 @@ impl Service {
         call.require_tenant(&source, &tenant).await?;
         if call.node.reads().targets(&source, &tenant)?.iter().all(|target| target.id != id) {
             let problem = format!("target `{id}` does not exist: see `target list`");
-            return Err(error::not_found("TARGET_NOT_FOUND", problem));
+            return Err(reason::TARGET_NOT_FOUND.error(problem));
         }
         let page = call.node.reads().mirrored_grants(&source, &tenant, &id, after.as_deref(), max)?;
         let derived = Derived::read(&call.node, &source, &tenant, &page.items, call.deadline).await;
@@ -110,9 +110,8 @@ impl Service {
         let id: GrantId = wire::field("grant_id", &message.grant_id)?;
         let source = call.source(None).await?;
         let grant = call.node.reads().grant(&source, &tenant, &id)?.found;
-        let grant = grant.ok_or_else(|| {
-            error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
-        })?;
+        let grant = grant
+            .ok_or_else(|| reason::GRANT_NOT_FOUND.error(format!("grant `{id}` does not exist: see `grants list`")))?;
         let derived = Derived::read(&call.node, &source, &tenant, &[grant], call.deadline).await;
         let derived = derived.map_err(|problem| call.record_failure(error::decide(&problem)))?;
         let position = Some(wire::position(call.node.group_id(), source.revision()));

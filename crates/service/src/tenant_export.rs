@@ -17,7 +17,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
 use crate::relay::relay;
-use crate::{Code, Error, Request, Service, Stream, error};
+use crate::{Error, Request, Service, Stream, error, reason};
 
 /// The size of the records in a message or a command, which only a single record exceeds.
 const BATCH_BYTES: usize = 256 * 1_024;
@@ -35,7 +35,7 @@ impl Service {
         let id = movable(&message.id)?;
         let permit = Arc::clone(&self.backups.tenant_exports).try_acquire_owned().map_err(|_| {
             let message = format!("this node is already streaming {STREAMS_MAX} exports: wait, or use another node");
-            Error::new(Code::ResourceExhausted, "TOO_MANY_EXPORTS", message)
+            reason::TOO_MANY_EXPORTS.error(message)
         })?;
         let export = call.node.reads().export_tenant(id, call.deadline).await;
         let export = export.map_err(|problem| call.record_failure(error::decide(&problem)))?;
@@ -47,7 +47,7 @@ impl Service {
             Ok::<_, Error>((!records.is_empty()).then_some((messages, (export, permit))))
         });
         let messages = stream::iter([Ok(first)]).chain(pages.try_flatten()).boxed();
-        Ok(call.while_admitted(relay(messages, self.stopped.clone(), "EXPORT_INTERRUPTED")))
+        Ok(call.while_admitted(relay(messages, self.stopped.clone(), reason::EXPORT_INTERRUPTED)))
     }
 
     pub async fn import_tenant(
@@ -71,7 +71,7 @@ impl Service {
                 if call.node.reads().tenant(&source, &id)?.found.is_none() {
                     let remedy = format!("run `tenant create {id} --shard NAME` first, where NAME may be `root`");
                     let problem = format!("tenant `{id}` does not exist, and the cluster has shards: {remedy}");
-                    return Err(error::not_found("TENANT_NOT_FOUND", problem));
+                    return Err(reason::TENANT_NOT_FOUND.error(problem));
                 }
             }
             return Ok(write(&call, TenantId::system(), &options, BeginImport { id, content }).await?.0);
@@ -170,7 +170,7 @@ fn messages(records: &[Record]) -> Result<Vec<v1::ExportTenantResponse>, Error> 
             let length = line.len();
             let message =
                 format!("{kind} `{key}` takes {length} bytes, and an import accepts {RECORD_BYTES_MAX}: shorten it");
-            return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
+            return Err(reason::TOO_MANY.error(message));
         }
         bytes += line.len();
         if let Some(message) = messages.last_mut().filter(|_| bytes <= BATCH_BYTES) {

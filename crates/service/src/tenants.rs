@@ -9,7 +9,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, reason};
 
 impl Service {
     pub async fn create_tenant(
@@ -46,7 +46,7 @@ impl Service {
         let read = call.node.reads().tenant(&source, &id)?;
         let missing = || {
             let message = format!("tenant `{id}` does not exist: see `tenant list`");
-            error::not_found("TENANT_NOT_FOUND", message)
+            reason::TENANT_NOT_FOUND.error(message)
         };
         Ok(v1::GetTenantResponse {
             tenant: Some(measured(&call.node, &read.found.ok_or_else(missing)?)),

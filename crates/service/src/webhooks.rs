@@ -17,7 +17,7 @@ use portcullis_webhook::send::SendError;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging};
+use crate::{Error, Request, Service, error, paging, reason};
 use post::id;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -217,8 +217,7 @@ async fn read_status<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed
     let id: WebhookId = wire::field("id", id)?;
     let source = call.source(None).await?;
     let read = call.node.events().webhook(&source, &tenant, &id)?;
-    let missing =
-        || error::not_found("WEBHOOK_NOT_FOUND", format!("webhook `{id}` does not exist: see `webhook list`"));
+    let missing = || reason::WEBHOOK_NOT_FOUND.error(format!("webhook `{id}` does not exist: see `webhook list`"));
     Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A token is `POSITION.SIZE.CHECKSUM`. The checksum catches mistakes and is not a security measure.
 
-use portcullis_service::Code;
+use portcullis_service::reason;
 use sha2::{Digest, Sha256};
 
 use super::query::{Problem, Query};
@@ -42,7 +42,7 @@ impl Page {
         if page.token(&page.after) != token {
             let message =
                 "`page.token` is not from this search: repeat the subject, action, resource, context and limit";
-            return Err(Failure::new(Code::InvalidArgument, "CURSOR_INVALID", message.to_owned()));
+            return Err(Failure::new(reason::CURSOR_INVALID, message.to_owned()));
         }
         Ok(page)
     }

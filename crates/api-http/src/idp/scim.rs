@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use percent_encoding::percent_decode_str;
 use portcullis_scim::{Kind, Query, discovery};
-use portcullis_service::{Code, Error, ScimOperation as Operation, ScimRequest, ScimResponse};
+use portcullis_service::{Error, ScimOperation as Operation, ScimRequest, ScimResponse, reason};
 use portcullis_transport::ConnectionInfo;
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ pub(super) async fn call(api: &Api, host: &Authority, head: Parts, body: Body) -
     }
     if head.headers.get(IF_MATCH).is_some_and(|tags| tags != "*") {
         let message = "resources have no entity tags: omit `If-Match`, and use PATCH to change single attributes";
-        let failure = Failure::new(Code::FailedPrecondition, "PRECONDITION_FAILED", message.to_owned());
+        let failure = Failure::new(reason::PRECONDITION_FAILED, message.to_owned());
         return Err(failure.with_http(StatusCode::PRECONDITION_FAILED).into());
     }
     if [Method::POST, Method::PUT, Method::PATCH].contains(&head.method) {
@@ -84,7 +84,7 @@ impl Route {
         let (collection, id) = path.split_once('/').map_or((&*path, None), |(first, id)| (first, Some(id)));
         let missing = || {
             let message = format!("there is no route `/{path:.200}`: see `/ResourceTypes` and `/Schemas`");
-            Failure::new(Code::NotFound, "ROUTE_NOT_FOUND", message)
+            Failure::new(reason::ROUTE_NOT_FOUND, message)
         };
         let only = |expected: &'static str, route| if method == expected { route } else { Self::Only(expected) };
         let described = |all: Vec<Value>| {
@@ -107,9 +107,7 @@ impl Route {
             ("schemas", _) => only("GET", Self::Discovery(described(discovery::schemas(base))?)),
             ("bulk" | "me", None) => {
                 let message = format!("`/{collection}` is not supported: use `/Users` and `/Groups`");
-                return Err(
-                    Failure::new(Code::NotFound, "ROUTE_NOT_FOUND", message).with_http(StatusCode::NOT_IMPLEMENTED)
-                );
+                return Err(Failure::new(reason::ROUTE_NOT_FOUND, message).with_http(StatusCode::NOT_IMPLEMENTED));
             }
             _ => return Err(missing()),
         })

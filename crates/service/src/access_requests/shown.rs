@@ -10,7 +10,7 @@ use portcullis_wire::{self as wire, v1};
 use sha2::{Digest, Sha256};
 
 use super::{details, missing, review};
-use crate::{Call, Code, Error, Request, Service, error};
+use crate::{Call, Error, Request, Service, error, reason};
 
 const DIGEST_BYTES: usize = 16;
 
@@ -77,7 +77,7 @@ async fn rely_on_shown(call: &Call<()>, message: &v1::ReviewAccessRequestRequest
     if permissions_digest(&permissions.iter().map(ToString::to_string).collect::<Vec<_>>()) != shown {
         let problem = "the role's permissions have changed since they were shown, so nothing was approved: load the \
                        request again, and decide on its present permissions";
-        return Err(Error::new(Code::FailedPrecondition, "PERMISSIONS_CHANGED", problem.to_owned()));
+        return Err(reason::PERMISSIONS_CHANGED.error(problem.to_owned()));
     }
     let shorter_ms = wire::optional_ms("duration", message.duration.as_ref())?;
     if let Some(problem) = details::not_shorter(shorter_ms, request.duration_ms) {

@@ -10,7 +10,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
 use crate::call::{Call, ack, position};
-use crate::{Code, Error, error};
+use crate::{Error, error, reason};
 
 mod stage;
 
@@ -42,7 +42,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     }
     let step = call.node.history().erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
     let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
-        ErasureError::InUse(..) => Error::new(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
+        ErasureError::InUse(..) => reason::SUBJECT_IN_USE.error(problem.to_string()),
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::tokens::Unverified;
 use super::{Authentication, Callers, Trusted, TrustedError, describe, proven};
-use crate::{Code, Error, Service, error};
+use crate::{Error, Service, error, reason};
 
 /// The maximum number of cached certificates. The cache is emptied when it is full.
 const CACHED_CERTIFICATES_MAX: usize = 16_384;
@@ -74,7 +74,7 @@ impl Service {
             let message = "this node trusts no issuer of the users' credentials: name one in `--gateway-users-file`";
             // Envoy and nginx do not pass the message on.
             WARNED.call_once(|| tracing::warn!(why = message, "cannot answer a gateway"));
-            return Err(Error::new(Code::FailedPrecondition, "GATEWAY_NOT_CONFIGURED", message.to_owned()));
+            return Err(reason::GATEWAY_NOT_CONFIGURED.error(message.to_owned()));
         };
         let identity = match credential {
             UserCredential::Token(header) => authentication.token_user(header, &self.node).await,

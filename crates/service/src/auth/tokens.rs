@@ -7,7 +7,7 @@ use portcullis_identity::{Identity, jwt};
 use portcullis_node::Node;
 
 use super::{Authentication, describe};
-use crate::{Code, Error};
+use crate::{Error, reason};
 
 /// How long a token with an unknown key waits for the issuer's keys. The refresher starts a fetch within a second.
 const FETCH_WAIT_MAX: Duration = Duration::from_millis(2_500);
@@ -26,7 +26,7 @@ impl Unverified {
     pub(super) fn into_error(self, invalid: impl FnOnce(String) -> Error) -> Error {
         match self {
             Self::Invalid(why) => invalid(why),
-            Self::Undecided(why) => Error::new(Code::Unavailable, "ISSUER_KEYS_UNAVAILABLE", why),
+            Self::Undecided(why) => reason::ISSUER_KEYS_UNAVAILABLE.error(why),
         }
     }
 }

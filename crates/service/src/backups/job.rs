@@ -8,7 +8,7 @@ use portcullis_pki::tls::Credentials;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{Code, Error};
+use crate::{Error, reason};
 
 /// Added to the niceness of a backup's thread. Under contention, other threads get nine times as much CPU time.
 const NICENESS: i32 = 10;
@@ -35,9 +35,8 @@ impl BackupJob {
     ) -> Result<Self, Error> {
         let dump = node.history().dump(deadline).await?;
         let key = credentials.map(|credentials| Secret(*credentials.node_credentials().cluster_key.reveal()));
-        let manifest = Manifest::of(&dump, node.id().0, node.wall().reading, key).ok_or_else(|| {
-            Error::new(Code::Unavailable, "BACKUP_INTERRUPTED", "the cluster is still being initialised".to_owned())
-        })?;
+        let manifest = Manifest::of(&dump, node.id().0, node.wall().reading, key)
+            .ok_or_else(|| reason::BACKUP_INTERRUPTED.error("the cluster is still being initialised".to_owned()))?;
         let shard =
             node.shards().identity().map(|ShardIdentity { id, name, regions }| BackedUpShard { id, name, regions });
         let manifest = Manifest { shard, ..manifest };

@@ -17,7 +17,7 @@ use portcullis_wire::v1;
 use tokio::time::Instant;
 
 use crate::call::{Call, Caller, until_error};
-use crate::{Code, Error, Guarded, Request, Service, Stream, Streamed, error};
+use crate::{Code, Error, Guarded, Request, Service, Stream, Streamed, error, reason};
 
 use crate::Router;
 
@@ -163,5 +163,5 @@ impl Session {
 }
 
 pub(super) fn stopping_error() -> Error {
-    Error::new(Code::Unavailable, "NODE_STOPPING", "the node is stopping: open the stream on another node".to_owned())
+    reason::NODE_STOPPING.error("the node is stopping: open the stream on another node".to_owned())
 }

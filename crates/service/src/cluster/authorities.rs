@@ -7,7 +7,7 @@ use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, error};
+use crate::{Error, error, reason};
 
 /// Keeps the chain that nodes present well within the size of a TLS handshake message.
 const PEM_BYTES_MAX: usize = 16 * 1_024;
@@ -76,7 +76,7 @@ pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::Dro
             };
             let message =
                 format!("a node outside the root may lack the newer authority ({why}): start or remove that node");
-            Error::new(crate::Code::Unavailable, "SHARD_UNREACHABLE", message)
+            reason::SHARD_UNREACHABLE.error(message)
         })?;
     }
     let written = call.write(TenantId::system(), call.message.options.as_ref(), DropAuthority { fingerprint }).await?;

@@ -10,7 +10,7 @@ use portcullis_wire::{self as wire, v1};
 use super::{Derived, readable};
 use crate::access_requests::{detailed, state_only};
 use crate::call::{Call, position};
-use crate::{Error, error};
+use crate::{Error, reason};
 
 pub(crate) enum Change {
     Extend(Extension),
@@ -77,7 +77,7 @@ async fn step<T>(
         Change::End(how) => EndGrant { grant, how, by_right }.proposal(),
         Change::Extend(how) => {
             let found = found.ok_or_else(|| {
-                error::not_found("GRANT_NOT_FOUND", format!("grant `{grant}` does not exist: see `grants list`"))
+                reason::GRANT_NOT_FOUND.error(format!("grant `{grant}` does not exist: see `grants list`"))
             })?;
             let sight = Sight { subject: found.subject, role: found.role, scope: found.scope };
             let identity = call.admission.identity();

@@ -8,7 +8,7 @@ use portcullis_node::{Beginning, CheckError, Found, Freshness, LookupQuery};
 
 use super::ActiveLookup;
 use crate::call::Call;
-use crate::{Code, Error, Guarded, Service, error};
+use crate::{Error, Guarded, Service, error, reason};
 
 /// How often a whole list is narrowed again because a deletion overtook it.
 const ATTEMPTS_MAX: usize = 32;
@@ -39,11 +39,7 @@ impl ActiveLookup {
         while let Some((found, guard)) = self.batch().await? {
             count += found.len();
             if count > max {
-                return Err(Error::new(
-                    Code::ResourceExhausted,
-                    "TOO_MANY",
-                    format!("there are more than {max} results"),
-                ));
+                return Err(reason::TOO_MANY.error(format!("there are more than {max} results")));
             }
             batches.push((found, guard));
         }

@@ -14,7 +14,7 @@ use crate::authorization::step_texts;
 use crate::call::Call;
 use crate::explanations::use_stored_names;
 use crate::lookup::{names, subject_kind};
-use crate::{Code, Error, Stream, error, size};
+use crate::{Error, Stream, error, reason, size};
 
 pub(crate) async fn past_subjects(
     call: Call<v1::LookupPastSubjectsRequest>,
@@ -71,7 +71,7 @@ fn unknown_kind(node: &Handle, tenant: &TenantId, query: &LookbackQuery) -> Opti
     let Some(definition) = schema.definition(subject_type) else { return Some(error::type_unknown(subject_type)) };
     let relation = relation.as_ref().filter(|relation| definition.member(relation.as_str()).is_none())?;
     let message = format!("definition `{subject_type}` has no relation `{relation}`: correct the name, or add it");
-    Some(Error::new(Code::FailedPrecondition, "RELATION_NOT_FOUND", message))
+    Some(reason::RELATION_NOT_FOUND.error(message))
 }
 
 /// Parses an endpoint of the interval: a past revision or time, or the present.

@@ -11,7 +11,7 @@ use portcullis_wire::{self as wire, v1};
 
 use super::lookback::{intervals, past_subject};
 use crate::reports::in_parts;
-use crate::{Call, Code, Error, Request, Service, Stream};
+use crate::{Call, Error, Request, Service, Stream, reason};
 
 /// The maximum number of intervals in one answer, which is held in memory.
 const INTERVALS_MAX: usize = 50_000;
@@ -65,7 +65,7 @@ async fn past_access(
             let message = format!(
                 "the answer has more than {INTERVALS_MAX} intervals: choose a shorter period, or one subject type"
             );
-            return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
+            return Err(reason::TOO_MANY.error(message));
         }
     }
     found.sort_by_cached_key(|one| (one.subject.to_string(), one.since.map(|since| (since.time, since.revision))));

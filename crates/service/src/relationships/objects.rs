@@ -8,7 +8,7 @@ use portcullis_model::{Object, RelationName, Tuple, limit};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Code, Error, Request, Service, error};
+use crate::{Error, Request, Service, error, reason};
 
 impl Service {
     pub async fn replace_subjects(
@@ -46,7 +46,7 @@ fn replacement(message: &v1::ReplaceSubjectsRequest) -> Result<ReplaceSubjects, 
         // The usual advice, to split the request, would make each part delete the others.
         let (given, max) = (message.subjects.len(), limit::UPDATES_MAX);
         let problem = format!("{given} subjects exceed the limit of {max}: use a group, or `relationship reconcile`");
-        return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", problem));
+        return Err(reason::TOO_MANY.error(problem));
     }
     let mut kept: BTreeMap<_, Tuple> = BTreeMap::new();
     for (index, subject) in message.subjects.iter().enumerate() {

@@ -7,7 +7,7 @@ use portcullis_scim::{Document, ErrorType, Projection, Reference, Resource};
 
 use super::{ScimResponse, label, naming, protocol_kind};
 use crate::identity_providers::refused;
-use crate::{Error, error};
+use crate::{Error, reason};
 
 /// The maximum size of a response, in bytes. It holds a group of a million members.
 const RESPONSE_BYTES_MAX: usize = 64 * 1_024 * 1_024;
@@ -40,7 +40,7 @@ impl<'a> Directory<'a> {
     pub(super) fn require(&self, kind: Kind, id: &str) -> Result<Entry, Error> {
         self.entry(kind, id)?.ok_or_else(|| {
             let message = format!("the {kind} `{id:.100}` does not exist: list them to find its id");
-            error::not_found("SCIM_RESOURCE_NOT_FOUND", message)
+            reason::SCIM_RESOURCE_NOT_FOUND.error(message)
         })
     }
 

@@ -9,7 +9,7 @@ use portcullis_scim::{self as protocol, Document, ErrorType, Members, Patch, Rem
 use super::aliases::{ALIASES_MAX, User};
 use super::directory::{Directory, document};
 use super::naming;
-use crate::{Code, Error, error};
+use crate::{Error, error, reason};
 
 /// A parsed request.
 pub(super) enum Edit {
@@ -62,7 +62,7 @@ impl Directory<'_> {
         if self.id(kind, &Lookup::Name(new_profile.name.clone()))?.is_some_and(|other| other != id) {
             let message =
                 format!("a {kind} named `{:.200}` exists: change that one, or choose another name", new.name());
-            return Err(Error::new(Code::AlreadyExists, "SCIM_NAME_TAKEN", message));
+            return Err(reason::SCIM_NAME_TAKEN.error(message));
         }
         let is_same = old.as_ref().is_some_and(|old| document(old) == new);
         let (object, relation, expected) = match &old {

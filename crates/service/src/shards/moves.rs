@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::with_reason;
 use crate::call::Call;
-use crate::{Code, Error, Request, Service, error};
+use crate::{Error, Request, Service, error, reason};
 
 impl Service {
     pub async fn move_tenant(&self, request: Request<v1::MoveTenantRequest>) -> Result<v1::MoveTenantResponse, Error> {
@@ -33,7 +33,7 @@ impl Service {
         let options = with_reason(message.reason)?;
         let none = || {
             let message = format!("tenant `{tenant}` has no move to cancel: see `tenant get {tenant}`");
-            Error::new(Code::FailedPrecondition, "MOVE_NOT_FOUND", message)
+            reason::MOVE_NOT_FOUND.error(message)
         };
         let listed =
             call.last_move(&tenant).await?.filter(|listed| listed.phase != MovePhase::Done).ok_or_else(none)?;

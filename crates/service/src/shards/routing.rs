@@ -14,7 +14,7 @@ use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
 use crate::auth::required_permissions::RequiresPermissions;
-use crate::{Code, Error, Request, Service, Streamed, error};
+use crate::{Error, Request, Service, Streamed, error, reason};
 
 /// Where a call is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -196,6 +196,6 @@ fn undelivered(Undelivered { why, may_have_written }: Undelivered) -> Error {
     if may_have_written {
         error::write(&portcullis_node::WriteError::Unknown(why))
     } else {
-        Error::new(Code::Unavailable, "SHARD_UNREACHABLE", why)
+        reason::SHARD_UNREACHABLE.error(why)
     }
 }

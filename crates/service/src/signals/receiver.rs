@@ -13,7 +13,7 @@ use portcullis_model::{Clock, Label, TenantId};
 use super::rejected;
 use super::rules::Rules;
 use super::subject::Mapping;
-use crate::{Code, Error, error};
+use crate::{Error, error, reason};
 
 /// The maximum number of transmitters whose keys a listener keeps.
 const KEPT_MAX: usize = 1_000;
@@ -148,7 +148,7 @@ impl Receiver {
         verified.map_err(|problem| match problem {
             // A transmitter drops an event that is rejected, and repeats one that fails.
             jwt::Error::NoKeys { .. } | jwt::Error::UnknownKey { .. } if !is_current => {
-                Error::new(Code::Unavailable, "SIGNAL_KEYS_UNAVAILABLE", problem.to_string())
+                reason::SIGNAL_KEYS_UNAVAILABLE.error(problem.to_string())
             }
             jwt::Error::Issuer { given } => {
                 rejected("invalid_issuer", format!("the issuer `{given}` is not that of the transmitter: correct it"))

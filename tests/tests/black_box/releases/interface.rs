@@ -70,7 +70,9 @@ fn released_metric_names_and_error_reasons_are_still_in_the_source() -> anyhow::
             source.extend(std::fs::read_to_string(path)?.split("#[cfg(test)]\nmod tests {").next());
         }
     }
-    let literals: BTreeSet<&str> = source.split('"').collect();
+    let constants =
+        source.split("reason::").filter_map(|rest| rest.split(|c: char| !c.is_ascii_uppercase() && c != '_').next());
+    let literals: BTreeSet<&str> = source.split('"').chain(constants).collect();
     for release in super::recorded()? {
         let recorded = std::fs::read_to_string(release.join("literals.txt"))?;
         let gone: Vec<&str> = recorded.lines().filter(|name| !literals.contains(name)).collect();

@@ -1,7 +1,7 @@
 //! Offboards a subject after a dry run, and lists and lifts deactivations.
 
 use maud::{Markup, html};
-use portcullis_service::{Code, Error};
+use portcullis_service::{Code, Error, reason};
 use portcullis_wire::v1::{self, OffboardedKind};
 use tokio::time::Instant;
 
@@ -156,11 +156,7 @@ fn may_be_partial(error: Error) -> Error {
     if !matches!(error.details().code, Code::Unavailable | Code::DeadlineExceeded) {
         return error;
     }
-    Error::new(
-        Code::Unavailable,
-        "OUTCOME_UNKNOWN",
-        format!("the offboarding may be incomplete, and is safe to repeat: {error}"),
-    )
+    reason::OUTCOME_UNKNOWN.error(format!("the offboarding may be incomplete, and is safe to repeat: {error}"))
 }
 
 fn effect(item: &v1::OffboardedItem) -> &'static str {
