@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cargo::Cargo;
-use crate::interop::spicedb_gateway;
+use crate::interop::{openfga, spicedb_gateway};
 use crate::tools::installed;
 use crate::{build, files, subprocess};
 
@@ -36,8 +36,11 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
     if is_wanted("writes") {
         bench.arg("--etcd").arg(etcd().context("cannot build etcd; it needs Go and access to the Go module proxy")?);
     }
-    if is_wanted("lookups") {
+    if is_wanted("alternatives") || is_wanted("lookups") {
         bench.arg("--spicedb").arg(spicedb_gateway::server()?);
+    }
+    if is_wanted("alternatives") {
+        bench.arg("--openfga").arg(openfga::installed(cargo)?.join("openfga"));
     }
     subprocess::finish(bench)
 }

@@ -10,7 +10,7 @@ mod deploy;
 mod http;
 mod kubernetes;
 mod oidc;
-mod openfga;
+pub(crate) mod openfga;
 mod prometheus;
 mod proxies;
 mod scim;

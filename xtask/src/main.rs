@@ -60,7 +60,8 @@ usage: cargo xtask COMMAND
   interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb, oidc-provider, keycloak,
                     stock-clients, zed, authzed-node
   bench [GROUP...] [--baseline BINARY] [--move-size N]
-                    compare the release binary with its references: checks, protocols, writes, watches, lookups, footprint, large
+                    compare the release binary with its references: checks, alternatives, protocols, writes, watches,
+                    lookups, footprint, large, shards, moves
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults
   model [--deep] [SLICE [RULE]]

@@ -1,12 +1,14 @@
-//! A no-op service. Benchmarks use it as a baseline for the cost of the listener and its messages.
+//! A no-op service. Benchmarks use it as a baseline for the cost of the listener and its messages, so its `Check` takes
+//! the same inline route as a node's.
 
 use std::net::SocketAddr;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, future, stream};
-use portcullis_wire::v1;
+use http::HeaderMap;
 use portcullis_wire::v1::authorization_server::{Authorization, AuthorizationServer};
+use portcullis_wire::{Message, v1};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -14,6 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::listen::serve_grpc;
 use crate::serving::Limits;
+use crate::{Encoded, Guarded, InlineMethod, InlineRequest, Services};
 
 /// Listens on a free loopback port. Returns the address and a future that serves it until dropped.
 pub fn serve() -> BoxFuture<'static, std::io::Result<(SocketAddr, BoxFuture<'static, ()>)>> {
@@ -22,8 +25,8 @@ pub fn serve() -> BoxFuture<'static, std::io::Result<(SocketAddr, BoxFuture<'sta
         let address = listener.local_addr()?;
         let served = async move {
             let (_stop, stopped) = watch::channel(false);
-            let services = Routes::new(AuthorizationServer::new(Empty));
-            let serving = serve_grpc("empty", listener, None, Limits::of_clients(), services.into(), stopped);
+            let services = Services::from(Routes::new(AuthorizationServer::new(Empty))).with_inline(Empty);
+            let serving = serve_grpc("empty", listener, None, Limits::of_clients(), services, stopped);
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the empty service did not stop cleanly");
             }
@@ -34,6 +37,21 @@ pub fn serve() -> BoxFuture<'static, std::io::Result<(SocketAddr, BoxFuture<'sta
 }
 
 pub(crate) struct Empty;
+
+impl InlineMethod for Empty {
+    fn serves(&self, path: &str, _: &HeaderMap) -> bool {
+        path == "/portcullis.v1.Authorization/Check"
+    }
+
+    fn call(&self, request: InlineRequest) -> BoxFuture<'_, Result<Guarded<Encoded>, Status>> {
+        let decoded = v1::CheckRequest::decode(request.message).map_err(|error| Status::internal(error.to_string()));
+        future::ready(decoded.map(|_| Guarded::denial(Encoded::new(&denial())))).boxed()
+    }
+}
+
+fn denial() -> v1::CheckResponse {
+    v1::CheckResponse { decision: v1::Decision::Deny.into(), ..v1::CheckResponse::default() }
+}
 
 type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
@@ -78,7 +96,7 @@ impl Authorization for Empty {
     }
 
     async fn check(&self, _request: Request<v1::CheckRequest>) -> Result<Response<v1::CheckResponse>, Status> {
-        Ok(Response::new(v1::CheckResponse { decision: v1::Decision::Deny.into(), ..v1::CheckResponse::default() }))
+        Ok(Response::new(denial()))
     }
 
     async fn batch_check(

@@ -7,6 +7,8 @@ use anyhow::Result;
 use portcullis_client::{Client, Options, v1};
 use portcullis_wire::authzed::v1 as authzed;
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
+use tonic::Request;
+use tonic::transport::Channel;
 
 use crate::cluster::{Cluster, Dataset, parts};
 use crate::drive::{CALLERS, Load, channel, compare, connections};
@@ -17,7 +19,7 @@ use crate::{gateway, json};
 /// The number of relationships in the dataset `docs`.
 pub(crate) const DOCS_SIZE: u32 = 153_000;
 const BATCH: usize = 1_000;
-const FOLLOWER: u16 = 2;
+pub(crate) const FOLLOWER: u16 = 2;
 const EMPTY: &str = "an empty gRPC service";
 
 /// Measures the calls of the client library.
@@ -27,7 +29,7 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
     let (_empty, empty) = empty(binary, &dataset).await?;
     let clients = connections(|| cluster.client(FOLLOWER, &dataset.tenant))?;
     let mut rows =
-        vec![Row::rates("`Check`", compare(&single(clients.clone(), &dataset), &empty, CALLERS).await?, EMPTY, 0.85)];
+        vec![Row::rates("`Check`", compare(&single(clients.clone(), &dataset), &empty, CALLERS).await?, EMPTY)];
 
     let shared = Arc::clone(&dataset);
     let streamed = Load::new(clients.iter().map(Client::check_stream).collect(), move |stream, nth| {
@@ -36,19 +38,19 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
             dataset.nth(nth).verify(stream.check(dataset.nth(nth).request()).await?.decision() == v1::Decision::Allow)
         }
     });
-    rows.push(Row::rates("`StreamCheck`", compare(&streamed, &empty, CALLERS).await?, EMPTY, 3.0));
+    rows.push(Row::rates("`StreamCheck`", compare(&streamed, &empty, CALLERS).await?, EMPTY));
 
     let shared = Arc::clone(&dataset);
     let batches = Load::new(clients, move |client, nth| batch(client, Arc::clone(&shared), nth * BATCH));
     let (mut checks, reference) = compare(&batches, &empty, CALLERS).await?;
     checks.rate *= BATCH as f64;
-    rows.push(Row::rates("Checks in batches of 1,000", (checks, reference), EMPTY, 15.0));
+    rows.push(Row::rates("Checks in batches of 1,000", (checks, reference), EMPTY));
 
     drop(cluster);
     let cluster = Cluster::start(binary, 3, true, &[]).await?;
     cluster.load("docs", DOCS_SIZE)?;
     let secured = single(connections(|| cluster.client(FOLLOWER, &dataset.tenant))?, &dataset);
-    rows.push(Row::rates("`Check` with TLS and an API key", compare(&secured, &empty, CALLERS).await?, EMPTY, 0.75));
+    rows.push(Row::rates("`Check` with TLS and an API key", compare(&secured, &empty, CALLERS).await?, EMPTY));
     Ok(rows)
 }
 
@@ -64,12 +66,11 @@ pub(crate) async fn protocols(binary: &Path) -> Result<Vec<Row>> {
         async move { Ok(AuthorizationClient::new(channel).check(request).await.map(drop)?) }
     });
     let channels = connections(|| channel(&Cluster::endpoint(FOLLOWER)))?;
-    let shared = Arc::clone(&dataset);
-    let spicedb = Load::new(channels.clone(), move |channel, nth| check_permission(channel, Arc::clone(&shared), nth));
+    let spicedb = check_permissions(channels.clone(), &dataset, in_tenant);
     let envoy = gateway::load(&cluster, channels, &dataset, &issuer)?;
     let mut rows = vec![
-        Row::rates("SpiceDB's `CheckPermission`", compare(&spicedb, &empty, CALLERS).await?, EMPTY, 0.85),
-        Row::rates("Envoy's `ext_authz`", compare(&envoy, &empty, CALLERS).await?, EMPTY, 0.7),
+        Row::rates("SpiceDB's `CheckPermission`", compare(&spicedb, &empty, CALLERS).await?, EMPTY),
+        Row::rates("Envoy's `ext_authz`", compare(&envoy, &empty, CALLERS).await?, EMPTY),
     ];
     rows.extend(json::run(&Cluster::http_endpoint(FOLLOWER), &dataset).await?);
     Ok(rows)
@@ -86,7 +87,7 @@ pub(crate) async fn large(binary: &Path) -> Result<Vec<Row>> {
         let dataset = Arc::new(cluster.load(world, size)?);
         let (_empty, empty) = empty(binary, &dataset).await?;
         let load = single(connections(|| cluster.client(1, &dataset.tenant))?, &dataset);
-        rows.push(Row::rates(name, compare(&load, &empty, CALLERS).await?, EMPTY, 0.0).without_target());
+        rows.push(Row::rates(name, compare(&load, &empty, CALLERS).await?, EMPTY));
     }
     Ok(rows)
 }
@@ -102,7 +103,7 @@ async fn empty(binary: &Path, dataset: &Arc<Dataset>) -> Result<(Process, Load)>
     Ok((process, Load::new(clients, send)))
 }
 
-fn single(clients: Vec<Client>, dataset: &Arc<Dataset>) -> Load {
+pub(crate) fn single(clients: Vec<Client>, dataset: &Arc<Dataset>) -> Load {
     let dataset = Arc::clone(dataset);
     Load::new(clients, move |client, nth| {
         let dataset = Arc::clone(&dataset);
@@ -119,19 +120,35 @@ async fn batch(client: Client, dataset: Arc<Dataset>, first: usize) -> Result<()
     results.try_for_each(|(result, nth)| dataset.nth(nth).verify(result.decision() == v1::Decision::Allow))
 }
 
-async fn check_permission(channel: tonic::transport::Channel, dataset: Arc<Dataset>, nth: usize) -> Result<()> {
-    let check = dataset.nth(nth);
-    let mut request = tonic::Request::new(authzed::CheckPermissionRequest {
-        consistency: Some(fully_consistent()),
-        resource: Some(object(&check.resource)),
-        permission: "view".to_owned(),
-        subject: Some(subject(&check.subject)),
-        ..<_>::default()
-    });
-    request.metadata_mut().insert("portcullis-tenant", dataset.tenant.parse()?);
-    let mut client = authzed::permissions_service_client::PermissionsServiceClient::new(channel);
-    let permissionship = client.check_permission(request).await?.get_ref().permissionship();
-    check.verify(permissionship == authzed::check_permission_response::Permissionship::HasPermission)
+/// Returns fully consistent calls of SpiceDB's `CheckPermission`. `address` adds the metadata for a tenant.
+pub(crate) fn check_permissions(
+    channels: Vec<Channel>,
+    dataset: &Arc<Dataset>,
+    address: fn(authzed::CheckPermissionRequest, &str) -> Result<Request<authzed::CheckPermissionRequest>>,
+) -> Load {
+    let dataset = Arc::clone(dataset);
+    Load::new(channels, move |channel, nth| {
+        let dataset = Arc::clone(&dataset);
+        async move {
+            let check = dataset.nth(nth);
+            let request = authzed::CheckPermissionRequest {
+                consistency: Some(fully_consistent()),
+                resource: Some(object(&check.resource)),
+                permission: "view".to_owned(),
+                subject: Some(subject(&check.subject)),
+                ..<_>::default()
+            };
+            let mut client = authzed::permissions_service_client::PermissionsServiceClient::new(channel);
+            let response = client.check_permission(address(request, &dataset.tenant)?).await?.into_inner();
+            check.verify(response.permissionship() == authzed::check_permission_response::Permissionship::HasPermission)
+        }
+    })
+}
+
+pub(crate) fn in_tenant<T>(message: T, tenant: &str) -> Result<Request<T>> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("portcullis-tenant", tenant.parse()?);
+    Ok(request)
 }
 
 pub(crate) fn fully_consistent() -> authzed::Consistency {

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, try_join_all};
 pub(crate) const CALLERS: usize = 32;
 pub(crate) const CONNECTIONS: usize = 4;
 /// How often a load and its reference alternate.
-const ROUNDS: usize = 3;
+pub(crate) const ROUNDS: usize = 7;
 const WARM_UP: Duration = Duration::from_millis(500);
 const PERIOD: Duration = Duration::from_secs(2);
 

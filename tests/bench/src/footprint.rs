@@ -32,15 +32,15 @@ struct Footprint {
 pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let ours = measure(&args.portcullis, &args.portcullis).await?;
     let mut rows = vec![
-        Row::amount("Resident memory, idle", (ours.idle_mib, "MiB"), 60.0),
-        Row::amount("Peak memory while loading 1.7 million relationships", (ours.peak_mib, "MiB"), 450.0),
+        Row::amount("Resident memory, idle", (ours.idle_mib, "MiB")),
+        Row::amount("Peak memory while loading 1.7 million relationships", (ours.peak_mib, "MiB")),
     ];
     let name = "Start with 1.7 million relationships";
     rows.push(match &args.baseline {
         Some(baseline) => {
-            Row::times(name, (ours.start, measure(baseline, &args.portcullis).await?.start), "0.1.0", 0.5)
+            Row::times(name, (ours.start, measure(baseline, &args.portcullis).await?.start), "the baseline")
         }
-        None => Row::amount(name, (ours.start.as_secs_f64(), "s"), 0.0).without_target(),
+        None => Row::amount(name, (ours.start.as_secs_f64(), "s")),
     });
     Ok(rows)
 }

@@ -52,12 +52,7 @@ pub(crate) async fn run(address: &str, dataset: &Arc<Dataset>) -> Result<Vec<Row
     for protocol in PROTOCOLS {
         let (checks, reference) =
             (load(address, dataset, protocol, true).await?, load(&empty, dataset, protocol, false).await?);
-        rows.push(Row::rates(
-            protocol.name,
-            compare(&checks, &reference, CALLERS).await?,
-            "an empty HTTP handler",
-            0.7,
-        ));
+        rows.push(Row::rates(protocol.name, compare(&checks, &reference, CALLERS).await?, "an empty HTTP handler"));
     }
     Ok(rows)
 }

@@ -4,6 +4,7 @@
 
 #![expect(clippy::cast_precision_loss, reason = "counts and sizes are far below 2^53")]
 
+mod alternatives;
 mod checks;
 mod cluster;
 mod drive;
@@ -14,6 +15,7 @@ mod lookups;
 mod moves;
 mod process;
 mod report;
+mod servers;
 mod shards;
 mod watches;
 mod writes;
@@ -32,9 +34,12 @@ struct Args {
     /// The etcd server, for `writes`.
     #[arg(long)]
     etcd: Option<PathBuf>,
-    /// The SpiceDB server, for `lookups`.
+    /// The SpiceDB server, for `alternatives` and `lookups`.
     #[arg(long)]
     spicedb: Option<PathBuf>,
+    /// The OpenFGA server, for `alternatives`.
+    #[arg(long)]
+    openfga: Option<PathBuf>,
     /// A release build of an earlier version, whose start `footprint` compares.
     #[arg(long)]
     baseline: Option<PathBuf>,
@@ -51,6 +56,7 @@ struct Args {
 #[derive(Clone, Copy, ValueEnum)]
 enum Group {
     Checks,
+    Alternatives,
     Protocols,
     Writes,
     Watches,
@@ -71,6 +77,7 @@ async fn main() -> Result<()> {
     for group in groups {
         let rows = match group {
             Group::Checks => checks::run(&args.portcullis).await?,
+            Group::Alternatives => alternatives::run(&args).await?,
             Group::Protocols => checks::protocols(&args.portcullis).await?,
             Group::Writes => writes::run(&args).await?,
             Group::Watches => watches::run(&args.portcullis).await?,

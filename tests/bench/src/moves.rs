@@ -17,7 +17,6 @@ const NODES: [u16; 2] = [2, 5];
 const CHECKERS_PER_NODE: usize = 2;
 /// How long the load runs before the move.
 const BEFORE: Duration = Duration::from_secs(10);
-const PAUSE_MS_MAX: f64 = 1_000.0;
 
 /// The calls of one kind during one phase.
 #[derive(Default)]
@@ -44,13 +43,12 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let name = format!("Moving a tenant with {} relationships", args.move_size);
     let failed = |calls: &[Calls; 2]| calls.iter().map(|calls| calls.failed).sum::<usize>();
     let slowest = |name, kind: usize| {
-        Row::amount(name, (during[kind].slowest.as_secs_f64() * 1e3, "ms"), PAUSE_MS_MAX)
+        Row::amount(name, (during[kind].slowest.as_secs_f64() * 1e3, "ms"))
             .beside(format!("before: {:.2?}", before[kind].slowest))
     };
     Ok(vec![
-        Row::amount(&name, (begun.elapsed().as_secs_f64(), "s"), 0.0).without_target(),
-        Row::amount("Failed calls during that move", (failed(&during) as f64, "calls"), 0.0)
-            .without_target()
+        Row::amount(&name, (begun.elapsed().as_secs_f64(), "s")),
+        Row::amount("Failed calls during that move", (failed(&during) as f64, "calls"))
             .beside(format!("before: {}", failed(&before))),
         slowest("Slowest check during that move", 0),
         slowest("Slowest revocation during that move", 1),

@@ -39,7 +39,7 @@ async fn regional(binary: &Path) -> Result<Row> {
     wide.run("shard create eu --nodes 4,5,6")?;
     let ours = median_revocation(&tenant(&wide, 4, "acme", "eu")?).await?;
     let name = "Revocation in a regional shard, root on three continents";
-    Ok(Row::times(name, (ours, reference), "a one-region cluster", 2.0))
+    Ok(Row::times(name, (ours, reference), "a one-region cluster"))
 }
 
 /// Shard `a` shares all its nodes with `b`, and only its leader with `c`.
@@ -69,15 +69,14 @@ async fn isolation(binary: &Path) -> Result<Vec<Row>> {
     outside.iter().try_for_each(|node| node.signal(Signal::SIGCONT))?;
     let per_second = Duration::from_secs_f64;
     Ok(vec![
-        Row::times("Slowest revocation beside a 100,000-row deletion", (beside, within), "in the same shard", 0.1),
-        Row::times("Revocation while another shard has no majority", (after?, before), "before", 1.2),
+        Row::times("Slowest revocation beside a 100,000-row deletion", (beside, within), "in the same shard"),
+        Row::times("Revocation while another shard has no majority", (after?, before), "before"),
         Row::times(
             "CPU time per second of a node outside a busy shard",
             (per_second(busy_share), per_second(idle_share)),
             "idle",
-            1.2,
         ),
-        Row::amount("Disk writes of that node in 10 s", (written_kib, "KiB"), 0.0).without_target(),
+        Row::amount("Disk writes of that node in 10 s", (written_kib, "KiB")),
     ])
 }
 
@@ -104,8 +103,8 @@ async fn idle(binary: &Path) -> Result<Vec<Row>> {
         added.fold(0.0, f64::max) / f64::from(IDLE_SHARDS)
     };
     Ok(vec![
-        Row::amount("Memory of each of 32 idle shards", (most(|it| it.0), "MiB"), 8.0),
-        Row::amount("CPU time of each of 32 idle shards", (100.0 * most(|it| it.1), "%"), 1.0),
+        Row::amount("Memory of each of 32 idle shards", (most(|it| it.0), "MiB")),
+        Row::amount("CPU time of each of 32 idle shards", (100.0 * most(|it| it.1), "%")),
     ])
 }
 

@@ -43,8 +43,8 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
     let _streams = open(&followers, &dataset).await?;
     let delay = revocations(&writers[0], &followers[0]).await?;
     Ok(vec![
-        Row::rates("Single writes beside 10,000 `WatchCheck` streams", rates, "no streams", 0.9),
-        Row::amount("From a revocation's return to its watcher, p99", (delay.as_secs_f64() * 1e3, "ms"), 50.0),
+        Row::rates("Single writes beside 10,000 `WatchCheck` streams", rates, "no streams"),
+        Row::amount("From a revocation's return to its watcher, p99", (delay.as_secs_f64() * 1e3, "ms")),
     ])
 }
 

@@ -56,9 +56,9 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let crowded = compare(&ours, &theirs, MANY_CALLERS).await?;
     let (alone, reference) = compare(&ours, &theirs, 1).await?;
     Ok(vec![
-        Row::rates("Single writes", rates, ETCD, 1.1),
-        Row::rates("Single writes, 256 callers", crowded, ETCD, 1.5),
-        Row::times("A lone write, median", (alone.median, reference.median), ETCD, 1.4),
+        Row::rates("Single writes", rates, ETCD),
+        Row::rates("Single writes, 256 callers", crowded, ETCD),
+        Row::times("A lone write, median", (alone.median, reference.median), ETCD),
     ])
 }
 

@@ -1,5 +1,6 @@
 //! Runs `OpenFGA`'s test packages and clients against a development cluster, and compares answers with its server.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -7,6 +8,7 @@ use anyhow::{Context, Result};
 use crate::cargo::Cargo;
 use crate::{files, subprocess, tools};
 
+const SUITE: &str = "tests/interop/openfga";
 /// The files that determine what is installed. The Go programs are compiled during the installation.
 const INPUTS: &[&str] = &[
     "install.sh",
@@ -21,19 +23,24 @@ const INPUTS: &[&str] = &[
 ];
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
-    let suite = cargo.root().join("tests/interop/openfga");
+    let folder = installed(cargo)?;
+    cargo.build(&["--bin", "portcullis"])?;
+    let mut tests = Command::new("python3");
+    tests.arg(cargo.root().join(SUITE).join("run.py")).arg(cargo.binary("portcullis")).arg(folder);
+    subprocess::finish(tests)
+}
+
+/// Installs `OpenFGA`'s server and clients if necessary, and returns their folder.
+pub(crate) fn installed(cargo: &Cargo) -> Result<PathBuf> {
+    let suite = cargo.root().join(SUITE);
     let mut versions = Vec::new();
     for input in INPUTS {
         versions.extend(files::read(&suite.join(input))?);
     }
-    let folder = tools::installed("openfga", &versions, |folder| {
+    tools::installed("openfga", &versions, |folder| {
         let mut install = Command::new(suite.join("install.sh"));
         install.arg(folder);
         subprocess::finish(install)
     })
-    .context("cannot install OpenFGA; it needs Go 1.26, Python 3.11 with `venv`, Node.js 20, and their registries")?;
-    cargo.build(&["--bin", "portcullis"])?;
-    let mut tests = Command::new("python3");
-    tests.arg(suite.join("run.py")).arg(cargo.binary("portcullis")).arg(folder);
-    subprocess::finish(tests)
+    .context("cannot install OpenFGA; it needs Go 1.26, Python 3.11 with `venv`, Node.js 20, and their registries")
 }

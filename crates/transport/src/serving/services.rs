@@ -29,6 +29,11 @@ impl Services {
         Self { routes, inline, node: Some(Arc::clone(node).into()) }
     }
 
+    pub(crate) fn with_inline(mut self, method: impl InlineMethod + 'static) -> Self {
+        self.inline.push(Box::new(method));
+        self
+    }
+
     pub(super) fn are_measured(&self) -> bool {
         self.node.is_some()
     }
