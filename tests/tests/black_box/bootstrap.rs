@@ -58,8 +58,10 @@ async fn one_cluster_forms_despite_crashes_and_replaces_a_lost_founder() -> anyh
         fleet.start(name, host, FLAGS)?;
     }
     let formed = fleet.until_voters(&[1, 2, 3]).await?;
+    // A node that crashed while it joined has a new ID.
+    let listed = |status: &v1::StatusResponse| ids(status).iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     for shard in ["one", "two"] {
-        fleet.run(1, &format!("shard create {shard} --nodes 1,2,3")).await?.done();
+        fleet.run(1, &format!("shard create {shard} --nodes {}", listed(&formed))).await?.done();
     }
     fleet.run(1, "tenant create kept --shard two").await?.done();
 
@@ -80,7 +82,7 @@ async fn one_cluster_forms_despite_crashes_and_replaces_a_lost_founder() -> anyh
     assert!(ids(&formed).contains(&1) && !ids(&replaced).contains(&1), "{replaced:?}");
     assert!(fleet.run(host, "tenant list").await?.done().contains("kept"));
     let shards = fleet.run(host, "shard list -o csv").await?.done();
-    assert_eq!(shards.matches("\"2,3,4\"").count(), 3, "{shards}");
+    assert_eq!(shards.matches(&format!("\"{}\"", listed(&replaced))).count(), 3, "{shards}");
     Ok(())
 }
 
