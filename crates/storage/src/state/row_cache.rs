@@ -86,7 +86,7 @@ impl RowCache {
             if is_read_by_all(key) {
                 rows.lasting.put(key, value);
             } else if is_salt(key) && rows.salts.by_key.contains_key(key) {
-                // Only an erasure or a move changes a salt.
+                // This is rare: only an erasure deletes a salt.
                 rows.salts = Kept::default();
             }
         }
