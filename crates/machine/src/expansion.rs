@@ -201,7 +201,7 @@ fn object(object_type: &str, id: &str) -> Object {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
+    use std::cell::{Cell, RefCell};
 
     use portcullis_model::Revision;
 
@@ -209,6 +209,10 @@ mod tests {
     use crate::memory::Memory;
     use crate::script::{Machine, play};
     use crate::{Applied, Envelope, Fault, State};
+
+    thread_local! {
+        static GRANT_SEARCHES: Cell<usize> = const { Cell::new(0) };
+    }
 
     impl Holdings for Memory {
         fn roles_of(&self, tenant: &TenantId) -> Read<Vec<Role>> {
@@ -220,6 +224,7 @@ mod tests {
         }
 
         fn grants_of(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>> {
+            GRANT_SEARCHES.set(GRANT_SEARCHES.get() + 1);
             self.live_grants(tenant, filter, max)
         }
     }
@@ -284,5 +289,24 @@ write-relationships create group:ops#member@group:own#member";
         println!("{}", play(script, || Noting { memory: Memory::default(), noted: &noted }).unwrap());
         let expected = ["5 grant:g2", "6 role:viewer", "10 grant:g3", "11 role:editor", "13 grant:g4", "14 group:eng"];
         assert_eq!(noted.into_inner(), [&expected[..], &["18 group:ops", "21 group:ops"]].concat());
+    }
+
+    #[test]
+    fn groups_are_searched_only_in_a_tenant_that_has_a_role() {
+        let searches = |role: &str| {
+            let script = format!(
+                "in system
+initialise 00112233445566778899aabbccddeeff 1
+in default
+as user:root
+{role}
+write-relationships create group:eng#member@user:root"
+            );
+            let noted = RefCell::default();
+            play(&script, || Noting { memory: Memory::default(), noted: &noted }).unwrap();
+            GRANT_SEARCHES.take()
+        };
+        assert_eq!(searches(""), 0);
+        assert!(searches("create-role viewer document#view") > 0);
     }
 }
