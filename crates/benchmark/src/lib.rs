@@ -200,7 +200,16 @@ async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
         }
     };
     let report = Report { measured, dataset: dataset.parts(), per_call, reference, ratio_to_reference };
-    print::report(global.output, &report)
+    print::report(global.output, &report, reference_name(&flags))
+}
+
+fn reference_name(flags: &Flags) -> &'static str {
+    match (flags.what, flags.reference.is_empty()) {
+        (Benchmark::Load, _) | (Benchmark::Write, true) => "a loop of `fdatasync` on this machine",
+        (_, true) => "single checks at an empty service",
+        (Benchmark::Write, false) => "the same writes at the other cluster",
+        (_, false) => "single checks at the other cluster",
+    }
 }
 
 async fn print_dataset(global: &Global, flags: &Flags) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use super::elevation::{Elevated, Listed, Took};
 use super::evaluate::Evaluated;
 use super::neighbour::{FloodResult, Impact};
 
-pub(super) fn report(output: Output, report: &Report) -> anyhow::Result<()> {
+pub(super) fn report(output: Output, report: &Report, reference: &str) -> anyhow::Result<()> {
     match output {
         Output::Json => output::line(serde_json::to_string(report)?),
         Output::Table | Output::Csv => {
@@ -19,6 +19,7 @@ pub(super) fn report(output: Output, report: &Report) -> anyhow::Result<()> {
             table.add_row(row("reference", &report.reference));
             output::line(table.trim_fmt());
             output::line(format_args!("ratio to the reference: {:.3}", report.ratio_to_reference));
+            output::line(format_args!("the reference is {reference}"));
             output::line(made_of(&report.dataset));
             if report.per_call > 1 {
                 output::line(format_args!(
@@ -132,7 +133,7 @@ pub(super) fn elevated(output: Output, elevated: &Elevated) -> anyhow::Result<()
 
 fn made_of(dataset: &Parts) -> String {
     let parts: Vec<String> = dataset.iter().map(|(name, count)| format!("{count} {name}")).collect();
-    format!("world: {}", parts.join(", "))
+    format!("dataset: {}", parts.join(", "))
 }
 
 pub(super) fn table() -> comfy_table::Table {

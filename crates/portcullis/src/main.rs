@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     }
     cli.global.has_tenant_flag = matches.value_source("tenant") == Some(clap::parser::ValueSource::CommandLine);
     cli.global.has_timeout_flag = matches.value_source("timeout") == Some(clap::parser::ValueSource::CommandLine);
-    match unused_flags::refuse(&matches).and_then(|()| run(cli)) {
+    match unused_flags::check(&matches).map(|warnings| output::warnings(&warnings)).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {}", output::block(&portcullis_input::abridged(&format!("{error:#}"))));

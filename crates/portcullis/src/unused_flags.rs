@@ -1,4 +1,4 @@
-//! Refuses flags that a command shares with others but does not use.
+//! Refuses, or warns of, flags that a command shares with others but does not use.
 
 use anyhow::bail;
 use clap::ArgMatches;
@@ -17,8 +17,8 @@ const UNUSED_BY_DEMO: &[&str] = &[
     "certificate_key_file",
 ];
 
-/// `node status` reaches its node through the data folder.
-const UNUSED_BY_NODE_STATUS: &[&str] = &[
+/// `node status` reaches its node through the data folder, and `bench evaluate` needs no node.
+const WITHOUT_CLIENT: &[&str] = &[
     "endpoint",
     "tenant",
     "timeout",
@@ -45,47 +45,66 @@ const UNUSED_BY_AWS_CREDENTIALS: &[&str] = &[
     "certificate_key_file",
 ];
 
-/// The options of other benchmarks. `bench revoke` also creates its own tenants.
-const UNUSED_BY_BENCH_REVOKE: &[&str] = &[
-    "world",
-    "size",
-    "batch",
-    "concurrency",
-    "rate",
-    "new_connections",
-    "reference",
-    "entitlements",
-    "requests",
-    "tenant",
+/// The options of `bench`, each with the benchmarks that use it. All benchmarks create their own tenants.
+const BENCH_FLAGS: &[(&str, &str)] = &[
+    ("world", "check write mixed load lookup neighbour evaluate backup dataset"),
+    ("size", "check write mixed load lookup neighbour evaluate backup dataset"),
+    ("batch", "check"),
+    ("concurrency", "check write mixed load lookup neighbour churn backup"),
+    ("rate", "check write mixed load lookup neighbour churn backup"),
+    ("new_connections", "check"),
+    ("reference", "check write mixed lookup neighbour"),
+    ("entitlements", "elevation"),
+    ("requests", "elevation"),
+    ("period", "check write mixed load lookup neighbour elevation evaluate revoke churn backup"),
+    ("tenant", ""),
 ];
 
-/// The options of other benchmarks.
-const UNUSED_BY_BENCH_BACKUP: &[&str] =
-    &["batch", "new_connections", "reference", "entitlements", "requests", "tenant"];
-
-/// Checks the command line only, because the environment also configures other commands.
-pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
-    let is =
-        |bench: &ArgMatches, name: &str| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == name));
+/// Checks the command line only, because the environment also configures other commands. Returns warnings for the flags
+/// that a release accepted.
+pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
     let (command, given, unused) = match matches.subcommand() {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
-        Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
+        Some(("node", given)) => ("node status", given, WITHOUT_CLIENT),
         Some(("health", given)) => ("health", given, UNUSED_BY_HEALTH),
         Some((name @ ("exec" | "broker"), given)) => (name, given, ["output"].as_slice()),
         Some((name @ ("verify" | "shard" | "openfga"), given)) => (name, given, ["tenant"].as_slice()),
         Some(("aws-credentials", given)) => ("aws-credentials", given, UNUSED_BY_AWS_CREDENTIALS),
         Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
-        Some(("bench", given)) if is(given, "revoke") => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
-        Some(("bench", given)) if is(given, "backup") => ("bench backup", given, UNUSED_BY_BENCH_BACKUP),
+        Some(("bench", given)) => return check_bench(given),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ if let Some(given) = with_shard(matches) => ("--shard", given, ["tenant"].as_slice()),
-        _ => return Ok(()),
+        _ => return Ok(Vec::new()),
     };
-    if let Some(id) = unused.iter().find(|id| given.value_source(id) == Some(ValueSource::CommandLine)) {
-        bail!("--{} does not apply to `{command}`: leave it out", id.replace('_', "-"));
+    if let Some(problem) = problems(command, given, unused).first() {
+        bail!("{problem}");
     }
-    Ok(())
+    Ok(Vec::new())
+}
+
+fn check_bench(given: &ArgMatches) -> anyhow::Result<Vec<String>> {
+    let what = given.get_raw("what").and_then(|mut what| what.next()?.to_str()).unwrap_or_default();
+    let of_others = BENCH_FLAGS.iter().filter(|(_, users)| !users.split(' ').any(|user| user == what));
+    let mut unused: Vec<&str> = of_others.map(|(id, _)| *id).collect();
+    if what == "evaluate" {
+        unused.extend(WITHOUT_CLIENT.iter().filter(|id| **id != "tenant"));
+    }
+    let mut found = problems(&format!("bench {what}"), given, &unused);
+    if what == "check" && given.get_one::<u32>("batch").is_some_and(|batch| *batch > 1) {
+        found.extend(problems("bench check --batch", given, &["new_connections"]));
+    }
+    match found.first() {
+        Some(problem) if matches!(what, "revoke" | "backup") => bail!("{problem}"),
+        _ => Ok(found),
+    }
+}
+
+/// Describes each of the `unused` flags that is on the command line.
+fn problems(command: &str, given: &ArgMatches, unused: &[&str]) -> Vec<String> {
+    let present = unused.iter().filter(|id| given.value_source(id) == Some(ValueSource::CommandLine));
+    let flags = present.map(|id| if *id == "period" { "for".to_owned() } else { id.replace('_', "-") });
+    flags.map(|flag| format!("--{flag} does not apply to `{command}`: leave it out")).collect()
 }
 
 /// Returns the arguments of the innermost command, if it was given `--all-tenants`.
@@ -114,7 +133,7 @@ mod tests {
 
     fn refusal(line: &str) -> Option<String> {
         let matches = Cli::command().try_get_matches_from(line.split(' ')).unwrap();
-        super::refuse(&matches).err().map(|error| error.to_string())
+        super::check(&matches).err().map(|error| error.to_string())
     }
 
     #[test]
@@ -130,5 +149,34 @@ mod tests {
         assert_eq!(refusal("portcullis audit tail --shard eu --tenant a"), None);
         assert!(refusal("portcullis audit head --shard eu --tenant a").unwrap().starts_with("--tenant does not"));
         assert!(refusal("portcullis --tenant a demo").unwrap().starts_with("--tenant does not apply to `demo`"));
+    }
+
+    #[test]
+    fn released_benchmarks_warn_of_the_flags_that_they_ignore() {
+        let ignored = |line: &str| {
+            let matches = Cli::command().try_get_matches_from(format!("portcullis bench {line}").split(' ')).unwrap();
+            let warnings = super::check(&matches).unwrap();
+            warnings.iter().map(|warning| warning.split(' ').next().unwrap()).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(ignored("write --size 9 --rate 5 --reference a:1 --for 1s"), "");
+        assert_eq!(ignored("write --batch 5 --requests 2 --tenant a"), "--batch --requests --tenant");
+        assert_eq!(ignored("check --new-connections"), "");
+        assert_eq!(ignored("check --new-connections --batch 5"), "--new-connections");
+        assert_eq!(ignored("load --reference a:1"), "--reference");
+        assert_eq!(ignored("dataset --size 9 --for 1s"), "--for");
+        assert_eq!(ignored("evaluate --endpoint a:1 --tenant a"), "--tenant --endpoint");
+    }
+
+    #[test]
+    fn every_flag_and_name_of_a_benchmark_is_in_the_table() {
+        let cli = Cli::command();
+        let bench = cli.find_subcommand("bench").unwrap();
+        let mut own: Vec<&str> = bench.get_arguments().map(|flag| flag.get_id().as_str()).collect();
+        own.retain(|id| !super::BENCH_FLAGS.iter().any(|(listed, _)| listed == id));
+        assert_eq!(own, ["what", "beside_import"]);
+        let names = bench.get_positionals().next().unwrap().get_possible_values();
+        for user in super::BENCH_FLAGS.iter().flat_map(|(_, users)| users.split_whitespace()) {
+            assert!(names.iter().any(|name| name.get_name() == user), "{user}");
+        }
     }
 }
