@@ -22,6 +22,11 @@ const ID: &str = "zebulon";
 /// The number of drawn reads after the erasure.
 const READS: usize = 30;
 
+/// Returns a text to derive other values from. A derived name belongs to another subject, so an erasure rightly keeps it.
+pub(super) fn without_leaver(text: &str) -> String {
+    text.replace(ID, "bystander")
+}
+
 impl Workload<'_> {
     /// Makes calls that often name one subject, and erases it. The cluster must have one node.
     pub(super) async fn with_leaver(self, calls: impl Future) {

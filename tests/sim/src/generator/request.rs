@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::api::Method;
 use super::call::{Call, Reply, each_field, text};
 use super::callers::Callers;
+use super::erasure;
 use super::features::{Features, pick};
 use super::ledger::State;
 use super::values::stores;
@@ -214,7 +215,8 @@ impl Draw<'_> {
             if let Some(first) = items[0].as_str().filter(|_| field.kind() == Kind::String).map(str::to_owned)
                 && self.chance(self.features.extremes)
             {
-                items.extend((0..pick(self.rng, &[21, 101, 1_001])).map(|nth| format!("{first}{nth}").into()));
+                let stem = erasure::without_leaver(&first);
+                items.extend((0..pick(self.rng, &[21, 101, 1_001])).map(|nth| format!("{stem}{nth}").into()));
             }
             items.into()
         } else {
