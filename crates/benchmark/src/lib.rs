@@ -83,6 +83,13 @@ pub struct Flags {
     period: Duration,
 }
 
+impl Flags {
+    /// Applies to the measured calls and to those of the reference cluster alike, or their ratio would mean nothing.
+    fn connects_for_each_check(&self) -> bool {
+        self.new_connections && self.what == Benchmark::Check && self.batch == 1
+    }
+}
+
 /// A benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Benchmark {
@@ -155,7 +162,7 @@ async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
     let load = Load { concurrency: flags.concurrency, rate: flags.rate, warm_up: WARM_UP, period: flags.period };
     let (call, per_call) = match flags.what {
         Benchmark::Check if flags.batch > 1 => (calls::batches(&dataset, flags.batch), flags.batch),
-        Benchmark::Check if flags.new_connections => (calls::first_checks(&dataset), 1),
+        Benchmark::Check if flags.connects_for_each_check() => (calls::first_checks(&dataset), 1),
         Benchmark::Check => (calls::checks(&dataset), 1),
         Benchmark::Write => (calls::writes(&dataset), 1),
         Benchmark::Mixed => (calls::mixed(&dataset), 1),
@@ -244,7 +251,7 @@ async fn beside(flags: &Flags, global: &Global, dataset: &Dataset, load: &Load) 
         let clients = loaded(dataset, &plain(&flags.reference)?).await?;
         let calls = if flags.what == Benchmark::Write {
             calls::writes(dataset)
-        } else if flags.new_connections {
+        } else if flags.connects_for_each_check() {
             calls::first_checks(dataset)
         } else {
             calls::checks(dataset)

@@ -133,7 +133,7 @@ pub(super) fn elevated(output: Output, elevated: &Elevated) -> anyhow::Result<()
 
 fn made_of(dataset: &Parts) -> String {
     let parts: Vec<String> = dataset.iter().map(|(name, count)| format!("{count} {name}")).collect();
-    format!("dataset: {}", parts.join(", "))
+    format!("world: {}", parts.join(", "))
 }
 
 pub(super) fn table() -> comfy_table::Table {

@@ -127,7 +127,10 @@ fn with_shard(matches: &ArgMatches) -> Option<&ArgMatches> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use clap::CommandFactory;
+    use clap::builder::PossibleValue;
 
     use crate::command::Cli;
 
@@ -175,8 +178,8 @@ mod tests {
         own.retain(|id| !super::BENCH_FLAGS.iter().any(|(listed, _)| listed == id));
         assert_eq!(own, ["what", "beside_import"]);
         let names = bench.get_positionals().next().unwrap().get_possible_values();
-        for user in super::BENCH_FLAGS.iter().flat_map(|(_, users)| users.split_whitespace()) {
-            assert!(names.iter().any(|name| name.get_name() == user), "{user}");
-        }
+        let listed: BTreeSet<&str> =
+            super::BENCH_FLAGS.iter().flat_map(|(_, users)| users.split_whitespace()).collect();
+        assert_eq!(listed, names.iter().map(PossibleValue::get_name).collect());
     }
 }
