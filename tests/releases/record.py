@@ -6,14 +6,14 @@ usage: record.py NAME CHECKOUT BINARY [logs] [nodes] [names]
 CHECKOUT is a checkout of the release and BINARY its `portcullis`. Writes to tests/releases/NAME; by default all three parts.
 Needs cargo, rustfmt, tar, xz, and curl with HTTP/2.
 """
-import base64, contextlib, json, os, re, shlex, shutil, subprocess, sys, tempfile, time
+import base64, contextlib, json, os, re, shlex, shutil, subprocess, sys, tempfile, time, urllib.parse
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 RECORDER = HERE.parent.parent / 'crates/storage/src/state/tests/releases/recorder.rs'
 # The enums of which every variant has to appear in a log.
 KINDS = ('Command', 'Elevation', 'Refusal', 'Elevation/Refusal', 'AccessReview/Refusal', 'Witnessed/Refusal', 'ParametersError',
-         'IdpStep', 'IdpRefusal')
+         'IdpStep', 'IdpRefusal', 'ShardStep', 'ShardChange', 'MoveStep', 'ShardReconcile', 'ShardRefusal', 'OpenFgaRefusal')
 # The features of `cargo xtask test`, so that its build is reused.
 FEATURES = ('portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants,portcullis-machine/test-support,'
             'portcullis-eval/test-support,portcullis-storage/test-support')
@@ -97,6 +97,32 @@ lookup permissions user:ann document:plan
 --tenant docs check user:bob view document:b
 --tenant docs check user:ann view document:c
 --tenant docs check user:ann view document:c --context '{"ip":"10.1.2.3"}' '''
+# The data of a tenant in a shard. The later writes follow its move, or the start of it.
+TENANT_WRITES = '''role create viewer --permission document#view
+role create auditor --permission log#read
+relationship create document:plan#parent@folder:q3 group:eng#member@user:ann group:eng#member@user:dee
+grant group:eng#member viewer folder:q3 --id eng --reason "team folder"
+grant user:bob viewer document:plan --id bob --until 2099-01-01T00:00:00Z
+grant user:eve viewer document:plan --id eve
+grant user:fay viewer document:plan --id fay
+lock add user:eve --id stolen --reason laptop
+entitlement create logs --role auditor --scope log:prod --who group:eng#member --max 1h --approve "1 of user:lea"
+risk set user:bob 40'''
+TENANT_LATER_WRITES = '''grant user:cy viewer document:plan --id cy
+revoke fay --reason left
+relationship delete group:eng#member@user:dee'''
+# These show no revisions of records, which a move changes.
+TENANT_READS = ['relationship export', *(f'check user:{name} view document:plan' for name in ('ann', 'bob', 'cy', 'dee', 'eve', 'fay'))]
+MODEL = {
+    'schema_version': '1.1',
+    'type_definitions': [{'type': 'user'}, {
+        'type': 'doc',
+        'relations': {'editor': {'this': {}}, 'viewer': {'union': {'child': [{'this': {}}, {'computedUserset': {'relation': 'editor'}}]}}},
+        'metadata': {'relations': {
+            'editor': {'directly_related_user_types': [{'type': 'user'}]},
+            'viewer': {'directly_related_user_types': [{'type': 'user'}, {'type': 'user', 'condition': 'small'}]}}}}],
+    'conditions': {'small': {'name': 'small', 'expression': 'n < max',
+                             'parameters': {'n': {'type_name': 'TYPE_NAME_INT'}, 'max': {'type_name': 'TYPE_NAME_INT'}}}}}
 
 
 def pack(folder, archive):
@@ -146,7 +172,8 @@ def record_logs(checkout, out, scratch):
     scripts = {path.stem: path.read_text() for path in checkout.glob('crates/machine/testscripts/*.txt')}
     # The rest of this script stores 100,000 relationships.
     scripts['limits'] = scripts['limits'].split('# Relationships that one filter deletes.')[0]
-    scripts['extra'] = (HERE / 'extra-script.txt').read_text()
+    scripts['extra'], *others = re.split(r'^# Log (\w+)\.', (HERE / 'extra-script.txt').read_text(), flags=re.M)
+    scripts |= {f'extra_{name}': '#' + script for name, script in zip(others[::2], others[1::2])}
     scripts['language'] = language_script(checkout, inputs)
     for name, script in scripts.items():
         (inputs / f'{name}.script').write_text(script)
@@ -189,7 +216,7 @@ class Node:
     def __init__(self, binary, folder, flags, client_flags):
         folder.mkdir(parents=True)
         self.binary, self.folder, self.flags, self.client_flags = binary, folder, FLAGS + flags, client_flags
-        self.commands, self.calls = [], []
+        self.commands, self.calls, self.requests, self.tenants, self.keys = [], [], [], [], []
 
     @contextlib.contextmanager
     def running(self):
@@ -220,16 +247,47 @@ class Node:
         rows = [json.loads(row) if row.startswith('{') else row for row in done.stdout.splitlines()]
         self.commands.append({'args': args, 'status': done.returncode, 'stdout': rows})
 
-    def call(self, method, request, keep=True):
+    def call(self, method, request, keep=True, shard=None):
         """Calls what the command line does not offer. Returns the response, in protobuf like the request."""
         framed = subprocess.run(['curl', '-sS', '--noproxy', '*', '--http2-prior-knowledge', '-H', 'content-type: application/grpc',
+                                 *(['-H', f'portcullis-shard: {shard}'] if shard else []),
                                  '--data-binary', '@-', f'http://127.0.0.1:{PORT}/portcullis.v1.{method}'], check=True,
                                 input=b'\0' + len(request).to_bytes(4, 'big') + request, stdout=subprocess.PIPE).stdout
         assert len(framed) > 5, f'{method} was refused'
         if keep:
-            self.calls.append({'method': method, 'request': base64.b64encode(request).decode(),
+            self.calls.append({'method': method, 'shard': shard, 'request': base64.b64encode(request).decode(),
                                'response': base64.b64encode(framed[5:]).decode()})
         return framed[5:]
+
+    def http(self, path: str, body: dict | None = None, method: str = 'POST', keep: bool = True) -> dict:
+        """Sends a request that has to succeed, as a GET if it has no body. Returns the response."""
+        method, text = ('GET', '') if body is None else (method, json.dumps(body))
+        answer = subprocess.check_output(['curl', '-sS', '--fail', '--noproxy', '*', '-X', method, '-H', 'content-type: application/json',
+                                          '--data-binary', text, f'http://127.0.0.1:{PORT + 2}{path}'])
+        response = json.loads(answer or '{}')
+        if keep:
+            self.requests.append({'method': method, 'path': path, 'body': text, 'response': response})
+        return response
+
+    def key(self, name: str, line: str, tries: int = 1) -> list[str]:
+        """Stores the API key that a command prints. Returns the client flags that use it."""
+        (self.folder / name).touch(0o600)
+        (self.folder / name).write_text(self.ok(line, tries).stdout)
+        shutil.copy(self.folder / 'data/tls/ca.crt', self.folder)
+        return ['--ca-file', 'ca.crt', '--api-key-file', name]
+
+    def ok_in(self, tenant: str, lines: str) -> None:
+        for line in lines.splitlines():
+            self.ok(f'--tenant {tenant} {line}')
+
+    def keep_tenant(self, tenant: str, reads: list[str]) -> None:
+        self.tenants.append(tenant)
+        for line in reads:
+            self.keep(f'--tenant {tenant} {line}')
+
+    def keep_state_hash(self, shard: str | None = None) -> None:
+        revision = fields(self.call('Cluster/StateHash', b'', keep=False, shard=shard))[1]
+        self.call('Cluster/StateHash', bytes([1 << 3]) + revision, shard=shard)
 
     def keep_audit_log(self):
         (self.folder / 'head.txt').write_text(self.ok('audit head').stdout)
@@ -241,7 +299,7 @@ class Node:
     def finish(self):
         (self.folder / 'recorded.json').write_text(json.dumps({
             'serve_flags': self.flags, 'client_flags': self.client_flags, 'audit_keys': self.keys,
-            'commands': self.commands, 'calls': self.calls}, indent=1))
+            'commands': self.commands, 'calls': self.calls, 'requests': self.requests, 'tenants': self.tenants}, indent=1))
 
 
 def fields(message):
@@ -290,9 +348,94 @@ def record_plain(binary, folder):
         node.keep_audit_log()
         node.ok('audit export --records --out records.jsonl')
         node.keep(f'audit verify records.jsonl {shlex.join(node.keys)}', status=(0,))
-        node.call('Cluster/StateHash', bytes([1 << 3]) + fields(node.call('Cluster/StateHash', b'', keep=False))[1])
+        node.keep_state_hash()
     node.ok('audit decisions export --data-dir data --out decisions.jsonl')
     node.keep('audit decisions verify decisions.jsonl', status=(0,))
+    node.finish()
+
+
+def record_openfga(binary: Path, folder: Path) -> None:
+    """Keeps a store with two models, of which only the older one lets editors view."""
+    def key(user: str, relation: str = 'viewer') -> dict:
+        return {'user': f'user:{user}', 'relation': relation, 'object': 'doc:a'}
+
+    node = Node(binary, folder, [], [])
+    with node.running():
+        node.ok('cluster init', tries=50)
+        node.ok_in('default', TENANT_WRITES)
+        node.ok('shard list', tries=50)
+        store = '/stores/' + node.http('/stores', {'name': 'docs'}, keep=False)['id']
+        narrower = json.loads(json.dumps(MODEL))
+        narrower['type_definitions'][1]['relations']['viewer'] = {'this': {}}
+        older, _ = (node.http(f'{store}/authorization-models', model, keep=False)['authorization_model_id'] for model in (MODEL, narrower))
+        tuples = [key('zoë'), key('ann', 'editor'), key('bob') | {'condition': {'name': 'small', 'context': {'max': 10}}}, key('fay')]
+        node.http(f'{store}/write', {'writes': {'tuple_keys': tuples}}, keep=False)
+        node.http(f'{store}/write', {'deletes': {'tuple_keys': [key('fay')]}}, keep=False)
+        node.http(f'{store}/assertions/{older}', {'assertions': [{'tuple_key': key('ann'), 'expectation': True}]}, 'PUT', keep=False)
+
+        for path in ('/stores', store, f'{store}/authorization-models', f'{store}/assertions/{older}'):
+            node.http(path)
+        node.http(f'{store}/read', {'continuation_token': node.http(f'{store}/read', {'page_size': 1})['continuation_token']})
+        changes = f'{store}/changes?page_size=2'
+        node.http(f'{changes}&continuation_token={urllib.parse.quote(node.http(changes)["continuation_token"])}')
+        node.http(f'{store}/list-objects', {'type': 'doc', 'relation': 'viewer', 'user': 'user:zoë'})
+        for user, more, is_allowed in [('zoë', {}, True), ('fay', {}, False), ('ann', {}, False), ('ann', {'authorization_model_id': older}, True),
+                                       ('bob', {'context': {'n': 9}}, True), ('bob', {'context': {'n': 10}}, False)]:
+            assert node.http(f'{store}/check', {'tuple_key': key(user)} | more)['allowed'] == is_allowed, (user, more)
+        # These cancel out, so a later build can repeat them.
+        for change in ('writes', 'deletes'):
+            node.http(f'{store}/write', {change: {'tuple_keys': [key('cy')]}, 'authorization_model_id': older})
+            node.http(f'{store}/check', {'tuple_key': key('cy')})
+        node.keep_audit_log()
+        node.keep_state_hash()
+    node.finish()
+
+
+def record_shards(binary: Path, folder: Path) -> None:
+    """Keeps a shard with a tenant that was created there and one that moved there, and backups of it and of the root."""
+    node = Node(binary, folder, [], [])
+    with node.running():
+        node.ok('cluster init', tries=50)
+        node.ok('shard create eu --nodes 1', tries=50)
+        node.ok('tenant create placed --shard eu')
+        node.ok('tenant create moved --shard root')
+        for tenant in ('default', 'placed', 'moved'):
+            node.ok_in(tenant, TENANT_WRITES)
+        node.ok('--timeout 60s tenant move moved --to eu')
+        for tenant in ('placed', 'moved'):
+            node.ok_in(tenant, TENANT_LATER_WRITES)
+            node.keep_tenant(tenant, [*TENANT_READS, 'role list', 'grants list', 'lock list', 'entitlement list', 'risk list'])
+        node.keep_audit_log()
+        (folder / 'eu-head.txt').write_text(node.ok('audit head --shard eu').stdout)
+        (folder / 'eu-key.txt').write_text(node.ok('audit keys --shard eu').stdout.strip())
+        node.keep_state_hash()
+        node.keep_state_hash('eu')
+        node.ok('backup create root.backup')
+        node.ok('backup create eu.backup --shard eu')
+    node.finish()
+
+
+def record_moving(binary: Path, folder: Path) -> None:
+    """Keeps a move that has copied its tenant. It cannot hand the tenant over while only the source blocks a caller."""
+    node = Node(binary, folder, ['--tls'], ['--ca-file', 'data/tls/ca.crt'])
+    with node.running():
+        node.client_flags = node.key('root.key', 'cluster init --admin user:root', tries=50)
+        for shard in ('eu', 'us'):
+            node.ok(f'shard create {shard} --nodes 1', tries=50)
+        node.ok('tenant create acme --shard eu')
+        node.ok_in('acme', TENANT_WRITES)
+        node.ok('--tenant system grant service:web reader tenant:acme')
+        node.ok('--tenant system grant service:leaked reader tenant:acme')
+        web, leaked = node.key('web.key', 'key create service:web'), node.key('leaked.key', 'key create service:leaked')
+        node.ok('shard block eu service:leaked --reason leaked')
+        assert node.run([*node.client_flags, *shlex.split('--timeout 3s tenant move acme --to us')]).returncode == 2
+        node.ok_in('acme', TENANT_LATER_WRITES)
+        node.ok('tenant export acme acme.jsonl')
+        node.keep_tenant('acme', TENANT_READS)
+        node.keep('--tenant acme check user:bob view document:plan', status=(0,), client_flags=web)
+        node.keep('--tenant acme check user:bob view document:plan', status=(2,), client_flags=leaked)
+        shown = node.ok('tenant get acme')
+        assert 'blocks a caller' in shown.stdout + shown.stderr, shown
     node.finish()
 
 
@@ -348,21 +491,13 @@ def record_stuck(binary: Path, folder: Path) -> None:
 
 
 def record_tls(binary, folder):
-    trust = ['--ca-file', 'ca.crt']
     node = Node(binary, folder, ['--tls'], ['--ca-file', 'data/tls/ca.crt'])
-
-    def key(name, line, tries=1):
-        (folder / name).touch(0o600)
-        (folder / name).write_text(node.ok(line, tries).stdout)
-        return trust + ['--api-key-file', name]
-
     with node.running():
-        node.client_flags = key('root.key', 'cluster init --admin user:root', tries=50)
-        shutil.copy(folder / 'data/tls/ca.crt', folder)
+        node.client_flags = node.key('root.key', 'cluster init --admin user:root', tries=50)
         for line in ['role create viewer --permission document#view', 'grant user:bob viewer document:plan --id bob',
                      '--tenant system grant service:web reader tenant:default', 'audit rotate-key']:
             node.ok(line)
-        web, revoked = key('web.key', 'key create service:web'), key('revoked.key', 'key create service:web')
+        web, revoked = node.key('web.key', 'key create service:web'), node.key('revoked.key', 'key create service:web')
         node.ok('key revoke ' + (folder / 'revoked.key').read_text().split('_')[1])
         for line in ['whoami', 'cluster authority list', 'audit keys --all']:
             node.keep(line, status=(0,))
@@ -415,7 +550,7 @@ def record_names(checkout, out):
     (out / 'literals.txt').write_text(''.join(f'{literal}\n' for literal in literals))
 
     def exported(crate):
-        lists = re.findall(r'^pub use \w+::\{?([\w\s,]+)\}?;', source(f'crates/{crate}/src/lib.rs'), re.M)
+        lists = re.findall(r'^pub use (?:\w+::)+\{?([\w\s,]+)\}?;', source(f'crates/{crate}/src/lib.rs'), re.M)
         return [name for names in lists for name in re.findall(r'\w+', names) if name != 'as']
 
     def items(pattern):
@@ -423,15 +558,18 @@ def record_names(checkout, out):
 
     globbed = re.findall(r'^pub use (\w+)::\*;', source('crates/wire/src/lib.rs'), re.M)
     imports = {
-        'client': exported('client'),
+        'client': exported('client') + items('crates/client/src/lib.rs'),
         'model': exported('model'),
         'model::limit': items('crates/model/src/limit.rs'),
         'wire': exported('wire') + [name for module in ['lib', *globbed] for name in items(f'crates/wire/src/{module}.rs')],
         'wire::json': items('crates/wire/src/json.rs'),
+        'wire::openfga': items('crates/wire/src/openfga.rs'),
     }
-    functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+Client,', source('crates/client/src/calls.rs'), re.M)]
+    calls = source('crates/client/src/calls.rs') + source('crates/client/src/calls/*.rs')
+    functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+Client,', calls, re.M)]
+    functions += ['portcullis_client::OpenFga::' + name for name in re.findall(r'^        (\w+): \w+Request => \w+;', calls, re.M)]
     for crate in ('client', 'model'):
-        for of, body in re.findall(r'^impl (\w+) \{\n(.*?)^\}', source(f'crates/{crate}/src/*.rs'), re.M | re.S):
+        for of, body in re.findall(r'^impl (\w+) \{\n(.*?)^\}', source(f'crates/{crate}/src/**/*.rs'), re.M | re.S):
             if of in imports[crate]:
                 # A generic function cannot be named without its type arguments.
                 plain = re.findall(r'^    pub (?:const )?fn (\w+)\((?![^{]*?impl [^{]*\) ->)', body, re.M)
@@ -468,6 +606,9 @@ def main():
             record_tls(binary, scratch / 'nodes/tls')
             record_recovery(binary, scratch / 'nodes/recovery')
             record_stuck(binary, scratch / 'nodes/stuck')
+            record_openfga(binary, scratch / 'nodes/openfga')
+            record_shards(binary, scratch / 'nodes/shards')
+            record_moving(binary, scratch / 'nodes/moving')
             pack(scratch / 'nodes', out / 'nodes.tar.xz')
         if 'names' in parts:
             record_names(checkout, out)

@@ -4,13 +4,18 @@
 mod data;
 mod interface;
 mod server;
+mod shards;
 
 #[path = "../../releases/1439a51e/names.rs"]
 mod names_1439a51e;
+#[path = "../../releases/7b660416/names.rs"]
+mod names_7b660416;
 #[path = "../../releases/8c7dcba/names.rs"]
 mod names_8c7dcba;
 #[path = "../../releases/1439a51e/program.rs"]
 mod program_1439a51e;
+#[path = "../../releases/7b660416/program.rs"]
+mod program_7b660416;
 #[path = "../../releases/8c7dcba/program.rs"]
 mod program_8c7dcba;
 
@@ -41,6 +46,13 @@ async fn a_program_written_against_1439a51e_works() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let server = server::Server::initialised(folder.path()).await?;
     program_1439a51e::run(&server.endpoint).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_written_against_7b660416_works() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = server::Server::initialised(folder.path()).await?;
+    program_7b660416::run(&server.endpoint).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

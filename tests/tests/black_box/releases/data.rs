@@ -18,13 +18,18 @@ const VARYING: [&str; 3] = ["evaluation", "position", "visited"];
 
 /// The metadata that `record.py` stores with a data folder.
 #[derive(Deserialize)]
-struct Recorded {
-    serve_flags: Vec<String>,
+pub(super) struct Recorded {
+    pub(super) serve_flags: Vec<String>,
     client_flags: Vec<String>,
     /// The `--key` flags of `audit verify`.
     audit_keys: Vec<String>,
     commands: Vec<RecordedCommand>,
     calls: Vec<RecordedCall>,
+    #[serde(default)]
+    requests: Vec<RecordedRequest>,
+    /// The tenants outside the root shard. In each, the grant `bob` lets `user:bob` view `document:plan`.
+    #[serde(default)]
+    tenants: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -38,8 +43,64 @@ struct RecordedCommand {
 #[derive(Deserialize)]
 struct RecordedCall {
     method: String,
+    shard: Option<String>,
     request: String,
     response: String,
+}
+
+/// An HTTP request that succeeded.
+#[derive(Deserialize)]
+struct RecordedRequest {
+    method: String,
+    path: String,
+    body: String,
+    response: Value,
+}
+
+impl Recorded {
+    pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
+        Ok(serde_json::from_slice(&std::fs::read(folder.join("recorded.json"))?)?)
+    }
+
+    /// Returns the arguments of a command, with the flags that authenticate its caller.
+    pub(super) fn args(&self, args: &[&str]) -> Vec<String> {
+        self.client_flags.iter().cloned().chain(args.iter().map(|arg| (*arg).to_owned())).collect()
+    }
+
+    /// Repeats the commands and the HTTP requests, once the shards serve their tenants.
+    pub(super) async fn check_answers(&self, server: &mut Server) -> anyhow::Result<()> {
+        for tenant in &self.tenants {
+            server.until_succeeds(&self.args(&["--tenant", tenant, "role", "list"])).await?;
+        }
+        ensure!(!self.commands.is_empty(), "no answers are recorded");
+        for RecordedCommand { args, status, stdout } in &self.commands {
+            let ran = server.run(args).await?;
+            let row = |line: &str| if line.starts_with('{') { serde_json::from_str(line) } else { Ok(json!(line)) };
+            let rows = Value::Array(ran.stdout.lines().map(row).collect::<Result<_, _>>()?);
+            ensure!(
+                ran.status == Some(*status) && extends(&rows, stdout),
+                "{args:?} gave {status}, {stdout}; now {ran:?}"
+            );
+        }
+        for RecordedRequest { method, path, body, response } in &self.requests {
+            let now = server.http(method, path, body).await?;
+            let (head, json) = now.split_once("\r\n\r\n").context("the response has no body")?;
+            let is_same = head.split(' ').nth(1) == Some("200") && extends(&serde_json::from_str(json)?, response);
+            ensure!(is_same, "{method} {path} {body} gave {response}; now {now}");
+        }
+        Ok(())
+    }
+
+    /// Checks that a revocation takes effect in each tenant outside the root shard.
+    pub(super) async fn check_revocations(&self, server: &Server) -> anyhow::Result<()> {
+        for tenant in &self.tenants {
+            server.run(&self.args(&["--tenant", tenant, "revoke", "bob"])).await?.done();
+            let ran =
+                server.run(&self.args(&["--tenant", tenant, "check", "user:bob", "view", "document:plan"])).await?;
+            ensure!(ran.status == Some(1), "the revoked grant still allows in {tenant}: {ran:?}");
+        }
+        Ok(())
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,6 +113,11 @@ async fn a_released_data_folder_gives_the_same_answers() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn released_certificates_and_api_keys_stay_valid() -> anyhow::Result<()> {
     check_all("tls", &[false, true]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_openfga_store_gives_the_same_answers() -> anyhow::Result<()> {
+    check_all("openfga", &[false, true]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,12 +142,7 @@ async fn a_released_tenant_export_imports_whole() -> anyhow::Result<()> {
             let (old, new) = (format!("{tenant}.jsonl"), format!("{tenant}-again.jsonl"));
             server.until_succeeds(&["tenant", "import", &old]).await?;
             server.run(&["tenant", "export", tenant, &new]).await?.done();
-            let [old, new] = [old, new].map(|name| std::fs::read_to_string(folder.join(name)));
-            let (old, new) = (old?, new?);
-            // The first and the last line describe the file.
-            let records: Vec<&str> = old.lines().skip(1).take(old.lines().count() - 2).collect();
-            let lost: Vec<_> = records.iter().filter(|record| !new.contains(**record)).collect();
-            ensure!(records.len() > 5 && lost.is_empty(), "{tenant} has lost {lost:?}");
+            check_export(&folder.join(old), &folder.join(new))?;
         }
     }
     Ok(())
@@ -107,25 +168,46 @@ fn an_answer_may_gain_fields_and_nothing_else() {
     assert!(!extends(&json!([{"id": "a", "tags": ["x"]}]), &old));
 }
 
-/// Checks a node of every release, as stored or with its state rebuilt from the log.
 async fn check_all(node: &str, rebuild: &[bool]) -> anyhow::Result<()> {
-    for release in super::recorded()? {
-        for &rebuilt in rebuild {
-            let unpacked = unpack(&release)?;
+    for_each(node, rebuild, async |folder| check(folder).await.map(drop)).await
+}
+
+/// Tests a node of every release that has recorded it, as stored or with its states rebuilt from the logs.
+pub(super) async fn for_each(
+    node: &str,
+    rebuild: &[bool],
+    test: impl AsyncFn(&Path) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    for &rebuilt in rebuild {
+        for unpacked in releases_with(node)? {
             let folder = unpacked.path().join(node);
             if rebuilt {
                 std::fs::remove_dir_all(folder.join("data/state"))?;
+                for shard in std::fs::read_dir(folder.join("data/shards")).into_iter().flatten() {
+                    std::fs::remove_dir_all(shard?.path().join("state"))?;
+                }
             }
-            check(&folder)
+            test(&folder)
                 .await
-                .with_context(|| format!("{}, state rebuilt from the log: {rebuilt}", release.display()))?;
+                .with_context(|| format!("{}, state rebuilt from the log: {rebuilt}", folder.display()))?;
         }
     }
     Ok(())
 }
 
+/// Checks that a tenant export has every record of an older one.
+pub(super) fn check_export(older: &Path, newer: &Path) -> anyhow::Result<()> {
+    let (old, new) = (std::fs::read_to_string(older)?, std::fs::read_to_string(newer)?);
+    // The first and the last line describe the file.
+    let records: Vec<&str> = old.lines().skip(1).take(old.lines().count() - 2).collect();
+    let lost: Vec<_> = records.iter().filter(|record| !new.contains(**record)).collect();
+    ensure!(records.len() > 5 && lost.is_empty(), "{} has lost {lost:?}", newer.display());
+    Ok(())
+}
+
+/// Unpacks into a folder whose name starts with the release's, so that errors name it.
 fn unpack(release: &Path) -> anyhow::Result<TempDir> {
-    let unpacked = tempfile::tempdir()?;
+    let unpacked = TempDir::with_prefix(release.file_name().context("the release has no name")?)?;
     let mut tar = std::process::Command::new("tar");
     tar.args(["--no-same-owner", "-xJf"]).arg(release.join("nodes.tar.xz")).arg("-C").arg(unpacked.path());
     ensure!(tar.status().context("`tar` and `xz` are needed")?.success(), "{tar:?}");
@@ -140,22 +222,15 @@ fn releases_with(node: &str) -> anyhow::Result<Vec<TempDir>> {
     Ok(releases)
 }
 
-async fn check(folder: &Path) -> anyhow::Result<()> {
-    let recorded: Recorded = serde_json::from_slice(&std::fs::read(folder.join("recorded.json"))?)?;
-    let args = |args: &[&str]| -> Vec<String> {
-        recorded.client_flags.iter().cloned().chain(args.iter().map(|arg| (*arg).to_owned())).collect()
-    };
+/// Starts a recorded node, checks it, and returns it.
+pub(super) async fn check(folder: &Path) -> anyhow::Result<Server> {
+    let recorded = Recorded::read(folder)?;
+    let args = |args: &[&str]| recorded.args(args);
     let mut server = Server::start(folder, &recorded.serve_flags).await?;
     // A node whose certificate has expired since the recording renews it first.
     server.until_succeeds(&args(&["check", "user:bob", "view", "document:plan"])).await?;
 
-    ensure!(!recorded.commands.is_empty(), "no answers are recorded");
-    for RecordedCommand { args, status, stdout } in &recorded.commands {
-        let ran = server.run(args).await?;
-        let row = |line: &str| if line.starts_with('{') { serde_json::from_str(line) } else { Ok(json!(line)) };
-        let rows = Value::Array(ran.stdout.lines().map(row).collect::<Result<_, _>>()?);
-        ensure!(ran.status == Some(*status) && extends(&rows, stdout), "{args:?} gave {status}, {stdout}; now {ran:?}");
-    }
+    recorded.check_answers(&mut server).await?;
     for call in &recorded.calls {
         repeat(&Client::new(Options::new([&server.endpoint]))?, call).await.context(call.method.clone())?;
     }
@@ -171,14 +246,16 @@ async fn check(folder: &Path) -> anyhow::Result<()> {
     ensure!(ran.status == Some(1), "the revoked grant still allows: {ran:?}");
     let ran = server.run(&["audit", "decisions", "verify", "data"]).await?;
     ensure!(ran.status == Some(0), "the decision log does not verify: {ran:?}");
-    Ok(())
+    recorded.check_revocations(&server).await?;
+    Ok(server)
 }
 
 async fn repeat(client: &Client, call: &RecordedCall) -> anyhow::Result<()> {
     fn decode<M: Message + Default>(text: &str) -> anyhow::Result<M> {
         Ok(M::decode(BASE64_STANDARD.decode(text)?.as_slice())?)
     }
-    let RecordedCall { method, request, response } = call;
+    let RecordedCall { method, shard, request, response } = call;
+    let client = shard.as_ref().map_or_else(|| client.clone(), |shard| client.for_shard(shard));
     let (new, old) = match method.as_str() {
         "Cluster/StateHash" => {
             let old: v1::StateHashResponse = decode(response)?;

@@ -64,10 +64,16 @@ impl Server {
         succeeded.with_context(|| format!("{last}\n{log}"))
     }
 
-    /// Returns the response to an HTTP request, with its head.
     pub(super) async fn get(&self, path: &str) -> anyhow::Result<String> {
+        self.http("GET", path, "").await
+    }
+
+    /// Returns the response to an HTTP request, with its head.
+    pub(super) async fn http(&self, method: &str, path: &str, json: &str) -> anyhow::Result<String> {
         let mut stream = TcpStream::connect(&self.http).await?;
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+        let headers =
+            format!("host: {}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n", self.http, json.len());
+        stream.write_all(format!("{method} {path} HTTP/1.0\r\n{headers}\r\n{json}").as_bytes()).await?;
         let mut response = String::new();
         stream.read_to_string(&mut response).await?;
         Ok(response)

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use portcullis_machine::memory::Memory;
 use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::script::Machine;
-use portcullis_machine::{Change, Command, Refusal, elevation};
+use portcullis_machine::{Change, Command, Refusal, elevation, shard};
 use portcullis_model::Revision;
 use serde::Serialize;
 
@@ -119,6 +119,15 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
         match &change.command {
             Command::Elevate(step) => covered.extend([kind("Elevation", step)]),
             Command::Idp(step) => covered.extend([kind("IdpStep", step)]),
+            Command::Shard(step) => {
+                covered.insert(kind("ShardStep", step));
+                covered.extend(match &**step {
+                    shard::Step::ChangeShard(step) => Some(kind("ShardChange", &step.change)),
+                    shard::Step::StepMove(step) => Some(kind("MoveStep", &step.step)),
+                    shard::Step::Reconcile(step) => Some(kind("ShardReconcile", step)),
+                    _ => None,
+                });
+            }
             _ => {}
         }
         return;
@@ -128,6 +137,7 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
         Refusal::LeaseParameters(error) => covered.extend([kind("ParametersError", error)]),
         Refusal::Witnessed(refusal) => covered.extend([kind("Witnessed/Refusal", refusal)]),
         Refusal::Idp(refusal) => covered.extend([kind("IdpRefusal", refusal)]),
+        Refusal::Shard(refusal) => covered.extend([kind("ShardRefusal", refusal)]),
         Refusal::OpenFga(refusal) => covered.extend([kind("OpenFgaRefusal", refusal)]),
         Refusal::Elevation(refusal) => {
             covered.insert(kind("Elevation/Refusal", refusal));

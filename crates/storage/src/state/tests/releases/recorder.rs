@@ -21,8 +21,8 @@ pub(crate) const STATE_ENTRIES_MAX: usize = 120;
 
 /// Writes `log`, `state` and `trace.txt` to a folder.
 ///
-/// Two extensions to the script syntax are handled here: `write-schema @FILE` takes its text from a file in `inputs`,
-/// and a lease renewal or lag of `1ms` means zero.
+/// Three extensions to the script syntax are handled here: `write-schema @FILE` takes its text from a file in `inputs`,
+/// `write-schema =JSON` stands for any command in its serde form, and a lease renewal or lag of `1ms` means zero.
 pub(crate) fn record(script: &str, inputs: &Path, folder: &Path) {
     let mut envelopes = Vec::new();
     play(script, || Collector { memory: Memory::default(), inputs, envelopes: &mut envelopes }).unwrap();
@@ -88,6 +88,11 @@ impl Machine for Collector<'_> {
             && let Some(file) = write.text.strip_prefix('@')
         {
             write.text = std::fs::read_to_string(self.inputs.join(file)).unwrap();
+        }
+        if let Command::WriteSchema(write) = &envelope.command
+            && let Some(json) = write.text.strip_prefix('=')
+        {
+            envelope.command = serde_json::from_str(json).unwrap_or_else(|error| panic!("{json}: {error}"));
         }
         if let Command::ConfigureLeases(change) = &mut envelope.command {
             for interval in [&mut change.renewal, &mut change.lag].into_iter().flatten() {
