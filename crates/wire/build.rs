@@ -1,11 +1,12 @@
 //! Generates the messages and services from `proto/` without protoc. Also generates the services of `authzed.api.v1`
 //! from `descriptors/`. Their messages come from a crate that has neither services nor descriptors.
 
-use std::path::Path;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use prost::Message;
-use prost_types::ServiceDescriptorProto;
+use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 use tonic_build::manual::{Method, Service};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,6 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(&files, [root])?;
     let out = Path::new(&env::var("OUT_DIR")?).join("descriptors.bin");
     fs::write(out, descriptors.encode_to_vec())?;
+    let mut methods = typed_methods(&descriptors, "portcullis.v1", "crate::v1")?;
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
     // These variants are much larger than the others.
@@ -31,8 +33,40 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.boxed(".portcullis.v1.EventData.object.request");
     tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?;
     envoy();
-    openfga(Path::new(&env::var("OUT_DIR")?))?;
-    authzed(Path::new(&env::var("OUT_DIR")?))
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    methods += &openfga(&out)?;
+    methods += &authzed(&out)?;
+    Ok(fs::write(out.join("methods.rs"), methods)?)
+}
+
+/// Returns the source of a type for each service of a package, with an `rpc::Method` for each of its RPCs.
+fn typed_methods(descriptors: &FileDescriptorSet, package: &str, module: &str) -> Result<String, std::fmt::Error> {
+    let side = |name: &str, is_stream| {
+        let message = name.replace(&format!(".{package}."), "");
+        format!("{}<{module}::{message}>", if is_stream { "Many" } else { "One" })
+    };
+    let mut source = String::new();
+    let mut paths = Vec::new();
+    for service in descriptors.file.iter().filter(|file| file.package() == package).flat_map(|file| &file.service) {
+        let name = service.name();
+        writeln!(source, "/// `{package}.{name}`.\npub struct {name};\nimpl {name} {{")?;
+        for rpc in &service.method {
+            let path = format!("/{package}.{name}/{}", rpc.name());
+            let request = side(rpc.input_type(), rpc.client_streaming());
+            let response = side(rpc.output_type(), rpc.server_streaming());
+            writeln!(
+                source,
+                "/// `{path}`.\npub const fn {}() -> Method<{request}, {response}> {{",
+                snake(rpc.name())
+            )?;
+            writeln!(source, "Method::new({path:?})\n}}")?;
+            paths.push(path);
+        }
+        writeln!(source, "}}")?;
+    }
+    let constant = package.replace('.', "_").to_uppercase();
+    writeln!(source, "/// The path of every RPC of `{package}`.\npub const {constant}: &[&str] = &{paths:?};")?;
+    Ok(source)
 }
 
 /// Writes the server and the client of Envoy's external authorization. `src/envoy.rs` has the messages.
@@ -47,8 +81,8 @@ fn envoy() {
     tonic_build::manual::Builder::new().compile(&[service.build()]);
 }
 
-/// Writes the descriptors, the messages and the service of `openfga.v1`.
-fn openfga(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
+/// Writes the descriptors, the messages and the service of `openfga.v1`. Returns its [`typed_methods`].
+fn openfga(out: &Path) -> Result<String, Box<dyn std::error::Error>> {
     let mut descriptors = protox::compile(["openfga/v1/openfga_service.proto"], ["descriptors"])?;
     for file in &mut descriptors.file {
         file.source_code_info = None;
@@ -57,11 +91,13 @@ fn openfga(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let mut config = tonic_prost_build::Config::new();
     // A model's translation must not depend on the order of a hash map.
     config.enable_type_names().btree_map(["."]);
-    Ok(tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?)
+    let methods = typed_methods(&descriptors, "openfga.v1", "crate::openfga::v1")?;
+    tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?;
+    Ok(methods)
 }
 
-/// Writes the descriptors, the servers and the method paths of `authzed.api.v1`.
-fn authzed(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
+/// Writes the descriptors, the servers and the method paths of `authzed.api.v1`. Returns its [`typed_methods`].
+fn authzed(out: &Path) -> Result<String, Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=descriptors");
     let services = ["permission", "schema", "watch", "experimental"];
     let mut files = services.map(|name| format!("authzed/api/v1/{name}_service.proto")).to_vec();
@@ -74,7 +110,8 @@ fn authzed(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let (services, paths): (Vec<Service>, String) =
         descriptors.file.iter().flat_map(|file| &file.service).map(service).unzip();
     tonic_build::manual::Builder::new().build_client(false).compile(&services);
-    Ok(fs::write(out.join("authzed-methods.txt"), paths)?)
+    fs::write(out.join("authzed-methods.txt"), paths)?;
+    Ok(typed_methods(&descriptors, "authzed.api.v1", "crate::authzed::v1")?)
 }
 
 /// Builds a service and the paths of its methods.

@@ -566,7 +566,7 @@ def record_names(checkout, out):
         'wire::openfga': items('crates/wire/src/openfga.rs'),
     }
     calls = source('crates/client/src/calls.rs') + source('crates/client/src/calls/*.rs')
-    functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+Client,', calls, re.M)]
+    functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+,', calls, re.M)]
     functions += ['portcullis_client::OpenFga::' + name for name in re.findall(r'^        (\w+): \w+Request => \w+;', calls, re.M)]
     for crate in ('client', 'model'):
         for of, body in re.findall(r'^impl (\w+) \{\n(.*?)^\}', source(f'crates/{crate}/src/**/*.rs'), re.M | re.S):

@@ -19,24 +19,21 @@ mod write;
 
 use std::sync::Arc;
 
-use portcullis_model::{TenantId, Token, limit};
+use portcullis_model::{TenantId, Token};
 use portcullis_service::{
     Call, Code, Error, Freshness, Guarded, Request, RequiresPermissions, Service, TENANT_HEADER, error as native,
     node_freshness,
 };
 use portcullis_transport::{InlineMethod, InlineRequest};
-use portcullis_wire::authzed::server::experimental_service_server::ExperimentalServiceServer;
-use portcullis_wire::authzed::server::permissions_service_server::PermissionsServiceServer;
-use portcullis_wire::authzed::server::schema_service_server::SchemaServiceServer;
-use portcullis_wire::authzed::server::watch_service_server::WatchServiceServer;
 use portcullis_wire::authzed::{self as wire, v1};
-use portcullis_wire::tenant;
+use portcullis_wire::{rpc, tenant};
+use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use tonic::service::Routes;
-use tonic::{Response, Status};
 
-use crate::convert::{self, Respond};
+use crate::convert::Respond;
 use crate::inline::{self, Answered};
+use crate::router::{Reply, Router};
 use crate::status;
 
 /// The SpiceDB-compatible services of one node.
@@ -49,14 +46,11 @@ pub(crate) struct Front {
 
 /// Adds the SpiceDB-compatible services to `routes`.
 pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Routes {
-    let front = || Front::new(service, key);
-    let max = limit::MESSAGE_BYTES_MAX;
-    let routes = routes
-        .add_service(PermissionsServiceServer::new(front()).max_decoding_message_size(max))
-        .add_service(SchemaServiceServer::new(front()).max_decoding_message_size(max))
-        .add_service(WatchServiceServer::new(front()).max_decoding_message_size(max))
-        .add_service(ExperimentalServiceServer::new(front()).max_decoding_message_size(max));
-    version::add_to(routes)
+    let mut router = Router::new(Front::new(service, key));
+    permissions::add_to(&mut router);
+    schema::add_to(&mut router);
+    watching::add_to(&mut router);
+    version::add_to(router.add_to(routes, rpc::AUTHZED_API_V1))
 }
 
 /// `CheckPermission`.
@@ -84,17 +78,13 @@ impl Front {
     }
 
     /// Verifies the preshared key and returns the call and its tenant.
-    async fn call<T: RequiresPermissions>(&self, request: tonic::Request<T>) -> Result<(Call<T>, TenantId), Status> {
-        self.admit(convert::request(request)).await
-    }
-
     async fn admit<T: RequiresPermissions>(&self, mut request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         self.service.fill_tenant_header(&mut request).await.map_err(status::of)?;
         let tenant = self.tenant(&request).map_err(status::of)?;
         Ok((Call::new(&self.service, request).await.map_err(status::of)?, tenant))
     }
 
-    /// Like `call`, for streaming methods.
+    /// Like `admit`, for streaming methods.
     async fn streamed<T: RequiresPermissions>(&self, mut request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         self.service.fill_tenant_header(&mut request).await.map_err(status::of)?;
         let tenant = self.tenant(&request).map_err(status::of)?;
@@ -119,9 +109,6 @@ impl Front {
         tenant(named).map_err(native::field)
     }
 }
-
-/// The result of a gRPC method.
-type Reply<T> = Result<Response<T>, Status>;
 
 /// Converts a method's result, with errors in SpiceDB's terms.
 fn reply<T>(result: Result<impl Respond<T>, Error>) -> Reply<T> {

@@ -1,27 +1,15 @@
-//! Converts tonic's requests to the service layer's, and its results to tonic's responses.
+//! Converts the results of the service layer to tonic's responses.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use portcullis_service::{Guarded, Request, Stream, Streamed};
+use portcullis_service::{Guarded, Stream};
 use portcullis_transport::{grpc_response, grpc_stream};
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
 use crate::status;
 
 /// The messages of a streamed response.
 pub(crate) type Messages<T> = BoxStream<'static, Result<T, Status>>;
-
-/// Moves the parts of a request, without copying any.
-pub(crate) fn request<T>(request: tonic::Request<T>) -> Request<T> {
-    let (metadata, mut extensions, message) = request.into_parts();
-    Request { headers: metadata.into_headers(), connection: extensions.remove(), message }
-}
-
-/// Converts the messages of a streamed request.
-pub(crate) fn streamed<M: 'static>(request: Request<Streaming<M>>) -> Request<Streamed<M>> {
-    let Request { headers, connection, message } = request;
-    Request { headers, connection, message: Streamed::new(message.map_err(status::not_received).boxed()) }
-}
 
 /// A result of the service layer that becomes a response with the body `T`.
 pub(crate) trait Respond<T> {

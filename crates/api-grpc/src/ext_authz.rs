@@ -3,24 +3,25 @@
 //! The metadata of the call and the context extensions come from Envoy's configuration. Everything else in the message
 //! comes from Envoy's client.
 
-use futures::TryFutureExt;
 use futures::future::BoxFuture;
-use portcullis_model::limit;
 use portcullis_service::{
     CheckRouteRequest, Code, Error, Forwarded, Guarded, PREFLIGHT_HEADERS, Rejection, Request, SUBJECT_HEADER, Service,
     TENANT_HEADER, UserCredential, error, is_override,
 };
 use portcullis_transport::{InlineMethod, InlineRequest, grpc_response};
 use portcullis_wire::MethodName;
-use portcullis_wire::envoy::authorization_server::{Authorization, AuthorizationServer, SERVICE_NAME};
+use portcullis_wire::envoy::authorization_server::SERVICE_NAME;
 use portcullis_wire::envoy::{self, CheckRequest, CheckResponse, Entry, HeaderValueOption};
+use portcullis_wire::rpc::{Method, One};
+use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use tonic::service::Routes;
-use tonic::{Response, Status};
 
 use crate::inline::{self, Answered};
-use crate::{convert, status};
+use crate::router::{Router, add_method};
+use crate::status;
 
+const PATH: &str = crate::INLINE_PATHS[2];
 /// The context extension that selects the user's credential.
 const CREDENTIAL_KEY: &str = "portcullis-credential";
 
@@ -32,26 +33,16 @@ pub fn ext_authz_method() -> MethodName {
 }
 
 pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
-    let server = AuthorizationServer::new(ExtAuthz(service.clone()));
-    routes.add_service(server.max_decoding_message_size(limit::MESSAGE_BYTES_MAX))
-}
-
-impl Authorization for ExtAuthz {
-    fn check<'a, 'call>(
-        &'a self,
-        request: tonic::Request<CheckRequest>,
-    ) -> BoxFuture<'call, Result<Response<CheckResponse>, Status>>
-    where
-        'a: 'call,
-        Self: 'call,
-    {
-        Box::pin(respond(&self.0, convert::request(request)).map_ok(grpc_response))
-    }
+    let mut router = Router::new(service.clone());
+    add_method!(router, Method::<One<CheckRequest>, One<CheckResponse>>::new(PATH), |service, request| {
+        respond(service, request).await.map(grpc_response)
+    });
+    router.add_to(routes, &[PATH])
 }
 
 impl InlineMethod for ExtAuthz {
     fn serves(&self, path: &str, _: &HeaderMap) -> bool {
-        path == crate::INLINE_PATHS[2]
+        path == PATH
     }
 
     fn call(&self, request: InlineRequest) -> Answered<'_> {

@@ -1,9 +1,9 @@
-//! The single checks of every API, as [inline methods](InlineMethod). The generated services still answer the same methods
+//! The single checks of every API, as [inline methods](InlineMethod). The router still answers the same methods
 //! for callers in this process.
 //!
 //! An inline call skips axum, tonic and their layers, and usually begins on its connection's task.
 //!
-//! - INVARIANT: it calls the same function as the generated service. Authentication, authorization, quotas and the decision
+//! - INVARIANT: it calls the same function as the router's method. Authentication, authorization, quotas and the decision
 //!   log belong to the service layer, so neither route can skip them.
 //! - INVARIANT: its result stays [`Guarded`]. [`encoded`] only maps the value, and the transport revalidates it before sending.
 //! - INVARIANT: it never blocks or computes for long in one poll, which would stall the connection's other streams. The
@@ -17,7 +17,7 @@
 use futures::future::BoxFuture;
 use portcullis_service::{Guarded, Request, Service};
 use portcullis_transport::{Encoded, InlineMethod, InlineRequest};
-use portcullis_wire::Message;
+use portcullis_wire::{Message, rpc};
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
@@ -39,11 +39,9 @@ impl InlineMethod for Check {
     }
 }
 
-/// Decodes a request, and fails as tonic does.
 pub(crate) fn decoded<T: Message + Default>(request: InlineRequest) -> Result<Request<T>, Status> {
     let InlineRequest { headers, connection, message } = request;
-    let message = T::decode(message).map_err(|problem| Status::internal(problem.to_string()))?;
-    Ok(Request { headers, connection, message })
+    Ok(Request { headers, connection, message: rpc::decode(message)? })
 }
 
 pub(crate) fn encoded<T: Message>(response: Guarded<T>) -> Guarded<Encoded> {

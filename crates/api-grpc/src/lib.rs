@@ -13,6 +13,7 @@ mod inline;
 mod native;
 mod openfga;
 mod reflection;
+mod router;
 mod status;
 
 use portcullis_service::Service;

@@ -14,24 +14,23 @@ mod read;
 mod stores;
 mod write;
 
-use portcullis_model::{Contextual, TenantId, Ulid, limit};
+use portcullis_model::{Contextual, TenantId, Ulid};
 use portcullis_openfga::{Code, field, tuple};
 use portcullis_schema::Schema;
-use portcullis_service::{Call, Request, Service};
+use portcullis_service::{CallContext, Request, Service};
 use portcullis_transport::{InlineMethod, InlineRequest};
-use portcullis_wire::openfga::v1::open_fga_service_server::{OpenFgaService, OpenFgaServiceServer};
 use portcullis_wire::openfga::{ID_HEADER, MODEL_HEADER, v1};
+use portcullis_wire::rpc::{self, OpenFGAService as Api};
+use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use tonic::service::Routes;
-use tonic::{Response, Status};
 
-use crate::convert::{self, Messages, Respond};
+use crate::convert::Respond;
 use crate::inline::{self, Answered};
+use crate::router::{Reply, Router, add_method};
 use error::Failure;
 
 pub(crate) struct Front(pub(crate) Service);
-
-type Reply<T> = Result<Response<T>, Status>;
 
 /// The store and the model that a request names.
 struct Target {
@@ -49,9 +48,34 @@ struct Model {
 struct Under<R>(Ulid, R);
 
 pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
-    routes.add_service(
-        OpenFgaServiceServer::new(Front(service.clone())).max_decoding_message_size(limit::MESSAGE_BYTES_MAX),
-    )
+    let mut router = Router::new(service.clone());
+    macro_rules! methods {
+        ($($method:ident: $reply:ident($function:path);)+) => {$(
+            add_method!(router, Api::$method(), |service, request| $reply($function(service, request).await));
+        )+};
+    }
+    methods! {
+        create_store: reply(stores::create);
+        get_store: reply(stores::get);
+        list_stores: reply(stores::list);
+        delete_store: reply(stores::delete);
+        write_authorization_model: reply(models::write);
+        read_authorization_model: reply(models::read);
+        read_authorization_models: reply(models::list);
+        write_assertions: reply_under(assertions::write);
+        read_assertions: reply_under(assertions::read);
+        write: reply_under(write::tuples);
+        read: reply(read::tuples);
+        read_changes: reply(read::changes);
+        check: reply_under(check::one);
+        batch_check: reply_under(check::many);
+        expand: reply_under(expand::tree);
+        list_objects: reply_under(lists::objects);
+        streamed_list_objects: reply_under(lists::streamed_objects);
+        list_users: reply_under(lists::users);
+    }
+    add_method!(router, Api::update_store(), |_, request| update_store(&request.message));
+    router.add_to(routes, rpc::OPENFGA_V1)
 }
 
 /// `Check`. An inline response has no metadata, so it does not name its model.
@@ -65,105 +89,9 @@ impl InlineMethod for Front {
     }
 }
 
-#[tonic::async_trait]
-impl OpenFgaService for Front {
-    type StreamedListObjectsStream = Messages<v1::StreamedListObjectsResponse>;
-
-    async fn create_store(&self, request: tonic::Request<v1::CreateStoreRequest>) -> Reply<v1::CreateStoreResponse> {
-        reply(stores::create(&self.0, convert::request(request)).await)
-    }
-
-    async fn get_store(&self, request: tonic::Request<v1::GetStoreRequest>) -> Reply<v1::GetStoreResponse> {
-        reply(stores::get(&self.0, convert::request(request)).await)
-    }
-
-    async fn list_stores(&self, request: tonic::Request<v1::ListStoresRequest>) -> Reply<v1::ListStoresResponse> {
-        reply(stores::list(&self.0, convert::request(request)).await)
-    }
-
-    async fn delete_store(&self, request: tonic::Request<v1::DeleteStoreRequest>) -> Reply<v1::DeleteStoreResponse> {
-        reply(stores::delete(&self.0, convert::request(request)).await)
-    }
-
-    async fn update_store(&self, request: tonic::Request<v1::UpdateStoreRequest>) -> Reply<v1::UpdateStoreResponse> {
-        let v1::UpdateStoreRequest { store_id, name } = request.get_ref();
-        field::store_id(store_id).and_then(|_| field::store_name(name)).map_err(Failure::from)?;
-        Err(Status::unimplemented("a store cannot be renamed, in OpenFGA either: create another"))
-    }
-
-    async fn write_authorization_model(
-        &self,
-        request: tonic::Request<v1::WriteAuthorizationModelRequest>,
-    ) -> Reply<v1::WriteAuthorizationModelResponse> {
-        reply(models::write(&self.0, convert::request(request)).await)
-    }
-
-    async fn read_authorization_model(
-        &self,
-        request: tonic::Request<v1::ReadAuthorizationModelRequest>,
-    ) -> Reply<v1::ReadAuthorizationModelResponse> {
-        reply(models::read(&self.0, convert::request(request)).await)
-    }
-
-    async fn read_authorization_models(
-        &self,
-        request: tonic::Request<v1::ReadAuthorizationModelsRequest>,
-    ) -> Reply<v1::ReadAuthorizationModelsResponse> {
-        reply(models::list(&self.0, convert::request(request)).await)
-    }
-
-    async fn write_assertions(
-        &self,
-        request: tonic::Request<v1::WriteAssertionsRequest>,
-    ) -> Reply<v1::WriteAssertionsResponse> {
-        reply_under(assertions::write(&self.0, convert::request(request)).await)
-    }
-
-    async fn read_assertions(
-        &self,
-        request: tonic::Request<v1::ReadAssertionsRequest>,
-    ) -> Reply<v1::ReadAssertionsResponse> {
-        reply_under(assertions::read(&self.0, convert::request(request)).await)
-    }
-
-    async fn write(&self, request: tonic::Request<v1::WriteRequest>) -> Reply<v1::WriteResponse> {
-        reply_under(write::tuples(&self.0, convert::request(request)).await)
-    }
-
-    async fn read(&self, request: tonic::Request<v1::ReadRequest>) -> Reply<v1::ReadResponse> {
-        reply(read::tuples(&self.0, convert::request(request)).await)
-    }
-
-    async fn read_changes(&self, request: tonic::Request<v1::ReadChangesRequest>) -> Reply<v1::ReadChangesResponse> {
-        reply(read::changes(&self.0, convert::request(request)).await)
-    }
-
-    async fn check(&self, request: tonic::Request<v1::CheckRequest>) -> Reply<v1::CheckResponse> {
-        reply_under(check::one(&self.0, convert::request(request)).await)
-    }
-
-    async fn batch_check(&self, request: tonic::Request<v1::BatchCheckRequest>) -> Reply<v1::BatchCheckResponse> {
-        reply_under(check::many(&self.0, convert::request(request)).await)
-    }
-
-    async fn expand(&self, request: tonic::Request<v1::ExpandRequest>) -> Reply<v1::ExpandResponse> {
-        reply_under(expand::tree(&self.0, convert::request(request)).await)
-    }
-
-    async fn list_objects(&self, request: tonic::Request<v1::ListObjectsRequest>) -> Reply<v1::ListObjectsResponse> {
-        reply_under(lists::objects(&self.0, convert::request(request)).await)
-    }
-
-    async fn streamed_list_objects(
-        &self,
-        request: tonic::Request<v1::StreamedListObjectsRequest>,
-    ) -> Reply<Self::StreamedListObjectsStream> {
-        reply_under(lists::streamed_objects(&self.0, convert::request(request)).await)
-    }
-
-    async fn list_users(&self, request: tonic::Request<v1::ListUsersRequest>) -> Reply<v1::ListUsersResponse> {
-        reply_under(lists::users(&self.0, convert::request(request)).await)
-    }
+fn update_store(v1::UpdateStoreRequest { store_id, name }: &v1::UpdateStoreRequest) -> Reply<v1::UpdateStoreResponse> {
+    field::store_id(store_id).and_then(|_| field::store_name(name)).map_err(Failure::from)?;
+    Err(Status::unimplemented("a store cannot be renamed, in OpenFGA either: create another"))
 }
 
 impl Target {
@@ -171,7 +99,7 @@ impl Target {
         Ok(Self { store: field::store_id(store_id)?, pinned: field::model_id(model_id)? })
     }
 
-    async fn model<T>(&self, call: &Call<T>) -> Result<Model, Failure> {
+    async fn model(&self, call: &CallContext) -> Result<Model, Failure> {
         let found = call.model_schema(&self.store, self.pinned.as_ref()).await?;
         let (id, schema) = found.ok_or_else(|| error::model_missing(self.pinned.as_ref()))?;
         Ok(Model { id, schema })

@@ -8,31 +8,9 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use portcullis_wire::v1;
-use portcullis_wire::v1::access_requests_client::AccessRequestsClient;
-use portcullis_wire::v1::access_reviews_client::AccessReviewsClient;
-use portcullis_wire::v1::authorization_client::AuthorizationClient;
-use portcullis_wire::v1::backups_client::BackupsClient;
-use portcullis_wire::v1::cluster_client::ClusterClient;
-use portcullis_wire::v1::credentials_client::CredentialsClient;
-use portcullis_wire::v1::entitlements_client::EntitlementsClient;
-use portcullis_wire::v1::external_subjects_client::ExternalSubjectsClient;
-use portcullis_wire::v1::grants_client::GrantsClient;
-use portcullis_wire::v1::identity_providers_client::IdentityProvidersClient;
-use portcullis_wire::v1::locks_client::LocksClient;
-use portcullis_wire::v1::offboarding_client::OffboardingClient;
-use portcullis_wire::v1::relationships_client::RelationshipsClient;
-use portcullis_wire::v1::risk_scores_client::RiskScoresClient;
-use portcullis_wire::v1::roles_client::RolesClient;
-use portcullis_wire::v1::routes_client::RoutesClient;
-use portcullis_wire::v1::schemas_client::SchemasClient;
-use portcullis_wire::v1::separations_client::SeparationsClient;
-use portcullis_wire::v1::targets_client::TargetsClient;
-use portcullis_wire::v1::tenants_client::TenantsClient;
-use portcullis_wire::v1::webhooks_client::WebhooksClient;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -84,7 +62,7 @@ impl Client {
         /// # Ok(())
         /// # }
         /// ```
-        check: AuthorizationClient, CheckRequest => CheckResponse, decide, tenant
+        check: Authorization, CheckRequest => CheckResponse, decide, tenant
     );
     method!(
         /// Checks many permissions at one revision.
@@ -93,7 +71,7 @@ impl Client {
         ///
         /// `TOO_MANY` if the batch is too large, and [`Error::TooOld`] if the response is late. A check that cannot be
         /// evaluated sets `error_reason` in its own result. Also the [common errors](Error#common-errors).
-        batch_check: AuthorizationClient, BatchCheckRequest => BatchCheckResponse, decide, tenant
+        batch_check: Authorization, BatchCheckRequest => BatchCheckResponse, decide, tenant
     );
     method!(
         /// Lists the permissions that a subject has on a resource.
@@ -102,7 +80,7 @@ impl Client {
         ///
         /// The [evaluation errors](Error#evaluation-errors), such as `DEPTH_EXCEEDED`. Also the
         /// [common errors](Error#common-errors).
-        lookup_permissions: AuthorizationClient, LookupPermissionsRequest => LookupPermissionsResponse, decide, tenant
+        lookup_permissions: Authorization, LookupPermissionsRequest => LookupPermissionsResponse, decide, tenant
     );
     method!(
         /// Lists the subjects that had a permission on a resource during a time range, with the intervals and reasons.
@@ -112,7 +90,7 @@ impl Client {
         /// `TIME_NOT_RETAINED` if the range starts before the retained history, `PAST_TOO_LONG` if it has too many
         /// changes, and `PAST_TOO_LARGE` if the tenant is too large to reconstruct. Also the
         /// [common errors](Error#common-errors).
-        lookup_past_subjects: AuthorizationClient, LookupPastSubjectsRequest => stream LookupPastSubjectsResponse, tenant
+        lookup_past_subjects: Authorization, LookupPastSubjectsRequest => stream LookupPastSubjectsResponse, tenant
     );
     method!(
         /// Checks one permission and explains the decision.
@@ -121,7 +99,7 @@ impl Client {
         ///
         /// `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other
         /// [evaluation errors](Error#evaluation-errors). Also the [common errors](Error#common-errors).
-        explain: AuthorizationClient, ExplainRequest => ExplainResponse, decide, tenant
+        explain: Authorization, ExplainRequest => ExplainResponse, decide, tenant
     );
     method!(
         /// Creates, touches and deletes relationships.
@@ -145,7 +123,7 @@ impl Client {
         /// # Ok(())
         /// # }
         /// ```
-        write_relationships: RelationshipsClient,
+        write_relationships: Relationships,
         WriteRelationshipsRequest => WriteRelationshipsResponse, write_or_remove, tenant, key
     );
     method!(
@@ -155,7 +133,7 @@ impl Client {
         ///
         /// `FILTER_TOO_WIDE` if too many match, and `TYPE_NOT_FOUND`, `RELATION_NOT_FOUND` or `SCHEMA_REQUIRED` if the
         /// filter does not fit the schema. Also the [common errors](Error#common-errors).
-        delete_relationships: RelationshipsClient,
+        delete_relationships: Relationships,
         DeleteRelationshipsRequest => DeleteRelationshipsResponse, remove, tenant, key
     );
     method!(
@@ -165,7 +143,7 @@ impl Client {
         ///
         /// `REVISION_NOT_RETAINED` if the requested revision is older than the retained history. Also the
         /// [common errors](Error#common-errors).
-        read_relationships: RelationshipsClient, ReadRelationshipsRequest => ReadRelationshipsResponse, call, tenant
+        read_relationships: Relationships, ReadRelationshipsRequest => ReadRelationshipsResponse, call, tenant
     );
     method!(
         /// Streams all matching relationships at one revision.
@@ -174,7 +152,7 @@ impl Client {
         ///
         /// `REVISION_NOT_RETAINED` if the requested revision is older than the retained history. Also the
         /// [common errors](Error#common-errors).
-        export_relationships: RelationshipsClient, ExportRelationshipsRequest => stream ExportRelationshipsResponse, tenant
+        export_relationships: Relationships, ExportRelationshipsRequest => stream ExportRelationshipsResponse, tenant
     );
     method!(
         /// Sets a tenant's schema.
@@ -183,7 +161,7 @@ impl Client {
         ///
         /// `SCHEMA_INVALID` if it does not compile, `SCHEMA_IN_USE` if it disallows stored relationships or locks, and
         /// `SCHEMA_OF_SYSTEM` in the tenant `system`. Also the [common errors](Error#common-errors).
-        write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, remove, tenant, key
+        write_schema: Schemas, WriteSchemaRequest => WriteSchemaResponse, remove, tenant, key
     );
     method!(
         /// Returns the schema of a tenant.
@@ -191,7 +169,7 @@ impl Client {
         /// # Errors
         ///
         /// `SCHEMA_NOT_FOUND` if the tenant has none. Also the [common errors](Error#common-errors).
-        read_schema: SchemasClient, ReadSchemaRequest => ReadSchemaResponse, call, tenant
+        read_schema: Schemas, ReadSchemaRequest => ReadSchemaResponse, call, tenant
     );
     method!(
         /// Tests a draft of the schema against the stored relationships, and optionally a check with it. Changes nothing.
@@ -199,7 +177,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::write_schema`] and, with a check, the [evaluation errors](Error#evaluation-errors).
-        validate_schema: SchemasClient, ValidateSchemaRequest => ValidateSchemaResponse, call, tenant
+        validate_schema: Schemas, ValidateSchemaRequest => ValidateSchemaResponse, call, tenant
     );
     method!(
         /// Creates a role.
@@ -208,7 +186,7 @@ impl Client {
         ///
         /// `ROLE_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ROLE_ELEVATED_ONLY`, `INHERITANCE_CYCLE` or
         /// `INHERITANCE_TOO_DEEP` if a role cannot be inherited. Also the [common errors](Error#common-errors).
-        create_role: RolesClient, CreateRoleRequest => CreateRoleResponse, write, tenant, key
+        create_role: Roles, CreateRoleRequest => CreateRoleResponse, write, tenant, key
     );
     method!(
         /// Returns a role.
@@ -216,7 +194,7 @@ impl Client {
         /// # Errors
         ///
         /// `ROLE_NOT_FOUND` if the role does not exist. Also the [common errors](Error#common-errors).
-        get_role: RolesClient, GetRoleRequest => GetRoleResponse, call, tenant
+        get_role: Roles, GetRoleRequest => GetRoleResponse, call, tenant
     );
     method!(
         /// Lists roles.
@@ -224,7 +202,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_roles: RolesClient, ListRolesRequest => ListRolesResponse, call, tenant
+        list_roles: Roles, ListRolesRequest => ListRolesResponse, call, tenant
     );
     method!(
         /// Replaces a role's permissions and inherited roles.
@@ -233,7 +211,7 @@ impl Client {
         ///
         /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `ROLES_SEPARATED` if the change breaks a separation of duties, and the
         /// inheritance errors of [`Client::create_role`]. Also the [common errors](Error#common-errors).
-        update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, remove, tenant, key
+        update_role: Roles, UpdateRoleRequest => UpdateRoleResponse, remove, tenant, key
     );
     method!(
         /// Changes some fields of a role.
@@ -242,7 +220,7 @@ impl Client {
         ///
         /// `NOT_IN_ROLE` if it removes an item that the role does not list directly, and those of
         /// [`Client::update_role`].
-        edit_role: RolesClient, EditRoleRequest => EditRoleResponse, remove, tenant, key
+        edit_role: Roles, EditRoleRequest => EditRoleResponse, remove, tenant, key
     );
     method!(
         /// Deletes a role.
@@ -251,7 +229,7 @@ impl Client {
         ///
         /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, or `ROLE_IN_USE` while live grants or other roles use it. Also the
         /// [common errors](Error#common-errors).
-        delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, remove, tenant, key
+        delete_role: Roles, DeleteRoleRequest => DeleteRoleResponse, remove, tenant, key
     );
     method!(
         /// Grants a role.
@@ -261,7 +239,7 @@ impl Client {
         /// `ROLE_NOT_FOUND` or `GRANT_EXISTS`; `ENDS_BEFORE_START` or `ENDS_IN_THE_PAST` for an invalid end;
         /// `ROLE_ELEVATED_ONLY`, `ROLES_SEPARATED`, `NOT_FOR_GROUPS` or `CONTRACT_ENDED` if policy forbids it. Also the
         /// [common errors](Error#common-errors).
-        create_grant: GrantsClient, CreateGrantRequest => CreateGrantResponse, write, tenant, key
+        create_grant: Grants, CreateGrantRequest => CreateGrantResponse, write, tenant, key
     );
     method!(
         /// Returns a grant.
@@ -269,7 +247,7 @@ impl Client {
         /// # Errors
         ///
         /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
-        get_grant: GrantsClient, GetGrantRequest => GetGrantResponse, call, tenant
+        get_grant: Grants, GetGrantRequest => GetGrantResponse, call, tenant
     );
     method!(
         /// Lists grants.
@@ -277,7 +255,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_grants: GrantsClient, ListGrantsRequest => ListGrantsResponse, call, tenant
+        list_grants: Grants, ListGrantsRequest => ListGrantsResponse, call, tenant
     );
     method!(
         /// Revokes grants. After the call returns, no node returns ALLOW because of them.
@@ -286,7 +264,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND` if one of them never existed, and `TOO_MANY` if there are too many IDs. Also the
         /// [common errors](Error#common-errors).
-        revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, remove, tenant, key
+        revoke_grants: Grants, RevokeGrantsRequest => RevokeGrantsResponse, remove, tenant, key
     );
     method!(
         /// Revokes every live grant that matches a filter.
@@ -295,7 +273,7 @@ impl Client {
         ///
         /// `FILTER_TOO_WIDE` if more grants match than one call may revoke. Also the
         /// [common errors](Error#common-errors).
-        revoke_grants_by_filter: GrantsClient,
+        revoke_grants_by_filter: Grants,
         RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, remove, tenant, key
     );
     method!(
@@ -306,7 +284,7 @@ impl Client {
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it is not renewable,
         /// `RENEWED_OUT` at its maximum duration, and `RENEWAL_PENDING` while a renewal awaits review. Also the
         /// [common errors](Error#common-errors).
-        renew_grant: GrantsClient, RenewGrantRequest => RenewGrantResponse, write, tenant, key
+        renew_grant: Grants, RenewGrantRequest => RenewGrantResponse, write, tenant, key
     );
     method!(
         /// Sends a keep-alive for a grant on behalf of its holder.
@@ -315,7 +293,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it takes no keep-alives. Also
         /// the [common errors](Error#common-errors).
-        keep_grant_alive: GrantsClient, KeepGrantAliveRequest => KeepGrantAliveResponse, write, tenant, key
+        keep_grant_alive: Grants, KeepGrantAliveRequest => KeepGrantAliveResponse, write, tenant, key
     );
     method!(
         /// Relinquishes a grant.
@@ -324,7 +302,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, or `NOT_HOLDER` if the caller is not a party to the grant. Also the
         /// [common errors](Error#common-errors).
-        relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, remove, tenant, key
+        relinquish_grant: Grants, RelinquishGrantRequest => RelinquishGrantResponse, remove, tenant, key
     );
     method!(
         /// Consumes one use of a grant.
@@ -333,7 +311,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if the grant has no use limit or
         /// has not started. Also the [common errors](Error#common-errors).
-        consume_grant: GrantsClient, ConsumeGrantRequest => ConsumeGrantResponse, write, tenant, key
+        consume_grant: Grants, ConsumeGrantRequest => ConsumeGrantResponse, write, tenant, key
     );
     method!(
         /// Creates an entitlement, which defines who may request a role.
@@ -342,8 +320,7 @@ impl Client {
         ///
         /// `ENTITLEMENT_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID` for
         /// an invalid definition. Also the [common errors](Error#common-errors).
-        create_entitlement: EntitlementsClient,
-        CreateEntitlementRequest => CreateEntitlementResponse, write, tenant, key
+        create_entitlement: Entitlements, CreateEntitlementRequest => CreateEntitlementResponse, write, tenant, key
     );
     method!(
         /// Returns an entitlement.
@@ -351,7 +328,7 @@ impl Client {
         /// # Errors
         ///
         /// `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist. Also the [common errors](Error#common-errors).
-        get_entitlement: EntitlementsClient, GetEntitlementRequest => GetEntitlementResponse, call, tenant
+        get_entitlement: Entitlements, GetEntitlementRequest => GetEntitlementResponse, call, tenant
     );
     method!(
         /// Lists entitlements.
@@ -359,7 +336,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_entitlements: EntitlementsClient, ListEntitlementsRequest => ListEntitlementsResponse, call, tenant
+        list_entitlements: Entitlements, ListEntitlementsRequest => ListEntitlementsResponse, call, tenant
     );
     method!(
         /// Replaces an entitlement.
@@ -368,8 +345,7 @@ impl Client {
         ///
         /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
         /// for an invalid definition. Also the [common errors](Error#common-errors).
-        update_entitlement: EntitlementsClient,
-        UpdateEntitlementRequest => UpdateEntitlementResponse, remove, tenant, key
+        update_entitlement: Entitlements, UpdateEntitlementRequest => UpdateEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Changes the named fields of an entitlement.
@@ -378,7 +354,7 @@ impl Client {
         ///
         /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
         /// for an invalid definition. Also the [common errors](Error#common-errors).
-        edit_entitlement: EntitlementsClient, EditEntitlementRequest => EditEntitlementResponse, remove, tenant, key
+        edit_entitlement: Entitlements, EditEntitlementRequest => EditEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Deletes an entitlement.
@@ -386,8 +362,7 @@ impl Client {
         /// # Errors
         ///
         /// `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist. Also the [common errors](Error#common-errors).
-        delete_entitlement: EntitlementsClient,
-        DeleteEntitlementRequest => DeleteEntitlementResponse, remove, tenant, key
+        delete_entitlement: Entitlements, DeleteEntitlementRequest => DeleteEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Registers a subject as external.
@@ -396,7 +371,7 @@ impl Client {
         ///
         /// `EXTERNAL_EXISTS`, `SPONSOR_INVALID`, or `ENDS_IN_THE_PAST` if the contract has already ended. Also the
         /// [common errors](Error#common-errors).
-        create_external_subject: ExternalSubjectsClient,
+        create_external_subject: ExternalSubjects,
         CreateExternalSubjectRequest => CreateExternalSubjectResponse, write, tenant, key
     );
     method!(
@@ -406,8 +381,7 @@ impl Client {
         ///
         /// `EXTERNAL_NOT_FOUND` if the subject is not registered as external. Also the
         /// [common errors](Error#common-errors).
-        get_external_subject: ExternalSubjectsClient,
-        GetExternalSubjectRequest => GetExternalSubjectResponse, call, tenant
+        get_external_subject: ExternalSubjects, GetExternalSubjectRequest => GetExternalSubjectResponse, call, tenant
     );
     method!(
         /// Lists external subjects.
@@ -415,7 +389,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_external_subjects: ExternalSubjectsClient,
+        list_external_subjects: ExternalSubjects,
         ListExternalSubjectsRequest => ListExternalSubjectsResponse, call, tenant
     );
     method!(
@@ -425,7 +399,7 @@ impl Client {
         ///
         /// `EXTERNAL_NOT_FOUND`, `ENDS_IN_THE_PAST`, or `OWN_RESTRICTION` if the caller extends its own contract. Also
         /// the [common errors](Error#common-errors).
-        update_external_subject: ExternalSubjectsClient,
+        update_external_subject: ExternalSubjects,
         UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, remove, tenant, key
     );
     method!(
@@ -435,7 +409,7 @@ impl Client {
         ///
         /// `EXTERNAL_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_external_subject: ExternalSubjectsClient,
+        delete_external_subject: ExternalSubjects,
         DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, remove, tenant, key
     );
     method!(
@@ -446,7 +420,7 @@ impl Client {
         /// `SEPARATION_EXISTS` or `ROLE_NOT_FOUND`; `SEPARATION_INVALID` if it allows all of its roles or none;
         /// `ROLES_SEPARATED` or `NOT_FOR_GROUPS` if existing grants break it. Also the
         /// [common errors](Error#common-errors).
-        create_separation: SeparationsClient, CreateSeparationRequest => CreateSeparationResponse, write, tenant, key
+        create_separation: Separations, CreateSeparationRequest => CreateSeparationResponse, write, tenant, key
     );
     method!(
         /// Lists separation-of-duties rules.
@@ -454,7 +428,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_separations: SeparationsClient, ListSeparationsRequest => ListSeparationsResponse, call, tenant
+        list_separations: Separations, ListSeparationsRequest => ListSeparationsResponse, call, tenant
     );
     method!(
         /// Deletes a separation-of-duties rule.
@@ -463,7 +437,7 @@ impl Client {
         ///
         /// `SEPARATION_NOT_FOUND`, or `OWN_RESTRICTION` if the rule restricts the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, remove, tenant, key
+        delete_separation: Separations, DeleteSeparationRequest => DeleteSeparationResponse, remove, tenant, key
     );
     method!(
         /// Requests a role.
@@ -473,7 +447,7 @@ impl Client {
         /// `ENTITLEMENT_NOT_FOUND`, `REQUEST_EXISTS`, `LOCKED`, or the rule of the entitlement that is not met, such as
         /// `NOT_ENTITLED`, `SCOPE_TOO_WIDE`, `DURATION_OUT_OF_RANGE` or `REASON_REQUIRED`. Also the
         /// [common errors](Error#common-errors).
-        create_access_request: AccessRequestsClient,
+        create_access_request: AccessRequests,
         CreateAccessRequestRequest => CreateAccessRequestResponse, write, tenant, key
     );
     method!(
@@ -482,7 +456,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::create_access_request`].
-        create_access_request_with_keep_alive: AccessRequestsClient,
+        create_access_request_with_keep_alive: AccessRequests,
         CreateAccessRequestWithKeepAliveRequest => CreateAccessRequestResponse, write, tenant, key
     );
     method!(
@@ -491,7 +465,7 @@ impl Client {
         /// # Errors
         ///
         /// `TOO_MANY` if the report exceeds a limit. Also the [common errors](Error#common-errors).
-        report_target: TargetsClient, ReportTargetRequest => ReportTargetResponse, write, tenant, key
+        report_target: Targets, ReportTargetRequest => ReportTargetResponse, write, tenant, key
     );
     method!(
         /// Lists the targets of brokers.
@@ -499,7 +473,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_targets: TargetsClient, ListTargetsRequest => ListTargetsResponse, call, tenant
+        list_targets: Targets, ListTargetsRequest => ListTargetsResponse, call, tenant
     );
     method!(
         /// Deletes the record of a target.
@@ -507,7 +481,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        delete_target: TargetsClient, DeleteTargetRequest => DeleteTargetResponse, remove, tenant, key
+        delete_target: Targets, DeleteTargetRequest => DeleteTargetResponse, remove, tenant, key
     );
     method!(
         /// Lists the grants that may be present in a target.
@@ -515,7 +489,7 @@ impl Client {
         /// # Errors
         ///
         /// `TARGET_NOT_FOUND` if no broker has reported the target. Also the [common errors](Error#common-errors).
-        list_target_grants: TargetsClient, ListTargetGrantsRequest => ListTargetGrantsResponse, call, tenant
+        list_target_grants: Targets, ListTargetGrantsRequest => ListTargetGrantsResponse, call, tenant
     );
     method!(
         /// Returns the state of a grant in each target that mirrors it.
@@ -523,7 +497,7 @@ impl Client {
         /// # Errors
         ///
         /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
-        get_grant_targets: TargetsClient, GetGrantTargetsRequest => GetGrantTargetsResponse, call, tenant
+        get_grant_targets: Targets, GetGrantTargetsRequest => GetGrantTargetsResponse, call, tenant
     );
     method!(
         /// Returns an access request.
@@ -532,7 +506,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND` if the request does not exist, or the caller may not see it. Also the
         /// [common errors](Error#common-errors).
-        get_access_request: AccessRequestsClient, GetAccessRequestRequest => GetAccessRequestResponse, call, tenant
+        get_access_request: AccessRequests, GetAccessRequestRequest => GetAccessRequestResponse, call, tenant
     );
     method!(
         /// Lists access requests.
@@ -540,8 +514,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_access_requests: AccessRequestsClient,
-        ListAccessRequestsRequest => ListAccessRequestsResponse, call, tenant
+        list_access_requests: AccessRequests, ListAccessRequestsRequest => ListAccessRequestsResponse, call, tenant
     );
     method!(
         /// Takes back the caller's review of an open access request.
@@ -550,7 +523,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, `LOCKED`, or `NOT_REVIEWED` if the caller has no review of it. Also
         /// the [common errors](Error#common-errors).
-        retract_review: AccessRequestsClient, RetractReviewRequest => RetractReviewResponse, remove, tenant, key
+        retract_review: AccessRequests, RetractReviewRequest => RetractReviewResponse, remove, tenant, key
     );
     method!(
         /// Approves or denies an access request. To approve only what was shown, use [`Client::approve_access_request`].
@@ -560,7 +533,7 @@ impl Client {
         /// `REQUEST_NOT_FOUND`; `REQUEST_CLOSED`, `REQUEST_EXPIRED` or `ENTITLEMENT_CHANGED` if it is too late;
         /// `NOT_REVIEWER`, `OWN_REQUEST`, `REVIEWED_ALREADY` or `LOCKED` if the caller may not review it. Also the
         /// [common errors](Error#common-errors).
-        review_access_request: AccessRequestsClient,
+        review_access_request: AccessRequests,
         ReviewAccessRequestRequest => ReviewAccessRequestResponse, remove, tenant, key
     );
     method!(
@@ -570,7 +543,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, or `NOT_REQUESTER` if the caller is neither its requester nor its
         /// recipient. Also the [common errors](Error#common-errors).
-        withdraw_access_request: AccessRequestsClient,
+        withdraw_access_request: AccessRequests,
         WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, remove, tenant, key
     );
     method!(
@@ -580,7 +553,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND`, or `REQUEST_CLOSED` if it is no longer pending. Also the
         /// [common errors](Error#common-errors).
-        cancel_access_request: AccessRequestsClient,
+        cancel_access_request: AccessRequests,
         CancelAccessRequestRequest => CancelAccessRequestResponse, remove, tenant, key
     );
     method!(
@@ -590,8 +563,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_EXISTS`, `REVIEWERS_INVALID` or `DUE_OUT_OF_RANGE`; `NOTHING_TO_REVIEW` or `FILTER_TOO_WIDE`
         /// if the filter matches no grant or too many. Also the [common errors](Error#common-errors).
-        create_access_review: AccessReviewsClient,
-        CreateAccessReviewRequest => CreateAccessReviewResponse, write, tenant, key
+        create_access_review: AccessReviews, CreateAccessReviewRequest => CreateAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Returns an access review, with its grants.
@@ -600,8 +572,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_NOT_FOUND` if the access review does not exist. Also the
         /// [common errors](Error#common-errors).
-        get_access_review: AccessReviewsClient,
-        GetAccessReviewRequest => GetAccessReviewResponse, call, tenant
+        get_access_review: AccessReviews, GetAccessReviewRequest => GetAccessReviewResponse, call, tenant
     );
     method!(
         /// Lists access reviews.
@@ -609,8 +580,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_access_reviews: AccessReviewsClient,
-        ListAccessReviewsRequest => ListAccessReviewsResponse, call, tenant
+        list_access_reviews: AccessReviews, ListAccessReviewsRequest => ListAccessReviewsResponse, call, tenant
     );
     method!(
         /// Certifies or revokes grants in an access review.
@@ -620,7 +590,7 @@ impl Client {
         /// `ACCESS_REVIEW_NOT_FOUND`, `ACCESS_REVIEW_CLOSED`, `ACCESS_REVIEW_DUE` or `NOT_REVIEWER`; `OWN_GRANT`,
         /// `GRANT_NOT_REVIEWED`, `GRANT_ENDED` or `DECIDED_ALREADY` for one of the grants. Also the
         /// [common errors](Error#common-errors).
-        decide_access_review: AccessReviewsClient,
+        decide_access_review: AccessReviews,
         DecideAccessReviewRequest => DecideAccessReviewResponse, remove, tenant, key
     );
     method!(
@@ -630,7 +600,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled. Also the
         /// [common errors](Error#common-errors).
-        complete_access_review: AccessReviewsClient,
+        complete_access_review: AccessReviews,
         CompleteAccessReviewRequest => CompleteAccessReviewResponse, remove, tenant, key
     );
     method!(
@@ -640,8 +610,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled. Also the
         /// [common errors](Error#common-errors).
-        cancel_access_review: AccessReviewsClient,
-        CancelAccessReviewRequest => CancelAccessReviewResponse, write, tenant, key
+        cancel_access_review: AccessReviews, CancelAccessReviewRequest => CancelAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Locks a subject or an object. After the call returns, no node returns ALLOW for a check that the lock
@@ -652,7 +621,7 @@ impl Client {
         /// `LOCK_EXISTS`, `TOO_MANY_LOCKS` or `ENDS_IN_THE_PAST`; `LOCK_ON_GRANTS` if the target is computed from
         /// grants, and `LAST_ADMINISTRATOR` if it would lock out every administrator. Also the
         /// [common errors](Error#common-errors).
-        create_lock: LocksClient, CreateLockRequest => CreateLockResponse, remove, tenant, key
+        create_lock: Locks, CreateLockRequest => CreateLockResponse, remove, tenant, key
     );
     method!(
         /// Returns a lock.
@@ -660,7 +629,7 @@ impl Client {
         /// # Errors
         ///
         /// `LOCK_NOT_FOUND` if the lock does not exist or has expired. Also the [common errors](Error#common-errors).
-        get_lock: LocksClient, GetLockRequest => GetLockResponse, call, tenant
+        get_lock: Locks, GetLockRequest => GetLockResponse, call, tenant
     );
     method!(
         /// Lists locks.
@@ -668,7 +637,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_locks: LocksClient, ListLocksRequest => ListLocksResponse, call, tenant
+        list_locks: Locks, ListLocksRequest => ListLocksResponse, call, tenant
     );
     method!(
         /// Deletes a lock before it expires.
@@ -677,7 +646,7 @@ impl Client {
         ///
         /// `LOCK_NOT_FOUND`, or `OWN_RESTRICTION` if the lock covers the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, remove, tenant, key
+        delete_lock: Locks, DeleteLockRequest => DeleteLockResponse, remove, tenant, key
     );
     method!(
         /// Deactivates a subject and ends its grants, relationships, requests, approvals and rights. Call it again while the
@@ -687,7 +656,7 @@ impl Client {
         ///
         /// `PERMISSION_DENIED` if the subject is the caller, and `LAST_ADMINISTRATOR` if the cluster would be left
         /// without an administrator. Also the [common errors](Error#common-errors).
-        offboard_subject: OffboardingClient, OffboardSubjectRequest => OffboardSubjectResponse, remove, tenant, key
+        offboard_subject: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, remove, tenant, key
     );
     method!(
         /// Deactivates a subject. After the call returns, no node returns ALLOW for it in the tenant.
@@ -696,7 +665,7 @@ impl Client {
         ///
         /// `LAST_ADMINISTRATOR` if the cluster would be left without an administrator. Also the
         /// [common errors](Error#common-errors).
-        deactivate_subject: OffboardingClient, DeactivateSubjectRequest => DeactivateSubjectResponse, remove, tenant, key
+        deactivate_subject: Offboarding, DeactivateSubjectRequest => DeactivateSubjectResponse, remove, tenant, key
     );
     method!(
         /// Lifts a subject's deactivation.
@@ -705,7 +674,7 @@ impl Client {
         ///
         /// `DEACTIVATION_NOT_FOUND`, `OWN_RESTRICTION` if the subject is the caller, or `SCIM_USER_INACTIVE` while it
         /// is inactive in the identity provider. Also the [common errors](Error#common-errors).
-        reactivate_subject: OffboardingClient, ReactivateSubjectRequest => ReactivateSubjectResponse, write, tenant, key
+        reactivate_subject: Offboarding, ReactivateSubjectRequest => ReactivateSubjectResponse, write, tenant, key
     );
     method!(
         /// Returns a subject's deactivation.
@@ -713,7 +682,7 @@ impl Client {
         /// # Errors
         ///
         /// `DEACTIVATION_NOT_FOUND` if the subject is not deactivated. Also the [common errors](Error#common-errors).
-        get_deactivation: OffboardingClient, GetDeactivationRequest => GetDeactivationResponse, call, tenant
+        get_deactivation: Offboarding, GetDeactivationRequest => GetDeactivationResponse, call, tenant
     );
     method!(
         /// Enables, changes or disables SCIM.
@@ -721,7 +690,7 @@ impl Client {
         /// # Errors
         ///
         /// `PROVIDER_OF_SYSTEM` in the tenant `system`. Also the [common errors](Error#common-errors).
-        set_scim: IdentityProvidersClient, SetScimRequest => SetScimResponse, remove, tenant, key
+        set_scim: IdentityProviders, SetScimRequest => SetScimResponse, remove, tenant, key
     );
     method!(
         /// Returns the SCIM settings.
@@ -729,7 +698,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_scim: IdentityProvidersClient, GetScimRequest => GetScimResponse, call, tenant
+        get_scim: IdentityProviders, GetScimRequest => GetScimResponse, call, tenant
     );
     method!(
         /// Creates or replaces a transmitter of security events.
@@ -738,7 +707,7 @@ impl Client {
         ///
         /// `PROVIDER_OF_SYSTEM` in the tenant `system`, and `TOO_MANY` at the limit of transmitters. Also the
         /// [common errors](Error#common-errors).
-        set_transmitter: IdentityProvidersClient, SetTransmitterRequest => SetTransmitterResponse, remove, tenant, key
+        set_transmitter: IdentityProviders, SetTransmitterRequest => SetTransmitterResponse, remove, tenant, key
     );
     method!(
         /// Deletes a transmitter.
@@ -746,7 +715,7 @@ impl Client {
         /// # Errors
         ///
         /// `TRANSMITTER_NOT_FOUND` if the transmitter does not exist. Also the [common errors](Error#common-errors).
-        delete_transmitter: IdentityProvidersClient, DeleteTransmitterRequest => DeleteTransmitterResponse, remove, tenant, key
+        delete_transmitter: IdentityProviders, DeleteTransmitterRequest => DeleteTransmitterResponse, remove, tenant, key
     );
     method!(
         /// Lists transmitters.
@@ -754,7 +723,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_transmitters: IdentityProvidersClient, ListTransmittersRequest => ListTransmittersResponse, call, tenant
+        list_transmitters: IdentityProviders, ListTransmittersRequest => ListTransmittersResponse, call, tenant
     );
     method!(
         /// Lists deactivations.
@@ -762,7 +731,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_deactivations: OffboardingClient, ListDeactivationsRequest => ListDeactivationsResponse, call, tenant
+        list_deactivations: Offboarding, ListDeactivationsRequest => ListDeactivationsResponse, call, tenant
     );
     method!(
         /// Sets a subject's risk score. After the call returns, no node uses the previous score.
@@ -771,7 +740,7 @@ impl Client {
         ///
         /// `OWN_RESTRICTION` if the caller lowers its own score, or sets its own first one. Also the
         /// [common errors](Error#common-errors).
-        set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, remove, tenant, key
+        set_risk_score: RiskScores, SetRiskScoreRequest => SetRiskScoreResponse, remove, tenant, key
     );
     method!(
         /// Returns the risk score of a subject.
@@ -779,7 +748,7 @@ impl Client {
         /// # Errors
         ///
         /// `RISK_SCORE_NOT_FOUND` if the subject has none. Also the [common errors](Error#common-errors).
-        get_risk_score: RiskScoresClient, GetRiskScoreRequest => GetRiskScoreResponse, call, tenant
+        get_risk_score: RiskScores, GetRiskScoreRequest => GetRiskScoreResponse, call, tenant
     );
     method!(
         /// Lists risk scores.
@@ -787,7 +756,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_risk_scores: RiskScoresClient, ListRiskScoresRequest => ListRiskScoresResponse, call, tenant
+        list_risk_scores: RiskScores, ListRiskScoresRequest => ListRiskScoresResponse, call, tenant
     );
     method!(
         /// Deletes the risk score of a subject.
@@ -796,7 +765,7 @@ impl Client {
         ///
         /// `RISK_SCORE_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, remove, tenant, key
+        delete_risk_score: RiskScores, DeleteRiskScoreRequest => DeleteRiskScoreResponse, remove, tenant, key
     );
     method!(
         /// Writes and deletes route rules. After the call returns, no node allows a request by the previous rules.
@@ -805,7 +774,7 @@ impl Client {
         ///
         /// `ROUTE_NOT_FOUND` if a rule to delete does not exist, `ROUTE_CONFLICT` if two would have the same host,
         /// method and path, and `TOO_MANY` at the limit of rules. Also the [common errors](Error#common-errors).
-        write_routes: RoutesClient, WriteRoutesRequest => WriteRoutesResponse, remove, tenant, key
+        write_routes: Routes, WriteRoutesRequest => WriteRoutesResponse, remove, tenant, key
     );
     method!(
         /// Lists route rules.
@@ -813,7 +782,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_routes: RoutesClient, ListRoutesRequest => ListRoutesResponse, call, tenant
+        list_routes: Routes, ListRoutesRequest => ListRoutesResponse, call, tenant
     );
     method!(
         /// Creates a tenant.
@@ -821,7 +790,7 @@ impl Client {
         /// # Errors
         ///
         /// `TENANT_EXISTS` if the ID is taken. Also the [common errors](Error#common-errors).
-        create_tenant: TenantsClient, CreateTenantRequest => CreateTenantResponse, write, key
+        create_tenant: Tenants, CreateTenantRequest => CreateTenantResponse, write, key
     );
     method!(
         /// Lists tenants.
@@ -829,7 +798,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_tenants: TenantsClient, ListTenantsRequest => ListTenantsResponse, call
+        list_tenants: Tenants, ListTenantsRequest => ListTenantsResponse, call
     );
     method!(
         /// Returns a tenant with its quotas and usage.
@@ -837,7 +806,7 @@ impl Client {
         /// # Errors
         ///
         /// `TENANT_NOT_FOUND` if the tenant does not exist. Also the [common errors](Error#common-errors).
-        get_tenant: TenantsClient, GetTenantRequest => GetTenantResponse, call
+        get_tenant: Tenants, GetTenantRequest => GetTenantResponse, call
     );
     method!(
         /// Changes a tenant's quotas.
@@ -846,7 +815,7 @@ impl Client {
         ///
         /// `TENANT_NOT_FOUND`, or `QUOTA_OF_SYSTEM` for the tenant `system`. Also the
         /// [common errors](Error#common-errors).
-        configure_tenant: TenantsClient, ConfigureTenantRequest => ConfigureTenantResponse, write, key
+        configure_tenant: Tenants, ConfigureTenantRequest => ConfigureTenantResponse, write, key
     );
     method!(
         /// Deletes a tenant and everything in it.
@@ -855,7 +824,7 @@ impl Client {
         ///
         /// `TENANT_NOT_FOUND`, or `TENANT_BUILT_IN` for `default` and `system`. Also the
         /// [common errors](Error#common-errors).
-        delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, remove, key
+        delete_tenant: Tenants, DeleteTenantRequest => DeleteTenantResponse, remove, key
     );
     method!(
         /// Streams all of a tenant's data at one revision.
@@ -864,7 +833,7 @@ impl Client {
         ///
         /// `TOO_MANY_EXPORTS` if the node is at its limit. After `EXPORT_INTERRUPTED`, discard what was received. Also
         /// the [common errors](Error#common-errors).
-        export_tenant: TenantsClient, ExportTenantRequest => stream ExportTenantResponse
+        export_tenant: Tenants, ExportTenantRequest => stream ExportTenantResponse
     );
     method!(
         /// Imports the next records of an exported tenant. A retry imports nothing twice.
@@ -874,7 +843,7 @@ impl Client {
         /// `TENANT_EXISTS` if the tenant is not empty, `TENANT_IMPORTING` during another import, `IMPORT_OUT_OF_STEP`
         /// if the records do not continue this one, and `IMPORT_INVALID` for a bad record. Also the
         /// [common errors](Error#common-errors).
-        import_tenant: TenantsClient, ImportTenantRequest => ImportTenantResponse, call
+        import_tenant: Tenants, ImportTenantRequest => ImportTenantResponse, call
     );
     method!(
         /// Initializes a new cluster on the called node.
@@ -883,7 +852,7 @@ impl Client {
         ///
         /// `ALREADY_INITIALISED` if the node already belongs to a cluster. Also the
         /// [common errors](Error#common-errors).
-        init: ClusterClient, InitRequest => InitResponse, call
+        init: Cluster, InitRequest => InitResponse, call
     );
     method!(
         /// Returns the cluster status as one node sees it.
@@ -891,7 +860,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        status: ClusterClient, StatusRequest => StatusResponse, call
+        status: Cluster, StatusRequest => StatusResponse, call
     );
     method!(
         /// Joins a node to the cluster.
@@ -900,7 +869,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.
         /// Also the [common errors](Error#common-errors).
-        join: ClusterClient, JoinRequest => JoinResponse, call
+        join: Cluster, JoinRequest => JoinResponse, call
     );
     method!(
         /// Adds a node as a learner.
@@ -909,7 +878,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        add_node: ClusterClient, AddNodeRequest => AddNodeResponse, call
+        add_node: Cluster, AddNodeRequest => AddNodeResponse, call
     );
     method!(
         /// Promotes a learner to a voter.
@@ -918,7 +887,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        promote_node: ClusterClient, PromoteNodeRequest => PromoteNodeResponse, call
+        promote_node: Cluster, PromoteNodeRequest => PromoteNodeResponse, call
     );
     method!(
         /// Changes the addresses or the region of a node.
@@ -927,7 +896,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        update_node: ClusterClient, UpdateNodeRequest => UpdateNodeResponse, call
+        update_node: Cluster, UpdateNodeRequest => UpdateNodeResponse, call
     );
     method!(
         /// Removes a node permanently.
@@ -936,7 +905,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        remove_node: ClusterClient, RemoveNodeRequest => RemoveNodeResponse, call
+        remove_node: Cluster, RemoveNodeRequest => RemoveNodeResponse, call
     );
     method!(
         /// Transfers leadership to another voter.
@@ -945,7 +914,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        transfer_leader: ClusterClient, TransferLeaderRequest => TransferLeaderResponse, call
+        transfer_leader: Cluster, TransferLeaderRequest => TransferLeaderResponse, call
     );
     method!(
         /// Streams a backup file. Unlike other streams, it has no time limit.
@@ -955,7 +924,7 @@ impl Client {
         /// `BACKUP_NEEDS_RECIPIENT` if a secured cluster's backup would be unencrypted, and `TOO_MANY_BACKUPS` if the
         /// node is at its limit. After `BACKUP_INTERRUPTED`, discard what was received. Also the
         /// [common errors](Error#common-errors).
-        create_backup: BackupsClient, CreateBackupRequest => stream CreateBackupResponse
+        create_backup: Backups, CreateBackupRequest => stream CreateBackupResponse
     );
     method!(
         /// Returns the status of scheduled backups.
@@ -963,7 +932,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_backup_status: BackupsClient, GetBackupStatusRequest => GetBackupStatusResponse, call
+        get_backup_status: Backups, GetBackupStatusRequest => GetBackupStatusResponse, call
     );
     method!(
         /// Returns each member's replication progress as the leader sees it.
@@ -971,7 +940,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_replication_status: ClusterClient, GetReplicationStatusRequest => GetReplicationStatusResponse, call
+        get_replication_status: Cluster, GetReplicationStatusRequest => GetReplicationStatusResponse, call
     );
     method!(
         /// Returns the hash of a node's state at a revision.
@@ -980,7 +949,7 @@ impl Client {
         ///
         /// `STATE_HASH_NOT_KEPT` if the node no longer retains that hash, or has not reached the revision. Also the
         /// [common errors](Error#common-errors).
-        state_hash: ClusterClient, StateHashRequest => StateHashResponse, call
+        state_hash: Cluster, StateHashRequest => StateHashResponse, call
     );
     method!(
         /// Returns the read lease configuration.
@@ -988,7 +957,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_lease_config: ClusterClient, GetLeaseConfigRequest => GetLeaseConfigResponse, call
+        get_lease_config: Cluster, GetLeaseConfigRequest => GetLeaseConfigResponse, call
     );
     method!(
         /// Changes the read lease configuration.
@@ -997,7 +966,7 @@ impl Client {
         ///
         /// `LEASE_CONFIG_INVALID` if a value is out of range, and `LEASE_ROSTER_INVALID` if the roster is empty or
         /// names an unknown or removed node. Also the [common errors](Error#common-errors).
-        set_lease_config: ClusterClient, SetLeaseConfigRequest => SetLeaseConfigResponse, write, key
+        set_lease_config: Cluster, SetLeaseConfigRequest => SetLeaseConfigResponse, write, key
     );
     method!(
         /// Returns the preferred leader regions.
@@ -1005,7 +974,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_leader_preference: ClusterClient, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse, call
+        get_leader_preference: Cluster, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse, call
     );
     method!(
         /// Sets the preferred leader regions.
@@ -1014,7 +983,7 @@ impl Client {
         ///
         /// `TOO_MANY` for too many regions, and `CLUSTER_CHANGE_REFUSED` if the cluster version is too old. Also the
         /// [common errors](Error#common-errors).
-        set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
+        set_leader_preference: Cluster, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
     );
     method!(
         /// Resets the log's time to the confirmed time, and lists the items that started or expired early.
@@ -1023,7 +992,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if a reset is not possible, for example because the cluster version is too old.
         /// Also the [common errors](Error#common-errors).
-        reset_time: ClusterClient, ResetTimeRequest => ResetTimeResponse, write, key
+        reset_time: Cluster, ResetTimeRequest => ResetTimeResponse, write, key
     );
 
     method!(
@@ -1034,7 +1003,7 @@ impl Client {
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, `JOIN_TOKEN_EXPIRY_INVALID` if the lifetime is out of range, and
         /// `TOO_MANY` at the limit of tokens. Also the [common errors](Error#common-errors).
-        create_join_token: ClusterClient, CreateJoinTokenRequest => CreateJoinTokenResponse, write
+        create_join_token: Cluster, CreateJoinTokenRequest => CreateJoinTokenResponse, write
     );
     method!(
         /// Lists join tokens.
@@ -1042,7 +1011,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_join_tokens: ClusterClient, ListJoinTokensRequest => ListJoinTokensResponse, call
+        list_join_tokens: Cluster, ListJoinTokensRequest => ListJoinTokensResponse, call
     );
     method!(
         /// Revokes a join token.
@@ -1050,7 +1019,7 @@ impl Client {
         /// # Errors
         ///
         /// `JOIN_TOKEN_NOT_FOUND` if the token does not exist. Also the [common errors](Error#common-errors).
-        revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, remove, key
+        revoke_join_token: Cluster, RevokeJoinTokenRequest => RevokeJoinTokenResponse, remove, key
     );
     method!(
         /// Rotates the certificate authority that signs node certificates. A retry may be refused because the first
@@ -1060,7 +1029,7 @@ impl Client {
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
         /// Also the [common errors](Error#common-errors).
-        rotate_authority: ClusterClient, RotateAuthorityRequest => RotateAuthorityResponse, write
+        rotate_authority: Cluster, RotateAuthorityRequest => RotateAuthorityResponse, write
     );
     method!(
         /// Rotates to a certificate authority of the caller's. A retry may be refused because the first attempt succeeded.
@@ -1068,7 +1037,7 @@ impl Client {
         /// # Errors
         ///
         /// `INVALID_FIELD` if `pem` is not a usable authority, and those of [`Client::rotate_authority`].
-        import_authority: ClusterClient, ImportAuthorityRequest => ImportAuthorityResponse, write
+        import_authority: Cluster, ImportAuthorityRequest => ImportAuthorityResponse, write
     );
     method!(
         /// Lists the trusted certificate authorities.
@@ -1076,7 +1045,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_authorities: ClusterClient, ListAuthoritiesRequest => ListAuthoritiesResponse, call
+        list_authorities: Cluster, ListAuthoritiesRequest => ListAuthoritiesResponse, call
     );
     method!(
         /// Removes a certificate authority from the trust bundle.
@@ -1085,7 +1054,7 @@ impl Client {
         ///
         /// `AUTHORITY_NOT_FOUND`, or `AUTHORITY_IN_USE` for the signing authority. Also the
         /// [common errors](Error#common-errors).
-        drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, remove, key
+        drop_authority: Cluster, DropAuthorityRequest => DropAuthorityResponse, remove, key
     );
 
     method!(
@@ -1095,7 +1064,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        create_api_key: CredentialsClient, CreateApiKeyRequest => CreateApiKeyResponse, write
+        create_api_key: Credentials, CreateApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
         /// Like [`Client::create_api_key`], for a key whose calls go to a given tenant when they name none.
@@ -1103,7 +1072,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        create_tenant_api_key: CredentialsClient, CreateTenantApiKeyRequest => CreateApiKeyResponse, write
+        create_tenant_api_key: Credentials, CreateTenantApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
         /// Lists valid API keys.
@@ -1111,7 +1080,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_api_keys: CredentialsClient, ListApiKeysRequest => ListApiKeysResponse, call
+        list_api_keys: Credentials, ListApiKeysRequest => ListApiKeysResponse, call
     );
     method!(
         /// Adds a second secret to an API key. A retry may be refused because the first attempt succeeded.
@@ -1120,7 +1089,7 @@ impl Client {
         ///
         /// `API_KEY_NOT_FOUND` if the key has no valid secret, and `TOO_MANY_SECRETS` if it already has two. Also the
         /// [common errors](Error#common-errors).
-        rotate_api_key: CredentialsClient, RotateApiKeyRequest => RotateApiKeyResponse, write
+        rotate_api_key: Credentials, RotateApiKeyRequest => RotateApiKeyResponse, write
     );
     method!(
         /// Revokes an API key. After the call returns, no node accepts the key.
@@ -1129,7 +1098,7 @@ impl Client {
         ///
         /// `API_KEY_NOT_FOUND`, or `LAST_ADMINISTRATOR` if the cluster would be left without an administrator. Also the
         /// [common errors](Error#common-errors).
-        revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, remove, key
+        revoke_api_key: Credentials, RevokeApiKeyRequest => RevokeApiKeyResponse, remove, key
     );
     method!(
         /// Invalidates a caller's certificates and tokens issued before a given time.
@@ -1138,7 +1107,7 @@ impl Client {
         ///
         /// `NOT_BEFORE_AHEAD` if the time is in the future, and `OWN_RESTRICTION` if the caller moves its own time
         /// back. Also the [common errors](Error#common-errors).
-        set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, remove, key
+        set_not_before: Credentials, SetNotBeforeRequest => SetNotBeforeResponse, remove, key
     );
     method!(
         /// Returns the caller's identity and permissions.
@@ -1146,7 +1115,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        who_am_i: CredentialsClient, WhoAmIRequest => WhoAmIResponse, call, tenant
+        who_am_i: Credentials, WhoAmIRequest => WhoAmIResponse, call, tenant
     );
     method!(
         /// Returns the API key with which this client calls, if it uses one.
@@ -1155,7 +1124,7 @@ impl Client {
         ///
         /// `API_KEY_NOT_FOUND` if the key was not created through the API key methods. Also the
         /// [common errors](Error#common-errors).
-        get_current_api_key: CredentialsClient, GetCurrentApiKeyRequest => GetCurrentApiKeyResponse, call
+        get_current_api_key: Credentials, GetCurrentApiKeyRequest => GetCurrentApiKeyResponse, call
     );
 
     method!(
@@ -1167,7 +1136,7 @@ impl Client {
         ///
         /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
         /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_webhook: WebhooksClient, CreateWebhookRequest => CreateWebhookResponse, write, tenant
+        create_webhook: Webhooks, CreateWebhookRequest => CreateWebhookResponse, write, tenant
     );
     method!(
         /// Creates a webhook that posts events to a Slack incoming webhook. A retry may be refused because the first
@@ -1177,7 +1146,7 @@ impl Client {
         ///
         /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
         /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_slack_webhook: WebhooksClient, CreateSlackWebhookRequest => CreateWebhookResponse, write, tenant
+        create_slack_webhook: Webhooks, CreateSlackWebhookRequest => CreateWebhookResponse, write, tenant
     );
     method!(
         /// Returns a webhook.
@@ -1185,7 +1154,7 @@ impl Client {
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
-        get_webhook: WebhooksClient, GetWebhookRequest => GetWebhookResponse, call, tenant
+        get_webhook: Webhooks, GetWebhookRequest => GetWebhookResponse, call, tenant
     );
     method!(
         /// Lists the webhooks of a tenant.
@@ -1193,7 +1162,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_webhooks: WebhooksClient, ListWebhooksRequest => ListWebhooksResponse, call, tenant
+        list_webhooks: Webhooks, ListWebhooksRequest => ListWebhooksResponse, call, tenant
     );
     method!(
         /// Deletes a webhook, which stops its deliveries.
@@ -1201,7 +1170,7 @@ impl Client {
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
-        delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, remove, tenant, key
+        delete_webhook: Webhooks, DeleteWebhookRequest => DeleteWebhookResponse, remove, tenant, key
     );
     method!(
         /// Sends a test event and returns the result of the delivery.
@@ -1210,7 +1179,7 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. A failed delivery is reported in the response. Also the
         /// [common errors](Error#common-errors).
-        test_webhook: WebhooksClient, TestWebhookRequest => TestWebhookResponse, call, tenant
+        test_webhook: Webhooks, TestWebhookRequest => TestWebhookResponse, call, tenant
     );
     method!(
         /// Lists a webhook's dead letters: the events whose delivery was abandoned.
@@ -1218,7 +1187,7 @@ impl Client {
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
-        list_dead_letters: WebhooksClient, ListDeadLettersRequest => ListDeadLettersResponse, call, tenant
+        list_dead_letters: Webhooks, ListDeadLettersRequest => ListDeadLettersResponse, call, tenant
     );
     method!(
         /// Replaces a webhook's secret without losing events.
@@ -1227,7 +1196,7 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND`, or `WEBHOOK_URL_FORBIDDEN` if a new Slack URL is not allowed. Also the
         /// [common errors](Error#common-errors).
-        rotate_webhook_secret: WebhooksClient, RotateWebhookSecretRequest => RotateWebhookSecretResponse, write, tenant
+        rotate_webhook_secret: Webhooks, RotateWebhookSecretRequest => RotateWebhookSecretResponse, write, tenant
     );
     method!(
         /// Redelivers dead letters.
@@ -1236,6 +1205,6 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND`, or `DEAD_LETTER_NOT_FOUND` if a revision has no retained dead letter. Also the
         /// [common errors](Error#common-errors).
-        redeliver_events: WebhooksClient, RedeliverEventsRequest => RedeliverEventsResponse, write, tenant, key
+        redeliver_events: Webhooks, RedeliverEventsRequest => RedeliverEventsResponse, write, tenant, key
     );
 }

@@ -41,6 +41,7 @@ mod identity;
 mod import;
 mod node;
 mod plain;
+mod rpc;
 mod shortcuts;
 mod streams;
 mod tls;

@@ -1,16 +1,17 @@
 //! Failover for response streams.
 
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryFutureExt, stream};
-use portcullis_wire::ResumableLookup;
+use futures::{StreamExt, TryFutureExt, stream};
+use portcullis_wire::rpc::{self, Bytes, Many, Method, One};
+use portcullis_wire::{Message, ResumableLookup};
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Streaming};
 
 use crate::calls::{Messages, STREAM_TIMEOUT};
 use crate::client::Client;
 use crate::error::{Error, Kind};
 use crate::failover::Policy;
+use crate::rpc::open_stream;
 use crate::watch::is_resumable;
 
 /// How often a lookup is resumed without receiving a message.
@@ -18,14 +19,16 @@ const RESUMPTIONS_MAX: usize = 8;
 
 impl Client {
     /// Like [`Client::stream`], but also resumes after the last message that was received.
-    pub(crate) async fn lookup<M, F, Fut>(&self, request: M, method: F) -> Result<Messages<M::Response>, Error>
+    pub(crate) async fn lookup<M: ResumableLookup + Message>(
+        self,
+        method: fn() -> Method<One<M>, Many<M::Response>>,
+        request: M,
+    ) -> Result<Messages<M::Response>, Error>
     where
-        M: ResumableLookup,
-        F: Fn(Channel, Request<M>) -> Fut + Copy + Send + Sync + 'static,
-        Fut: Future<Output = Result<Response<Streaming<M::Response>>, Status>> + Send + 'static,
+        M::Response: Message + Default,
     {
         let deadline = Instant::now() + STREAM_TIMEOUT;
-        let messages = self.stream(request.clone(), method).boxed().await?;
+        let messages = self.clone().stream(&method(), request.clone()).await?;
         let next = move |(client, mut messages, mut request, has_more): (Self, Messages<M::Response>, M, bool)| async move {
             let mut resumptions = 0;
             loop {
@@ -44,44 +47,50 @@ impl Client {
                 }
                 resumptions += 1;
                 // A node of an earlier release calls the request invalid, because it cannot resume safely.
-                let resumed = client.stream(request.clone(), method).boxed().await;
+                let resumed = client.clone().stream(&method(), request.clone()).await;
                 messages = resumed.map_err(|later| if later.kind() == Kind::Invalid { error } else { later })?;
             }
         };
-        Ok(stream::try_unfold((self.clone(), messages, request, true), next).boxed())
+        Ok(stream::try_unfold((self, messages, request, true), next).boxed())
     }
 
     /// Opens a response stream. If it fails before its first message, it is opened again on another node.
-    pub(crate) async fn stream<M, R, F, Fut>(&self, message: M, method: F) -> Result<Messages<R>, Error>
-    where
-        M: Clone + Send + Sync + 'static,
-        R: Send + 'static,
-        F: Fn(Channel, Request<M>) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<Response<Streaming<R>>, Status>> + Send + 'static,
-    {
+    #[expect(clippy::needless_pass_by_value, reason = "the API methods own their messages")]
+    pub(crate) fn stream<M: Message, R: Message + Default + 'static>(
+        self,
+        method: &Method<One<M>, Many<R>>,
+        message: M,
+    ) -> BoxFuture<'static, Result<Messages<R>, Error>> {
+        let messages = self.stream_encoded(method.path, rpc::encode(&message));
+        Box::pin(async move { Ok(rpc::decode_stream(messages.await?, |status| Error::answered(&status))) })
+    }
+
+    fn stream_encoded(self, path: &'static str, message: Bytes) -> BoxFuture<'static, Result<Messages<Bytes>, Error>> {
+        let open = move |channel, request| open_stream(channel, path, request);
         let policy = Policy { lasting: Some(STREAM_TIMEOUT), ..Policy::UNARY };
-        let (mut node, mut messages) = self.call_with(&message, &method, policy).await?;
-        let client = self.clone();
-        let mut others = self.endpoints.nodes().len() - 1;
-        let begun: BoxFuture<'static, Result<Messages<R>, Error>> = Box::pin(async move {
-            loop {
-                let status = match messages.message().await {
-                    Ok(first) => return Ok(prepend(first, messages)),
-                    Err(status) => status,
-                };
-                if others == 0 || status.code() == Code::DeadlineExceeded || !is_resumable(&status) {
-                    return Err(Error::answered(&status));
+        Box::pin(async move {
+            let (mut node, mut messages) = self.call_with(&message, &open, policy).await?;
+            let mut others = self.endpoints.nodes().len() - 1;
+            let begun: BoxFuture<'static, Result<Messages<Bytes>, Error>> = Box::pin(async move {
+                loop {
+                    let status = match messages.message().await {
+                        Ok(first) => return Ok(prepend(first, messages)),
+                        Err(status) => status,
+                    };
+                    if others == 0 || status.code() == Code::DeadlineExceeded || !is_resumable(&status) {
+                        return Err(Error::answered(&status));
+                    }
+                    others -= 1;
+                    self.endpoints.failed(&node);
+                    (node, messages) = self.call_with(&message, &open, policy).await?;
                 }
-                others -= 1;
-                client.endpoints.failed(&node);
-                (node, messages) = client.call_with(&message, &method, policy).await?;
-            }
-        });
-        Ok(begun.try_flatten_stream().boxed())
+            });
+            Ok(begun.try_flatten_stream().boxed())
+        })
     }
 }
 
-fn prepend<R: Send + 'static>(first: Option<R>, rest: Streaming<R>) -> Messages<R> {
+fn prepend(first: Option<Bytes>, rest: Streaming<Bytes>) -> Messages<Bytes> {
     let Some(first) = first else { return stream::empty().boxed() };
     stream::iter([Ok(first)]).chain(rest.map(|message| message.map_err(|status| Error::answered(&status)))).boxed()
 }

@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 use crate::client::Client;
 use crate::error::{Error, Kind, is_connect_error};
 use crate::failover::Policy;
+use crate::rpc::Retry;
 
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 /// A write to `system` was applied, and some shard may not have it yet.
@@ -38,25 +39,6 @@ impl Client {
         self.write_with(message, method, Policy { is_removal: true, ..Policy::UNARY }).await
     }
 
-    /// Writes relationships, as a removal if any is deleted, or is touched with a caveat or an expiration.
-    pub(crate) async fn write_or_remove<R, F, Fut>(
-        &self,
-        message: WriteRelationshipsRequest,
-        method: F,
-    ) -> Result<R, Error>
-    where
-        R: Send,
-        F: Fn(Channel, Request<WriteRelationshipsRequest>) -> Fut + Send + Sync,
-        Fut: Future<Output = Result<Response<R>, Status>> + Send,
-    {
-        let is_removal = message.updates.iter().any(|update| match update.operation() {
-            Operation::Delete => true,
-            Operation::Touch => update.relationship.ends_with(']'),
-            Operation::Create | Operation::Unspecified => false,
-        });
-        self.write_with(message, method, Policy { is_removal, ..Policy::UNARY }).await
-    }
-
     async fn write_with<M, R, F, Fut>(&self, message: M, method: F, policy: Policy) -> Result<R, Error>
     where
         M: Clone + Send + Sync,
@@ -79,6 +61,16 @@ impl Client {
         result
             .map_err(|error| if uncertain.load(Ordering::Relaxed) > 0 { after_uncertain_attempt(error) } else { error })
     }
+}
+
+/// A write of relationships is a removal if any is deleted, or is touched with a caveat or an expiration.
+pub(crate) fn retry_of(message: &WriteRelationshipsRequest) -> Retry {
+    let is_removal = message.updates.iter().any(|update| match update.operation() {
+        Operation::Delete => true,
+        Operation::Touch => update.relationship.ends_with(']'),
+        Operation::Create | Operation::Unspecified => false,
+    });
+    if is_removal { Retry::Removal } else { Retry::Write }
 }
 
 /// Returns whether the attempt was never sent or was rejected by a node.

@@ -17,7 +17,7 @@ use portcullis_node::{Concern, Right, Source, Written};
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
-use crate::call::{Call, check_dry_run, position};
+use crate::call::{Call, CallContext, check_dry_run, position};
 use crate::{Error, Request, Service, credentials, entitlements, error, paging, reason};
 pub(crate) use details::detailed;
 use queue::Selection;
@@ -201,7 +201,7 @@ async fn readable(
 }
 
 async fn review(
-    call: &Call<()>,
+    call: &CallContext,
     message: &v1::ReviewAccessRequestRequest,
 ) -> Result<v1::ReviewAccessRequestResponse, Error> {
     let tenant = wire::tenant(&message.tenant)?;
@@ -252,7 +252,7 @@ async fn create(
     };
     let command = step.proposal().generating_id(!is_named);
     let written = call.write(tenant.clone(), message.options.as_ref(), command).await?;
-    let usable_for = usable_for(&call.with(()), tenant, &written).await;
+    let usable_for = usable_for(&call, tenant, &written).await;
     let (request, position) = decided(call, &written);
     Ok(v1::CreateAccessRequestResponse { request, position, usable_for, ..v1::CreateAccessRequestResponse::default() })
 }
@@ -336,7 +336,7 @@ async fn preview(
 
 /// Returns the usable window of the grant that a write created for a request, if it did and the grant can be read.
 async fn usable_for(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     written: &Written<Box<AccessRequest>>,
 ) -> Option<wire::Duration> {
@@ -362,7 +362,7 @@ fn close(request: RequestId, how: Close) -> CloseRequest {
 
 type Decided = (Option<v1::AccessRequest>, Option<v1::Position>);
 
-fn decided<T>(call: &Call<T>, written: &Written<Box<AccessRequest>>) -> Decided {
+fn decided(call: &CallContext, written: &Written<Box<AccessRequest>>) -> Decided {
     (Some(wire::wire_access_request(&written.outcome)), Some(position(&call.node, written)))
 }
 
@@ -375,7 +375,7 @@ fn missing(id: &RequestId) -> Error {
     reason::REQUEST_NOT_FOUND.error(format!("request `{id}` does not exist: see `request list`"))
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Returns the caller, or the subject that it acts for, unless that is a userset or wildcard.
     pub(crate) fn person(&self) -> Option<Object> {
         match self.admission.actor.person() {

@@ -12,7 +12,7 @@ use portcullis_node::{Credential, Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, error, grants, paging, reason};
 
 impl Service {
@@ -103,7 +103,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = end(&call.message.id, ReviewEnd::Complete)?;
-        let (review, position) = ended(&call.with(()), &tenant, call.message.options.as_ref(), command).await?;
+        let (review, position) = ended(&call, &tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::CompleteAccessReviewResponse { review, position })
     }
 
@@ -114,7 +114,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = end(&call.message.id, ReviewEnd::Cancel)?;
-        let (review, position) = ended(&call.with(()), &tenant, call.message.options.as_ref(), command).await?;
+        let (review, position) = ended(&call, &tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::CancelAccessReviewResponse { review, position })
     }
 }
@@ -162,7 +162,7 @@ fn decide(message: &v1::DecideAccessReviewRequest) -> Result<DecideReview, Error
 }
 
 /// Refuses a decision on a grant that the caller may hold through the groups in its token. The command checks every other way.
-async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTreeSet<GrantId>) -> Result<(), Error> {
+async fn check_token_groups(call: &CallContext, tenant: &TenantId, grants: &BTreeSet<GrantId>) -> Result<(), Error> {
     let caller = &call.admission.actor.caller;
     let (Some(Credential::Proven { groups, .. }), Subject::Object(who)) = (call.admission.claim(), caller) else {
         return Ok(());
@@ -191,7 +191,7 @@ type Decided = (Option<v1::AccessReview>, Option<v1::Position>);
 
 /// Ends an access review. A caller without `read` learns only its state.
 async fn ended(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     options: Option<&v1::WriteOptions>,
     command: EndReview,

@@ -13,8 +13,7 @@ use portcullis_node::{AdministerError, AuditLog, AuditLogError, Since};
 use portcullis_wire::v1::read_leaves_request::From;
 use portcullis_wire::{self as wire, v1};
 
-use crate::auth::required_permissions::RequiresPermissions;
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, Stream, error, reason, size};
 use signing::Signing;
 
@@ -171,11 +170,7 @@ impl Service {
 
 impl Service {
     /// Returns the audit log once it is as fresh as `consistency` requires.
-    async fn log<T: RequiresPermissions>(
-        &self,
-        call: &Call<T>,
-        consistency: Option<&v1::Consistency>,
-    ) -> Result<Signed, Error> {
+    async fn log(&self, call: &CallContext, consistency: Option<&v1::Consistency>) -> Result<Signed, Error> {
         call.source_of_now(consistency).await?;
         let cluster = call
             .node

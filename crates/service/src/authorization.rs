@@ -40,7 +40,7 @@ impl Service {
         request: Request<v1::LookupPastSubjectsRequest>,
     ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
         let call = Call::streamed(self, request).await?;
-        let caller = call.with(());
+        let caller = call.context();
         let found = lookback::past_subjects(call).await?;
         Ok(caller.while_admitted(found))
     }

@@ -3,7 +3,8 @@
 mod caller;
 mod premises;
 
-use std::ops::Range;
+use std::borrow::Borrow;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,12 +36,18 @@ const TIMEOUT_HEADER: &str = "grpc-timeout";
 const ANSWER_SHARE: u32 = 10;
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// An authorized request with its deadline and message.
+/// An authorized request. It dereferences to its [`CallContext`].
 pub struct Call<T> {
+    pub(crate) context: CallContext,
+    pub message: T,
+}
+
+/// The caller and the deadline of an authorized request. It has no message, so that its methods are compiled only once.
+#[derive(Clone)]
+pub struct CallContext {
     pub(crate) node: Handle,
     pub(crate) admission: Admission,
     pub(crate) deadline: Instant,
-    pub message: T,
     premises: Premises,
     pub(crate) decisions: Log,
     pub(crate) denials: Option<Arc<Denials>>,
@@ -52,9 +59,10 @@ pub struct Call<T> {
 impl<T: RequiresPermissions> Call<T> {
     /// Authenticates and authorizes a request. Without a `grpc-timeout`, the default check deadline applies.
     pub async fn new(service: &Service, request: Request<T>) -> Result<Self, Error> {
-        let Request { headers, connection, message } = request;
+        let Request { headers, connection, mut message } = request;
         let request = Request { headers, connection, message: () };
-        Self::within(service, &request, message, deadline(&request)).await
+        let context = CallContext::admit(service, &request, &mut message, deadline(&request)).await?;
+        Ok(Self { context, message })
     }
 
     /// Authenticates and authorizes a message that arrived with the metadata of `request`.
@@ -62,6 +70,70 @@ impl<T: RequiresPermissions> Call<T> {
         service: &Service,
         request: &Request<()>,
         mut message: T,
+        deadline: Instant,
+    ) -> Result<Self, Error> {
+        let context = CallContext::admit(service, request, &mut message, deadline).await?;
+        Ok(Self { context, message })
+    }
+
+    /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
+    pub async fn streamed(service: &Service, request: Request<T>) -> Result<Self, Error> {
+        let is_timed = request.headers.contains_key(TIMEOUT_HEADER);
+        let mut call = Self::new(service, request).await?;
+        if !is_timed {
+            call.context.deadline = Instant::now() + Duration::from_millis(limit::STREAM_DEADLINE_MS);
+        }
+        Ok(call)
+    }
+}
+
+impl<T> Call<T> {
+    /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
+    pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Result<Self, Error> {
+        check_serves(node)?;
+        let context = CallContext {
+            node: node.clone(),
+            admission: Admission::assumed(caller),
+            deadline: deadline(&request),
+            premises: Premises::default(),
+            denials: None,
+            origin: Origin::of(&request),
+            decisions: Log::default(),
+            in_force: InForce::InAllShards,
+            routed: Routed::ToShard,
+        };
+        Ok(Self { context, message: request.message })
+    }
+
+    pub fn split(self) -> (CallContext, T) {
+        (self.context, self.message)
+    }
+
+    /// See [`CallContext::needing`].
+    pub(crate) async fn needing(self, rights: &'static [Right], tenant: &TenantId) -> Result<Self, Error> {
+        Ok(Self { context: self.context.needing(rights, tenant).await?, message: self.message })
+    }
+}
+
+impl<T> Borrow<CallContext> for Call<T> {
+    fn borrow(&self) -> &CallContext {
+        &self.context
+    }
+}
+
+impl<T> Deref for Call<T> {
+    type Target = CallContext;
+
+    fn deref(&self) -> &CallContext {
+        &self.context
+    }
+}
+
+impl CallContext {
+    async fn admit(
+        service: &Service,
+        request: &Request<()>,
+        message: &mut dyn RequiresPermissions,
         deadline: Instant,
     ) -> Result<Self, Error> {
         check_serves(&service.node)?;
@@ -73,12 +145,12 @@ impl<T: RequiresPermissions> Call<T> {
         }
         let routed = if service.is_sharded() || request.headers.contains_key(wire::SHARD_HEADER) {
             // Boxed so that it does not enlarge the future of every call.
-            Box::pin(service.route_message(&mut message, &request.headers, deadline)).await?
+            Box::pin(service.route_message(message, &request.headers, deadline)).await?
         } else {
             Routed::Not
         };
-        let needed = || required_permissions::needed(&message, &request.headers);
-        let origin = Origin::of(request).with_message::<T>();
+        let needed = || required_permissions::needed(message, &request.headers);
+        let origin = Origin::of(request).with_message(message);
         let admission = service
             .admit(request, origin, &needed, deadline)
             .await
@@ -87,69 +159,20 @@ impl<T: RequiresPermissions> Call<T> {
         let decisions = service.decisions.clone();
         let denials = service.denials.clone();
         let (premises, in_force) = (Premises::default(), InForce::InAllShards);
-        Ok(Self { node, admission, deadline, message, premises, decisions, denials, origin, in_force, routed })
+        Ok(Self { node, admission, deadline, premises, decisions, denials, origin, in_force, routed })
     }
 
-    /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
-    pub async fn streamed(service: &Service, request: Request<T>) -> Result<Self, Error> {
-        let timed = request.headers.contains_key(TIMEOUT_HEADER);
-        let call = Self::new(service, request).await?;
-        let default = Instant::now() + Duration::from_millis(limit::STREAM_DEADLINE_MS);
-        Ok(Self { deadline: if timed { call.deadline } else { default }, ..call })
-    }
-}
-
-/// Fails while another cluster may serve in this one's place. Every call begins here.
-fn check_serves(node: &Node) -> Result<(), Error> {
-    match node.process().withheld() {
-        None => Ok(()),
-        Some(why @ Withheld::Asking) => Err(reason::NOT_FRESH.error(why.to_string())),
-        Some(Withheld::Split(cause)) => Err(reason::CLUSTER_SPLIT.error(cause)),
-    }
-}
-
-impl<T> Call<T> {
-    /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
-    pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Result<Self, Error> {
-        check_serves(node)?;
-        let deadline = deadline(&request);
-        let origin = Origin::of(&request);
-        Ok(Self {
-            node: node.clone(),
-            admission: Admission::assumed(caller),
-            deadline,
-            message: request.message,
-            premises: Premises::default(),
-            denials: None,
-            origin,
-            decisions: Log::default(),
-            in_force: InForce::InAllShards,
-            routed: Routed::ToShard,
-        })
+    pub(crate) fn context(&self) -> Self {
+        self.clone()
     }
 
-    pub(crate) fn with<U>(&self, message: U) -> Call<U> {
-        Call {
-            node: self.node.clone(),
-            admission: self.admission.clone(),
-            deadline: self.deadline,
-            message,
-            premises: self.premises.clone(),
-            decisions: self.decisions.clone(),
-            denials: self.denials.clone(),
-            origin: self.origin,
-            in_force: self.in_force,
-            routed: self.routed.clone(),
-        }
+    pub(crate) fn with<T>(&self, message: T) -> Call<T> {
+        Call { context: self.clone(), message }
     }
 
     /// Returns a copy whose writes to `system` do not wait for other shards. [`InForce::Here`] says when that is safe.
-    pub(crate) fn in_force_here(&self) -> Call<()> {
-        Call { in_force: InForce::Here, ..self.with(()) }
-    }
-
-    pub fn split(self) -> (Call<()>, T) {
-        (self.with(()), self.message)
+    pub(crate) fn in_force_here(&self) -> Self {
+        Self { in_force: InForce::Here, ..self.clone() }
     }
 
     /// Returns the consistency token of a revision that satisfies `freshness` and can be read as a snapshot.
@@ -213,7 +236,7 @@ impl<T> Call<T> {
         Ok(())
     }
 
-    /// Like [`Call::source`], for data that has no history.
+    /// Like [`Self::source`], for data that has no history.
     pub(crate) async fn source_of_now(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
         let field = match wire::freshness(consistency) {
             Ok(wire::Freshness::Exactly(_)) => "consistency.at_exact",
@@ -246,7 +269,7 @@ impl<T> Call<T> {
         Guarded::new(response, move || node.auth().revalidate_admission(&admission, deadline) && holds(&node, deadline))
     }
 
-    /// Like [`Call::guard`], for a list of results that are sent one by one.
+    /// Like [`Self::guard`], for a list of results that are sent one by one.
     pub(crate) fn list_guard(&self, holds: impl Fn(&Node, Range<usize>) -> bool + Send + Sync + 'static) -> ListGuard {
         let node = Arc::clone(&self.node);
         let admission = self.admission.clone();
@@ -281,16 +304,16 @@ impl<T> Call<T> {
     pub(crate) fn execute<O: Output>(
         &self,
         write_request: WriteRequest<O>,
-    ) -> impl Future<Output = Result<Written<O>, WriteError>> + use<T, O> {
-        self.with(()).try_write(write_request.untyped()).map(|written| written?.typed())
+    ) -> impl Future<Output = Result<Written<O>, WriteError>> + use<O> {
+        self.clone().try_write(write_request.untyped()).map(|written| written?.typed())
     }
 
-    /// Like [`Call::execute`], for a long-running call during which the credential may have expired.
+    /// Like [`Self::execute`], for a long-running call during which the credential may have expired.
     pub(crate) fn reauthorize_and_execute<O: Output>(
         &self,
         write_request: WriteRequest<O>,
     ) -> BoxFuture<'static, Result<Written<O>, WriteError>> {
-        let mut call = self.with(());
+        let mut call = self.clone();
         async move {
             let visible = call.node.visible();
             call.reauthorize(visible).await?;
@@ -378,10 +401,7 @@ impl<T> Call<T> {
         self.origin.refused(&self.node, &self.admission.actor, self.admission.tenant(), &error);
         with_leader_hint(&self.node, error)
     }
-}
 
-/// Methods that do not depend on the message type, so that they are compiled only once.
-impl Call<()> {
     fn try_write(self, write_request: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
         async move {
             let begun = Instant::now();
@@ -393,6 +413,15 @@ impl Call<()> {
             written
         }
         .boxed()
+    }
+}
+
+/// Fails while another cluster may serve in this one's place. Every call begins here.
+fn check_serves(node: &Node) -> Result<(), Error> {
+    match node.process().withheld() {
+        None => Ok(()),
+        Some(why @ Withheld::Asking) => Err(reason::NOT_FRESH.error(why.to_string())),
+        Some(Withheld::Split(cause)) => Err(reason::CLUSTER_SPLIT.error(cause)),
     }
 }
 

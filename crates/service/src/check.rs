@@ -9,12 +9,14 @@ pub(crate) mod denials;
 mod stream;
 mod watch;
 
+use std::borrow::Borrow;
+
 use portcullis_eval::{Expanded, Step};
 use portcullis_model::{Object, PermissionName, TenantId, Token, limit};
 use portcullis_node::{Answer, CheckError, CheckQuery, DecideError, Decision, Freshness, Node, Served, Traced};
 use portcullis_schema::Schema;
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::error::Cause;
 use crate::{Error, Guarded, Service, error, meter, reason};
 
@@ -42,9 +44,9 @@ impl<'a> Basis<'a> {
 }
 
 impl Service {
-    pub async fn decide<T, R>(
+    pub async fn decide<R>(
         &self,
-        call: &Call<T>,
+        call: &CallContext,
         tenant: TenantId,
         query: CheckQuery,
         freshness: Freshness,
@@ -58,9 +60,9 @@ impl Service {
     }
 
     /// Decides one check, and traces it if `with_tracing` is set or the trace is needed to tell when an allow expires.
-    pub async fn decide_traced<T, R>(
+    pub async fn decide_traced<R>(
         &self,
-        call: &Call<T>,
+        call: &CallContext,
         tenant: TenantId,
         query: CheckQuery,
         freshness: Freshness,
@@ -93,23 +95,26 @@ impl Service {
 
     /// Runs `batch`, which parses and decides `checks` checks. A long batch runs in the worker pool, so that it does not
     /// delay single checks.
-    pub async fn run_batch<T, R: Send + 'static, F: Future<Output = Result<R, Error>> + Send + 'static>(
+    pub async fn run_batch<
+        C: Borrow<CallContext>,
+        R: Send + 'static,
+        F: Future<Output = Result<R, Error>> + Send + 'static,
+    >(
         &self,
-        call: Call<T>,
+        call: C,
         tenant: TenantId,
         checks: usize,
-        batch: impl FnOnce(Call<T>, TenantId) -> F,
+        batch: impl FnOnce(C, TenantId) -> F,
     ) -> Result<R, Error> {
         if checks > limit::BATCH_CHECKS_MAX {
             return Err(error::too_many("checks", checks, limit::BATCH_CHECKS_MAX));
         }
-        let answered =
-            self.node.process().run_on_worker_pool(&tenant, call.deadline, checks, batch(call, tenant.clone())).await;
-        answered?
+        let deadline = call.borrow().deadline;
+        self.node.process().run_on_worker_pool(&tenant, deadline, checks, batch(call, tenant.clone())).await?
     }
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Decides a batch of checks on one state. Call it from [`Service::run_batch`].
     pub async fn decide_all<R>(
         &self,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use v1::create_api_key_request::Until;
 
 use crate::auth::default_tenant;
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, error, paging, reason};
 use secrets::{Secrets, grant_id, key_of, number};
 
@@ -149,7 +149,7 @@ impl Service {
     }
 }
 
-async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1::RotateApiKeyResponse, Error> {
+async fn rotate(call: CallContext, message: &v1::RotateApiKeyRequest) -> Result<v1::RotateApiKeyResponse, Error> {
     let (id, secrets) = authorize(&call, &message.id).await?;
     let Some(last) = secrets.live.last() else {
         let message = format!("API key `{id}` was revoked or has expired: create another with `key create`");
@@ -173,7 +173,7 @@ async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1:
     Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
 }
 
-async fn revoke(call: Call<()>, message: &v1::RevokeApiKeyRequest) -> Result<v1::RevokeApiKeyResponse, Error> {
+async fn revoke(call: CallContext, message: &v1::RevokeApiKeyRequest) -> Result<v1::RevokeApiKeyResponse, Error> {
     let (_, secrets) = authorize(&call, &message.id).await?;
     let ids = secrets.to_revoke(&call.node, message.secret as usize)?;
     // A secret that is created meanwhile would stay valid.
@@ -187,7 +187,7 @@ async fn revoke(call: Call<()>, message: &v1::RevokeApiKeyRequest) -> Result<v1:
 }
 
 /// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
-async fn authorize(call: &Call<()>, id: &str) -> Result<(KeyId, Secrets), Error> {
+async fn authorize(call: &CallContext, id: &str) -> Result<(KeyId, Secrets), Error> {
     // The error does not echo the input, which may be the whole key.
     let id: KeyId = wire::field("id", id)?;
     let secrets = Secrets::read(call, id).await?;
@@ -205,7 +205,7 @@ async fn authorize(call: &Call<()>, id: &str) -> Result<(KeyId, Secrets), Error>
 
 /// Returns whether a key belongs to the caller. One key may rotate or revoke another of the same owner only if it has
 /// all of that key's permissions.
-async fn is_own(call: &Call<()>, id: KeyId, secret: &Grant) -> Result<bool, Error> {
+async fn is_own(call: &CallContext, id: KeyId, secret: &Grant) -> Result<bool, Error> {
     let (None, Subject::Object(caller)) = (&call.admission.actor.on_behalf_of, &call.admission.actor.caller) else {
         return Ok(false);
     };
@@ -244,7 +244,7 @@ pub(crate) fn check_is_no_key(
 
 /// Creates a key with its first secret.
 async fn create(
-    call: &Call<()>,
+    call: &CallContext,
     message: &v1::CreateApiKeyRequest,
     default_tenant: Option<TenantId>,
 ) -> Result<v1::CreateApiKeyResponse, Error> {
@@ -262,14 +262,14 @@ async fn create(
 }
 
 /// Creates the first administrator's API key and returns it, including the secret.
-pub(crate) async fn first<T>(call: &Call<T>, admin: Object) -> Result<String, Error> {
+pub(crate) async fn first(call: &CallContext, admin: Object) -> Result<String, Error> {
     let key = ApiKey::generate(call.node.process().secret::<RANDOM_BYTES>());
     make(call, &key, 1, admin, (BuiltInRole::Admin.id(), End::Never, None), None).await?;
     Ok(key.reveal())
 }
 
-async fn make<T>(
-    call: &Call<T>,
+async fn make(
+    call: &CallContext,
     key: &ApiKey,
     secret_number: usize,
     subject: Object,
@@ -300,8 +300,8 @@ async fn make<T>(
 
 /// Writes with an idempotency key, so that a leader change does not leave the outcome unknown. If the caller repeats a
 /// call that creates a secret, it is rejected as a reuse of the idempotency key, because the secret differs.
-async fn write<T, C: Operation>(
-    call: &Call<T>,
+async fn write<C: Operation>(
+    call: &CallContext,
     command: C,
     options: Option<&v1::WriteOptions>,
 ) -> Result<Written<C::Output>, Error> {

@@ -41,7 +41,7 @@ impl Service {
         let command = ReactivateSubject { subject: subject.clone() };
         let written = call.write(tenant.clone(), call.message.options.as_ref(), command).await;
         if restrictions::may_have_copies(&written) {
-            restrictions::reactivate_copies(&call.with(()), &tenant, subject).await?;
+            restrictions::reactivate_copies(&call, &tenant, subject).await?;
         }
         let written = written?;
         Ok(v1::ReactivateSubjectResponse { position: Some(position(&self.node, &written)) })

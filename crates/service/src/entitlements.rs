@@ -10,7 +10,7 @@ use portcullis_model::{Entitlement, EntitlementId, Object, TenantId};
 use portcullis_node::{Right, Source};
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
@@ -125,7 +125,11 @@ impl Service {
     }
 }
 
-fn put(call: &Call<()>, given: Option<&v1::Entitlement>, replaces: bool) -> Result<Proposal<Box<Entitlement>>, Error> {
+fn put(
+    call: &CallContext,
+    given: Option<&v1::Entitlement>,
+    replaces: bool,
+) -> Result<Proposal<Box<Entitlement>>, Error> {
     sizes::check(given)?;
     let (id, policy) = wire::entitlement(given)?;
     let put = PutEntitlement { id, policy, replaces };
@@ -145,7 +149,7 @@ struct Stored {
 }
 
 async fn write(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     options: Option<&v1::WriteOptions>,
     step: Proposal<Box<Entitlement>>,
@@ -182,8 +186,8 @@ async fn write(
     Ok(Stored { entitlement, position, warnings })
 }
 
-fn to_message<T>(
-    call: &Call<T>,
+fn to_message(
+    call: &CallContext,
     source: &Source,
     tenant: &TenantId,
     entitlement: &Entitlement,

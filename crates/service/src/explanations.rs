@@ -13,7 +13,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::authorization::{explain_in_steps, explanation, question};
-use crate::{Call, Error, Guarded, Request, Service, error};
+use crate::{Call, CallContext, Error, Guarded, Request, Service, error};
 
 pub struct Explained {
     pub response: v1::ExplainResponse,
@@ -88,8 +88,8 @@ pub(crate) fn use_stored_names(schema: Option<&Schema>, steps: &mut [ExplainedSt
     }
 }
 
-async fn roles_with<T: Sync>(
-    call: &Call<T>,
+async fn roles_with(
+    call: &CallContext,
     consistency: Option<&v1::Consistency>,
     tenant: &TenantId,
     question: &CheckQuery,

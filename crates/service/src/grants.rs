@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use crate::auth::RequestedGrant;
 use crate::auth::required_permissions::RequiresPermissions;
-use crate::call::{Call, Premise, position};
+use crate::call::{Call, CallContext, Premise, position};
 use crate::{Error, Request, Service, credentials, error, paging, reason, size};
 use delegation::About;
 pub(crate) use derived::Derived;
@@ -251,8 +251,8 @@ fn revoke(given: Option<&v1::GrantFilter>) -> Result<Proposal<Vec<GrantId>>, Err
 }
 
 /// Converts grants read from `source` to their wire form. Grants covered by a lock are shown as suspended.
-pub(crate) async fn shown<T: Send + Sync>(
-    call: &Call<T>,
+pub(crate) async fn shown(
+    call: &CallContext,
     source: &Source,
     tenant: &TenantId,
     grants: &[Grant],
@@ -267,7 +267,7 @@ pub(crate) async fn shown<T: Send + Sync>(
 }
 
 /// Removes the state of the tenant's webhooks from a grant that the caller wrote, unless the caller may read them.
-async fn readable<T>(call: &Call<T>, tenant: &TenantId, mut grant: v1::Grant) -> v1::Grant {
+async fn readable(call: &CallContext, tenant: &TenantId, mut grant: v1::Grant) -> v1::Grant {
     if !grant.confirmations.is_empty() && !call.may_read(tenant).await {
         grant.confirmations.clear();
     }

@@ -6,7 +6,7 @@ use portcullis_model::{Revision, TenantId};
 use portcullis_node::{Freshness, LatestReader, Right, StoreError, ViewError};
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::signals::receiver::Receiver;
 use crate::signals::rules;
 use crate::{Error, Request, Service, error, scim};
@@ -76,7 +76,7 @@ impl Service {
     }
 }
 
-async fn set_scim(call: Call<()>, message: &v1::SetScimRequest) -> Result<v1::SetScimResponse, Error> {
+async fn set_scim(call: CallContext, message: &v1::SetScimRequest) -> Result<v1::SetScimResponse, Error> {
     let tenant = wire::tenant(&message.tenant)?;
     let given = message.settings.clone().unwrap_or_default();
     let settings = if message.enabled {
@@ -93,7 +93,7 @@ async fn set_scim(call: Call<()>, message: &v1::SetScimRequest) -> Result<v1::Se
     Ok(v1::SetScimResponse { settings: settings.map(wire_settings), position: Some(position(&call.node, &written)) })
 }
 
-impl Call<()> {
+impl CallContext {
     /// Returns whether a cluster version is active.
     pub(crate) fn supports(&self, version: u32) -> bool {
         self.node.active_version().is_some_and(|active| active >= version)
@@ -102,7 +102,7 @@ impl Call<()> {
 
 /// Reads the latest rows of a tenant, which must exist.
 pub(crate) async fn read<T: Send + 'static>(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     read: impl FnOnce(&LatestReader, &TenantId) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {

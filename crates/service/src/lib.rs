@@ -73,7 +73,7 @@ pub use auth::{Callers, NO_CREDENTIAL, Trusted, TrustedError, bearer};
 pub use backups::job::{BackupJob, count as count_backup, in_background};
 pub use backups::location::{Finding as LocationFinding, Location as BackupLocation};
 pub use backups::{BackupSchedule, Backups};
-pub use call::{Call, node_freshness, requested_deadline};
+pub use call::{Call, CallContext, node_freshness, requested_deadline};
 pub use check::Basis;
 pub use check::delegated::DelegatedCheck;
 pub use check::denials::{Denials, Denied};

@@ -63,7 +63,7 @@ impl Service {
         let id: LockId = wire::field("id", &call.message.id)?;
         let written = call.write(tenant.clone(), call.message.options.as_ref(), DeleteLock { id: id.clone() }).await;
         if restrictions::may_have_copies(&written) {
-            restrictions::unlock_copies(&call.with(()), &tenant, &id).await?;
+            restrictions::unlock_copies(&call, &tenant, &id).await?;
         }
         let written = written?;
         Ok(v1::DeleteLockResponse { position: Some(position(&self.node, &written)) })

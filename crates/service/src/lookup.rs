@@ -17,13 +17,13 @@ use portcullis_pki::ClusterKey;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::authorization::{contextual, evaluation};
-use crate::call::{self, Call};
+use crate::call::{self, Call, CallContext};
 use crate::check::Basis;
 use crate::{Error, Guarded, Request, Service, Stream, error, reason, size};
 
 /// A lookup in progress. Its results come out only as guarded messages.
 pub struct ActiveLookup {
-    call: Call<()>,
+    call: CallContext,
     lookup: Lookup,
     tenant: TenantId,
     key: CursorKey,
@@ -168,8 +168,8 @@ pub(crate) async fn subjects(
 }
 
 impl ActiveLookup {
-    async fn begin<T>(
-        call: &Call<T>,
+    async fn begin(
+        call: &CallContext,
         key: CursorKey,
         tenant: TenantId,
         sought: LookupQuery,
@@ -227,8 +227,8 @@ impl ActiveLookup {
     }
 
     /// Starts a lookup that returns at most `max` results, or all of them if that is 0.
-    pub async fn begin_at<T>(
-        call: &Call<T>,
+    pub async fn begin_at(
+        call: &CallContext,
         key: CursorKey,
         tenant: TenantId,
         sought: LookupQuery,
@@ -238,7 +238,7 @@ impl ActiveLookup {
         let max = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
         let begun = call.node.checks().lookup(beginning, &tenant, sought, max, call.deadline).await;
         let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
-        Ok(Self { call: call.with(()), lookup, tenant, key, rest: None, is_definite: false })
+        Ok(Self { call: call.context(), lookup, tenant, key, rest: None, is_definite: false })
     }
 
     pub fn sought(&self) -> &LookupQuery {
@@ -302,7 +302,7 @@ impl ActiveLookup {
     where
         F: Fn(&Self, &[Found]) -> T + Send + 'static,
     {
-        let caller = self.call.with(());
+        let caller = self.call.context();
         let next = async |(mut active, message): (Box<Self>, F)| {
             let Some((found, guard)) = active.found().await? else { return Ok(None) };
             let text = active.guard(message(&active, &found), found, guard);

@@ -12,7 +12,7 @@ use portcullis_wire::v1::OffboardedKind as Kind;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
-use crate::call::{Call, check_dry_run, position};
+use crate::call::{Call, CallContext, check_dry_run, position};
 use crate::scim::restrictions;
 use crate::{Error, Request, Service, error};
 
@@ -30,7 +30,7 @@ const OVER_CREDENTIALS: &[Right] = &[Right::Administer, Right::Escalate];
 
 struct Step {
     /// The call, authorized for this write.
-    call: Call<()>,
+    call: CallContext,
     tenant: TenantId,
     proposal: Proposal,
     /// How the grants that a revocation ends are reported.
@@ -128,7 +128,7 @@ async fn execute(
 }
 
 /// Returns the step that revokes the subject's rights over the tenant. In `system`, they are among its grants.
-fn rights(call: &Call<()>, tenant: &TenantId, subject: &Object) -> Option<Step> {
+fn rights(call: &CallContext, tenant: &TenantId, subject: &Object) -> Option<Step> {
     let filter =
         GrantFilter { subject: Some(Subject::Object(subject.clone())), role: None, scope: Some(Right::scope(tenant)) };
     (*tenant != TenantId::system())
@@ -136,13 +136,13 @@ fn rights(call: &Call<()>, tenant: &TenantId, subject: &Object) -> Option<Step> 
 }
 
 /// Returns the steps that end the subject's credentials, or none if the caller lacks the rights for that.
-async fn credentials(call: &Call<()>, subject: &Object) -> Result<Vec<Step>, Error> {
+async fn credentials(call: &CallContext, subject: &Object) -> Result<Vec<Step>, Error> {
     let system = TenantId::system();
     // A key is a grant on its owner, but the grants on a tenant are rights over it.
     if subject.object_type == Right::object_type() || !call.has(OVER_CREDENTIALS, &system).await? {
         return Ok(Vec::new());
     }
-    let call = call.with(()).needing(OVER_CREDENTIALS, &system).await?;
+    let call = call.context().needing(OVER_CREDENTIALS, &system).await?;
     let keys = GrantFilter { scope: Some(subject.clone()), ..GrantFilter::default() };
     let keys = RevokeByFilter { filter: keys };
     // Without authentication there are no tokens, and a not-before time would only block an erasure.
@@ -154,7 +154,7 @@ async fn credentials(call: &Call<()>, subject: &Object) -> Result<Vec<Step>, Err
     Ok(vec![Step::in_system(&call.in_force_here(), keys, Kind::ApiKey), Step::in_system(&call, tokens, Kind::Tokens)])
 }
 
-fn refuse_own(call: &Call<()>, subject: &Object) -> Result<(), Error> {
+fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
     let actor = &call.admission.actor;
     let subject = Subject::Object(subject.clone());
     if call.admission.is_proven() && (actor.caller == subject || *actor.person() == subject) {
@@ -166,13 +166,13 @@ fn refuse_own(call: &Call<()>, subject: &Object) -> Result<(), Error> {
 }
 
 impl Step {
-    fn batch(call: &Call<()>, tenant: &TenantId, subject: &Object, max: usize) -> Self {
+    fn batch(call: &CallContext, tenant: &TenantId, subject: &Object, max: usize) -> Self {
         let command = OffboardSubject { subject: subject.clone(), max: max as u64 };
-        Self { call: call.with(()), tenant: tenant.clone(), proposal: command.proposal().untyped(), kind: Kind::Grant }
+        Self { call: call.context(), tenant: tenant.clone(), proposal: command.proposal().untyped(), kind: Kind::Grant }
     }
 
-    fn in_system(call: &Call<()>, command: impl Operation, kind: Kind) -> Self {
-        Self { call: call.with(()), tenant: TenantId::system(), proposal: command.proposal().untyped(), kind }
+    fn in_system(call: &CallContext, command: impl Operation, kind: Kind) -> Self {
+        Self { call: call.context(), tenant: TenantId::system(), proposal: command.proposal().untyped(), kind }
     }
 
     /// Returns `false` for a revocation of rights that would find none.

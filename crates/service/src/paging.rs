@@ -6,7 +6,7 @@
 use portcullis_wire as wire;
 use sha2::{Digest, Sha256};
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, error};
 
 /// The cluster version from which every node reads tokens that name their list.
@@ -31,7 +31,7 @@ pub(crate) fn parse(list: &str, page_size: u32, page_token: &str) -> Result<(usi
 }
 
 /// Returns the token of the page of `list` that begins after `next`, or an empty token at the end.
-pub(crate) fn token<T>(call: &Call<T>, list: &str, next: Option<&[u8]>) -> String {
+pub(crate) fn token(call: &CallContext, list: &str, next: Option<&[u8]>) -> String {
     let position = wire::page_token(next);
     if names_lists(call) && !position.is_empty() { format!("{list}:{position}") } else { position }
 }
@@ -45,6 +45,6 @@ pub(crate) fn position<'a>(list: &str, token: &'a str) -> Option<&'a str> {
 }
 
 /// Returns whether new tokens name their list.
-pub(crate) fn names_lists<T>(call: &Call<T>) -> bool {
+pub(crate) fn names_lists(call: &CallContext) -> bool {
     call.node.active_version().is_some_and(|version| version >= NAMED_SINCE)
 }

@@ -13,7 +13,7 @@ use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, Caller, position};
+use crate::call::{Call, CallContext, Caller, position};
 use crate::{Error, Request, Service, Stream, Streamed, error, paging};
 
 impl Service {
@@ -129,7 +129,7 @@ pub struct Transaction {
     pub metadata: Context,
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Applies updates atomically, and returns the consistency token of the write.
     pub async fn update_relationships(
         &self,

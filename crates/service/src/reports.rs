@@ -13,7 +13,7 @@ use portcullis_model::TenantId;
 use portcullis_wire::v1::report_access_request::About;
 use portcullis_wire::{self as wire, v1};
 
-use crate::{Call, Error, Guarded, Request, Service, Stream, error, size};
+use crate::{CallContext, Error, Guarded, Request, Service, Stream, error, size};
 use snapshot::TenantSnapshot;
 
 impl Service {
@@ -23,7 +23,7 @@ impl Service {
     ) -> Result<Stream<v1::ReportGrantsResponse>, Error> {
         let v1::ReportGrantsRequest { consistency, elevated, .. } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, consistency).await?;
-        let caller = then.call.with(());
+        let caller = then.call.context();
         let grants = async move {
             let mut grants = then.grants().await?;
             grants.retain(|grant| {
@@ -46,7 +46,7 @@ impl Service {
         let then = TenantSnapshot::pin(self, request, None).await?;
         let period = period.ok_or_else(|| error::invalid("period", "a value is required"))?;
         let since = self.node.wall().reading.minus_ms(wire::duration_ms("period", &period)?.get());
-        let caller = then.call.with(());
+        let caller = then.call.context();
         let findings = async move {
             if then.tenant == TenantId::system() {
                 unused::keys(&then, since).await
@@ -63,7 +63,7 @@ impl Service {
     ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
         let v1::ReportOrphansRequest { consistency, .. } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, consistency).await?;
-        let caller = then.call.with(());
+        let caller = then.call.context();
         Ok(in_parts(&caller, async move { orphans::find(&then).await }, |findings| v1::ReportFindingsResponse {
             findings,
         }))
@@ -84,7 +84,7 @@ impl Service {
 }
 
 pub(crate) fn in_parts<T: wire::Message + 'static, R: Send + 'static>(
-    caller: &Call<()>,
+    caller: &CallContext,
     items: impl Future<Output = Result<Vec<T>, Error>> + Send + 'static,
     response: fn(Vec<T>) -> R,
 ) -> Stream<R> {

@@ -4,7 +4,7 @@ use portcullis_machine::command::SetRisk;
 use portcullis_model::{Object, RiskScore};
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, error, paging, reason};
 
 impl Service {
@@ -67,8 +67,8 @@ impl Service {
 }
 
 /// Sets a risk score, or deletes it if `score` is `None`.
-async fn set<T>(
-    call: &Call<T>,
+async fn set(
+    call: &CallContext,
     tenant: &str,
     options: Option<&v1::WriteOptions>,
     subject: Object,

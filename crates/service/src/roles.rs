@@ -10,7 +10,7 @@ use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, paging, reason};
 
 impl Service {
@@ -79,7 +79,7 @@ impl Service {
         let (role, dormant_grants) = role(&written.outcome);
         // The write has committed, so it must not be reported as failed.
         let may_read = call.may_read(&tenant).await;
-        let warning = if may_read { dropped(&call.with(()), &tenant, &role, written.revision).await } else { Ok(None) };
+        let warning = if may_read { dropped(&call, &tenant, &role, written.revision).await } else { Ok(None) };
         let warning = warning
             .unwrap_or_else(|_| Some("the role was updated, but its previous version could not be read".to_owned()));
         Ok(v1::UpdateRoleResponse {
@@ -112,7 +112,7 @@ impl Service {
 
 /// Names the entries that the write at `revision` removed from a role.
 async fn dropped(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     new: &v1::Role,
     revision: Revision,
@@ -198,7 +198,7 @@ fn write(role: RoleContents, elevated_only: bool) -> Proposal<WrittenRole> {
     WriteRole { role, elevated_only }.proposal()
 }
 
-fn to_message<T>(call: &Call<T>, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {
+fn to_message(call: &CallContext, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {
     let elevated_only = call.node.reads().is_elevated_only(source, tenant, &role.id)?;
     Ok(wire::wire_role(role, elevated_only.found))
 }

@@ -6,7 +6,7 @@ use portcullis_node::Freshness;
 use portcullis_schema::Schema;
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, check_dry_run, position};
+use crate::call::{Call, CallContext, check_dry_run, position};
 use crate::{Error, Request, Service, reason};
 
 impl Service {
@@ -49,7 +49,7 @@ impl Service {
     }
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Replaces a tenant's schema, and returns the consistency token of the write.
     pub async fn write_schema(&self, tenant: TenantId, text: String) -> Result<Token, Error> {
         Ok(self.token(

@@ -23,7 +23,7 @@ use portcullis_scim::{self as protocol, ErrorType, Query, Removals};
 use portcullis_wire as wire;
 use tokio::time::Instant;
 
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::identity_providers::{self, is_outdated};
 use crate::{Code, Error, Request, Service};
 pub(crate) use aliases::names_beside;
@@ -78,7 +78,7 @@ pub struct ScimResponse {
 
 /// An authorized request. Each of its reads and writes has a deadline of its own, because a large group takes many.
 struct Session {
-    call: Call<()>,
+    call: CallContext,
     tenant: TenantId,
 }
 
@@ -208,7 +208,7 @@ impl Session {
             }
             self.delete_aliases(&entry).await?;
             self.revoke_rights(entry.subject()).await?;
-            self.call.with(()).await_child_tenants(&self.tenant).await?;
+            self.call.context().await_child_tenants(&self.tenant).await?;
         } else {
             self.leave_parents_of_other_form(entry.clone()).await?;
         }

@@ -78,6 +78,8 @@ impl Service {
             // The session of a locked user would otherwise work again once the lock is removed.
             Err(error) if error.details().code == Code::PermissionDenied => {
                 Call::unauthenticated(&self.node, request, wire::field::<Subject>("subject", session.subject)?)?
+                    .split()
+                    .0
             }
             // An invalid credential has ended the session already.
             Err(error) if error.details().code == Code::Unauthenticated => return Ok(()),

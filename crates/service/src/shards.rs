@@ -21,7 +21,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
 use self::listing::describe;
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::cluster::node_id;
 use crate::{Error, Request, Service, error, reason};
 
@@ -188,7 +188,7 @@ impl Service {
     }
 }
 
-impl Call<()> {
+impl CallContext {
     /// Returns all nodes of the cluster, and makes the directory current.
     pub(crate) async fn nodes(&self) -> Result<BTreeMap<NodeId, Peer>, Error> {
         self.node.shards().refresh(self.deadline).await?;

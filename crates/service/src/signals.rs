@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::auth::{AUTHORIZATION, default_caller};
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::identity_providers::{is_outdated, read};
 use crate::scim::{names_beside, restrictions};
 use crate::{Code, Error, Request, Service, error, reason};
@@ -77,7 +77,7 @@ impl Service {
 }
 
 /// Returns a transmitter. A caller without a credential does not learn what else exists.
-async fn find(call: &Call<()>, tenant: &TenantId, id: String, is_anonymous: bool) -> Result<Transmitter, Error> {
+async fn find(call: &CallContext, tenant: &TenantId, id: String, is_anonymous: bool) -> Result<Transmitter, Error> {
     let found = read(call, tenant, move |rows, tenant| {
         let message = || format!("transmitter `{id:.100}` does not exist: create it with `transmitter set`");
         let found = rows.transmitters(tenant)?.into_iter().find(|transmitter| transmitter.id.as_str() == id);
@@ -94,7 +94,7 @@ async fn find(call: &Call<()>, tenant: &TenantId, id: String, is_anonymous: bool
     }
 }
 
-async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &SecurityEvent) -> Result<(), Error> {
+async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: &SecurityEvent) -> Result<(), Error> {
     let Transmitter { id, issuer, modified, .. } = &receiver.transmitter;
     let Some(Actions { reaction, not_before, happened, types }) = receiver.rules.actions(event)? else {
         tracing::debug!(%tenant, transmitter = %id, "no rule applies to a security event");
@@ -121,7 +121,7 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
     };
     let reason = Reason::new(&format!("{:.1000} from transmitter {id}", types.join(", "))).ok();
     for Pending { subject, hash, reaction, fact } in pending {
-        let call = call.with(());
+        let call = call.context();
         if let Some(fact) = fact {
             call.rely_on(&tenant, fact);
         }
@@ -194,7 +194,12 @@ fn pending(
     Ok(pending)
 }
 
-async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: impl Operation) -> Result<(), Error> {
+async fn write(
+    call: &CallContext,
+    tenant: TenantId,
+    reason: Option<Reason>,
+    step: impl Operation,
+) -> Result<(), Error> {
     let actor = call.admission.actor.clone();
     let idempotency_key = Some(call.node.process().new_key());
     let preconditions = Vec::new();

@@ -12,7 +12,7 @@ use portcullis_node::{LatestReader, ListedStore, ROOT_GROUP, StoreError};
 use portcullis_schema::Schema;
 use portcullis_wire::v1;
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::error::Cause;
 use crate::{Error, Transaction, error, tenants};
 
@@ -24,7 +24,7 @@ const TENANTS_PER_STEP: usize = 1_000;
 /// Tuples with their write times, and the position after them if more follow.
 type TuplePage = (Vec<(Tuple, Timestamp)>, Option<Vec<u8>>);
 
-impl<T> Call<T> {
+impl CallContext {
     /// Returns an ID for a new store or model.
     pub fn new_ulid(&self) -> Ulid {
         Ulid::generate(self.now(), self.node.process().secret())

@@ -10,7 +10,7 @@ use crate::authorization::step_texts;
 use crate::explanations::use_stored_names;
 use crate::reports::access::{permissions, shown};
 use crate::reports::in_parts;
-use crate::{Call, Error, Request, Service, Stream, error, grants, reason};
+use crate::{Call, CallContext, Error, Request, Service, Stream, error, grants, reason};
 
 /// The maximum number of entries in a report of held access, which is kept in memory.
 const HELD_MAX: usize = 50_000;
@@ -79,7 +79,7 @@ impl Service {
         let (call, message) = Call::streamed(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
         let subject: Subject = wire::field("subject", &message.subject)?;
-        let caller = call.with(());
+        let caller = call.context();
         let report = async move {
             let found = held(&call, &tenant, subject.clone(), 0..HELD_MAX + 1).await?;
             if found.len() > HELD_MAX {
@@ -117,7 +117,7 @@ fn wire_held(permission: String, access: &HeldAccess) -> v1::HeldAccess {
 }
 
 async fn held(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     subject: Subject,
     range: Range<usize>,

@@ -8,7 +8,7 @@ use portcullis_model::{GrantId, Label, TenantId, limit};
 use portcullis_wire::v1::grant_report::Progress as WireProgress;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::grants::{Derived, delegation};
 use crate::{Error, Request, Service, error, paging, reason};
 
@@ -120,7 +120,7 @@ impl Service {
 }
 
 async fn write(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: TenantId,
     options: Option<&v1::WriteOptions>,
     step: impl Operation<Output = Vec<GrantId>>,

@@ -15,7 +15,7 @@ use portcullis_model::{EventKind, TenantId, limit};
 use portcullis_webhook::Secret;
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::relay::relay;
 use crate::{Error, Request, Service, Stream, error, reason};
 
@@ -98,7 +98,7 @@ impl Service {
     }
 
     /// Validates a webhook as its creation would, and gives it a secret.
-    fn new_webhook_secret(&self, call: &Call<()>, webhook: &mut CreateWebhook) -> Result<v1::WebhookSecret, Error> {
+    fn new_webhook_secret(&self, call: &CallContext, webhook: &mut CreateWebhook) -> Result<v1::WebhookSecret, Error> {
         let CreateWebhook { id, url, events, confirms, sealed_secret } = webhook;
         if *confirms && !events.is_empty() && !events.contains(&EventKind::GrantCreated) {
             let problem = format!("webhook `{id}` confirms grants, so it must subscribe to `grant.created`");
@@ -123,7 +123,7 @@ fn movable(id: &str) -> Result<TenantId, Error> {
 
 /// Executes a command of an import. Also returns whether it added records.
 async fn write(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: TenantId,
     options: &v1::WriteOptions,
     command: impl Operation<Output = Imported>,

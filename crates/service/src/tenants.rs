@@ -8,7 +8,7 @@ use portcullis_node::Node;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, error, paging, reason};
 
 impl Service {
@@ -113,7 +113,7 @@ async fn is_repetition(call: &Call<v1::DeleteTenantRequest>) -> Result<bool, Err
     Ok(call.node.shards().is_recorded(call.admission.actor.caller.clone(), key, halfway).await.unwrap_or(false))
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Requires that no lock in `system` closes a tenant, for a call that changes it by rights over `system`.
     pub(crate) async fn require_unlocked(&self, tenant: &TenantId) -> Result<(), Error> {
         self.require(&[], tenant).await

@@ -17,7 +17,7 @@ use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::grants::Derived;
 use crate::{Error, Request, Service, Stream, error, meter, size};
 
@@ -47,9 +47,9 @@ impl Service {
 
 impl Service {
     /// Starts a watch after `since`, or at the present. Events for which `message` returns `None` are skipped.
-    pub async fn stream_changes<T, M: Send + 'static>(
+    pub async fn stream_changes<M: Send + 'static>(
         &self,
-        call: &Call<T>,
+        call: &CallContext,
         watched: Watched,
         since: Option<Token>,
         message: impl Fn(GroupId, WatchEvent) -> Option<Result<M, Error>> + Send + 'static,

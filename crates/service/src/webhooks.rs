@@ -16,7 +16,7 @@ use portcullis_webhook::Secret;
 use portcullis_webhook::send::SendError;
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, error, paging, reason};
 use post::id;
 
@@ -52,7 +52,7 @@ impl Service {
 
     async fn add_webhook(
         &self,
-        call: &Call<()>,
+        call: &CallContext,
         message: &v1::CreateWebhookRequest,
         format: Format,
     ) -> Result<v1::CreateWebhookResponse, Error> {
@@ -201,7 +201,7 @@ impl Service {
 }
 
 /// Returns the caller's secret, or else a new one together with its text.
-fn given_or_generated<T>(call: &Call<T>, given: &str) -> Result<(Secret, String), Error> {
+fn given_or_generated(call: &CallContext, given: &str) -> Result<(Secret, String), Error> {
     if given.is_empty() {
         let secret = Secret::generate(call.node.process().secret());
         let text = secret.reveal();
@@ -212,7 +212,7 @@ fn given_or_generated<T>(call: &Call<T>, given: &str) -> Result<(Secret, String)
 }
 
 /// Returns a webhook and its delivery state, or a not-found error.
-async fn read_status<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
+async fn read_status(call: &CallContext, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
     let tenant: TenantId = wire::tenant(tenant)?;
     let id: WebhookId = wire::field("id", id)?;
     let source = call.source(None).await?;
@@ -226,6 +226,6 @@ fn to_message(status: &WebhookStatus) -> v1::Webhook {
 }
 
 /// Returns the original cluster id, which exists whenever tenants do.
-pub(crate) fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Error> {
+pub(crate) fn cluster(call: &CallContext) -> Result<ClusterId, Error> {
     call.node.history().original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
 }

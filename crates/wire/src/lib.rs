@@ -17,6 +17,8 @@ pub mod json;
 mod lookup;
 pub mod openfga;
 mod route;
+#[doc(hidden)]
+pub mod rpc;
 mod to_model;
 
 pub use access_review::*;

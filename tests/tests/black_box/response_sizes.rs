@@ -30,13 +30,16 @@ fn every_list_is_bounded_by_bytes() {
         method.input.as_ref().is_some_and(|input| input.get_field_by_name("page_size").is_some())
     };
     let methods = crate::methods::Method::native();
-    let outputs = methods.iter().filter(is_list).filter_map(|method| method.output.as_ref());
-    let unbounded: Vec<&str> = outputs
-        .map(prost_reflect::MessageDescriptor::name)
-        .filter(|name| adapter.contains(&format!("v1::{name};")))
+    // A row names its method in snake case, and ends there unless it names the field that holds the page.
+    let rows = adapter.replace('_', "");
+    let unbounded: Vec<&str> = methods
+        .iter()
+        .filter(is_list)
+        .filter_map(|method| method.name().rsplit('/').next())
+        .filter(|name| rows.contains(&format!(" {};", name.to_lowercase())))
         .collect();
     // The service bounds this one itself, as it does streams.
-    assert_eq!(unbounded, ["ReadRelationshipsResponse"], "add `=> FIELD` to the other rows in native.rs");
+    assert_eq!(unbounded, ["ReadRelationships"], "add `=> FIELD` to the other rows in native.rs");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,8 +3,8 @@
 use portcullis_model::{ObjectKey, TenantId};
 use portcullis_schema::Schema;
 use portcullis_service::{
-    ActiveLookup, Beginning, Call, Contextual, Cursor, CursorKey, Error, Guarded, LookupQuery, Service, Stream, Who,
-    error as native,
+    ActiveLookup, Beginning, Call, CallContext, Contextual, Cursor, CursorKey, Error, Guarded, LookupQuery, Service,
+    Stream, Who, error as native,
 };
 use portcullis_wire::authzed::{self as wire, v1};
 use portcullis_wire::{FieldError, field as parse};
@@ -111,8 +111,8 @@ fn permissionship_of(
     }
 }
 
-async fn begin<T>(
-    call: &Call<T>,
+async fn begin(
+    call: &CallContext,
     key: CursorKey,
     tenant: TenantId,
     sought: LookupQuery,

@@ -2,7 +2,7 @@
 
 use portcullis_model::{RelationName, TenantId, TupleFilter, limit};
 use portcullis_schema::Schema;
-use portcullis_service::{Call, Code, Error, Freshness, ReadStart, Reading, Stream, error as native};
+use portcullis_service::{Call, CallContext, Code, Error, Freshness, ReadStart, Reading, Stream, error as native};
 use portcullis_wire::authzed::{self as wire, v1};
 
 use super::{error, freshness, token};
@@ -54,7 +54,7 @@ pub(super) fn from(
 ///
 /// This node's schema may be older than one acknowledged elsewhere, so a filter is only rejected after a linearizable
 /// read.
-pub(super) async fn check_filter<T>(call: &Call<T>, tenant: &TenantId, filter: &TupleFilter) -> Result<(), Error> {
+pub(super) async fn check_filter(call: &CallContext, tenant: &TenantId, filter: &TupleFilter) -> Result<(), Error> {
     if is_known(call.published_schema(tenant).as_ref(), filter).is_ok() {
         return Ok(());
     }

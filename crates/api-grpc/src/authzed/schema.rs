@@ -4,50 +4,23 @@ use portcullis_machine::Refusal;
 use portcullis_model::TenantId;
 use portcullis_schema::{Edition, Schema, Shared, compile, diff, has_spicedb_layout, print};
 use portcullis_service::error::Cause;
-use portcullis_service::{Call, Code, Error, error as native};
-use portcullis_wire::authzed::server::schema_service_server::SchemaService;
+use portcullis_service::{Call, CallContext, Code, Error, error as native};
 use portcullis_wire::authzed::v1;
-use tonic::Request;
+use portcullis_wire::rpc::SchemaService;
 
-use super::{Front, Reply, error, freshness, reflect, reply, token};
+use super::{Front, error, freshness, reflect, reply, token};
+use crate::router::{Router, add_method};
 
-#[tonic::async_trait]
-impl SchemaService for Front {
-    async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Reply<v1::ReadSchemaResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(read_schema(call, tenant).await)
+pub(super) fn add_to(router: &mut Router<Front>) {
+    macro_rules! methods {
+        ($($method:ident),+) => {$(
+            add_method!(router, SchemaService::$method(), |front, request| {
+                let (call, tenant) = front.admit(request).await?;
+                reply($method(call, tenant).await)
+            });
+        )+};
     }
-
-    async fn write_schema(&self, request: Request<v1::WriteSchemaRequest>) -> Reply<v1::WriteSchemaResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(write_schema(call, tenant).await)
-    }
-
-    async fn reflect_schema(&self, request: Request<v1::ReflectSchemaRequest>) -> Reply<v1::ReflectSchemaResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(reflect_schema(call, tenant).await)
-    }
-
-    async fn computable_permissions(
-        &self,
-        request: Request<v1::ComputablePermissionsRequest>,
-    ) -> Reply<v1::ComputablePermissionsResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(computable_permissions(call, tenant).await)
-    }
-
-    async fn dependent_relations(
-        &self,
-        request: Request<v1::DependentRelationsRequest>,
-    ) -> Reply<v1::DependentRelationsResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(dependent_relations(call, tenant).await)
-    }
-
-    async fn diff_schema(&self, request: Request<v1::DiffSchemaRequest>) -> Reply<v1::DiffSchemaResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(diff_schema(call, tenant).await)
-    }
+    methods!(read_schema, write_schema, reflect_schema, computable_permissions, dependent_relations, diff_schema);
 }
 
 async fn read_schema(call: Call<v1::ReadSchemaRequest>, tenant: TenantId) -> Result<v1::ReadSchemaResponse, Error> {
@@ -132,8 +105,8 @@ async fn diff_schema(call: Call<v1::DiffSchemaRequest>, tenant: TenantId) -> Res
     Ok(v1::DiffSchemaResponse { diffs, read_at })
 }
 
-async fn compiled<T>(
-    call: &Call<T>,
+async fn compiled(
+    call: &CallContext,
     consistency: Option<&v1::Consistency>,
     tenant: &TenantId,
 ) -> Result<(Schema, Option<v1::ZedToken>), Error> {

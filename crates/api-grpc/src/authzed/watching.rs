@@ -10,23 +10,19 @@ use portcullis_service::{
     Call, ChangeKind, Commit, Error, Service, Stream, WatchEvent, WatchFilter, Watched, error as native, size,
 };
 use portcullis_wire::FieldError;
-use portcullis_wire::authzed::server::watch_service_server::WatchService;
 use portcullis_wire::authzed::{self as wire, v1};
-use tonic::Request;
+use portcullis_wire::rpc::WatchService;
 use v1::WatchKind;
 use v1::relationship_update::Operation;
 
-use super::{Front, Reply, reply};
-use crate::convert::Messages;
+use super::{Front, reply};
+use crate::router::{Router, add_method};
 
-#[tonic::async_trait]
-impl WatchService for Front {
-    type WatchStream = Messages<v1::WatchResponse>;
-
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Reply<Self::WatchStream> {
-        let (call, tenant) = self.call(request).await?;
-        reply(watch(&self.service, call, tenant).await)
-    }
+pub(super) fn add_to(router: &mut Router<Front>) {
+    add_method!(router, WatchService::watch(), |front, request| {
+        let (call, tenant) = front.admit(request).await?;
+        reply(watch(&front.service, call, tenant).await)
+    });
 }
 
 async fn watch(

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::Relationship;
 use portcullis_openfga::{Code, Error, field, tuple};
-use portcullis_service::{self as service, Answer, Call, CheckQuery, Decision, Freshness, Guarded, Request, Service};
+use portcullis_service::{
+    self as service, Answer, Call, CallContext, CheckQuery, Decision, Freshness, Guarded, Request, Service,
+};
 use portcullis_wire::openfga::v1::batch_check_single_result::CheckResult;
 use portcullis_wire::openfga::{Struct, v1};
 
@@ -79,7 +81,7 @@ pub(super) async fn many(
         }
     }
     let count = queries.len();
-    let batch = move |call: Call<()>, store| async move {
+    let batch = move |call: CallContext, store| async move {
         call.decide_all((store, queries, Freshness::Linearizable), move |basis, _, answers| {
             for (id, answer) in ids.into_iter().zip(answers) {
                 let one = match answer.as_ref().map_err(|error| basis.error(error)).and_then(is_allowed) {

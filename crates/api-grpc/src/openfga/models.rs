@@ -3,7 +3,7 @@
 use portcullis_machine::command::{WriteModel, WriteSchema};
 use portcullis_model::{TenantId, Ulid, limit};
 use portcullis_openfga::{field, model, token};
-use portcullis_service::{Call, Code, Error, Request, Service};
+use portcullis_service::{Call, CallContext, Code, Error, Request, Service};
 use portcullis_wire::Message;
 use portcullis_wire::openfga::{Name, from_json, to_json, v1};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -79,8 +79,8 @@ pub(super) async fn list(
 }
 
 /// Returns a model as it was written.
-pub(super) async fn definition<T>(
-    call: &Call<T>,
+pub(super) async fn definition(
+    call: &CallContext,
     store: &TenantId,
     id: &Ulid,
 ) -> Result<v1::AuthorizationModel, Failure> {

@@ -1,9 +1,7 @@
 //! The methods with which an approver reads a request, and approves what it has read.
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_wire::v1;
-use portcullis_wire::v1::access_requests_client::AccessRequestsClient;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -15,7 +13,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::get_access_request`].
-        get_approval_status: AccessRequestsClient, GetAccessRequestRequest => GetApprovalStatusResponse, call, tenant
+        get_approval_status: AccessRequests, GetAccessRequestRequest => GetApprovalStatusResponse, call, tenant
     );
     method!(
         /// Lists access requests, each as [`Client::get_approval_status`] returns it.
@@ -23,8 +21,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_approval_statuses: AccessRequestsClient,
-        ListAccessRequestsRequest => ListApprovalStatusesResponse, call, tenant
+        list_approval_statuses: AccessRequests, ListAccessRequestsRequest => ListApprovalStatusesResponse, call, tenant
     );
     method!(
         /// Approves an access request for the permissions that the approver was shown.
@@ -33,7 +30,7 @@ impl Client {
         ///
         /// `PERMISSIONS_CHANGED` if the role has other permissions now, and those of [`Client::review_access_request`]. A
         /// duration that is longer than the request's is invalid.
-        approve_access_request: AccessRequestsClient,
+        approve_access_request: AccessRequests,
         ApproveAccessRequestRequest => ReviewAccessRequestResponse, remove, tenant, key
     );
 }

@@ -1,10 +1,7 @@
 //! The methods for the audit log and for reports.
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_wire::v1;
-use portcullis_wire::v1::audit_client::AuditClient;
-use portcullis_wire::v1::reports_client::ReportsClient;
 
 use super::Messages;
 use crate::client::Client;
@@ -17,7 +14,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_tree_head: AuditClient, GetTreeHeadRequest => GetTreeHeadResponse, call
+        get_tree_head: Audit, GetTreeHeadRequest => GetTreeHeadResponse, call
     );
     method!(
         /// Streams audit log leaves in order, followed by the signed tree head.
@@ -26,7 +23,7 @@ impl Client {
         ///
         /// `TREE_SMALLER` if the requested range ends beyond the size of the log. Also the
         /// [common errors](Error#common-errors).
-        read_leaves: AuditClient, ReadLeavesRequest => stream ReadLeavesResponse
+        read_leaves: Audit, ReadLeavesRequest => stream ReadLeavesResponse
     );
     method!(
         /// Streams the audit records that match a filter. An empty tenant means all, for an auditor of the cluster.
@@ -35,7 +32,7 @@ impl Client {
         ///
         /// `CHANGES_PRUNED` if a change record that the read needs has been pruned. Also the
         /// [common errors](Error#common-errors).
-        read_records: AuditClient, ReadRecordsRequest => stream ReadRecordsResponse
+        read_records: Audit, ReadRecordsRequest => stream ReadRecordsResponse
     );
     method!(
         /// Streams the calls that one node refused for lack of rights. An empty tenant means all, for an auditor of the cluster.
@@ -43,7 +40,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_refused_calls: AuditClient, ListRefusedCallsRequest => stream ListRefusedCallsResponse
+        list_refused_calls: Audit, ListRefusedCallsRequest => stream ListRefusedCallsResponse
     );
     method!(
         /// Returns a proof that a leaf is in the audit log.
@@ -52,7 +49,7 @@ impl Client {
         ///
         /// `LEAF_NOT_FOUND` or `TREE_SMALLER` if the log has not reached the index or the size. Also the
         /// [common errors](Error#common-errors).
-        prove_inclusion: AuditClient, ProveInclusionRequest => ProveInclusionResponse, call
+        prove_inclusion: Audit, ProveInclusionRequest => ProveInclusionResponse, call
     );
     method!(
         /// Returns a proof that the audit log was only appended to between two sizes.
@@ -61,7 +58,7 @@ impl Client {
         ///
         /// `TREE_SMALLER` if the log has not reached a size, and `INVALID_FIELD` if the sizes are in the wrong order.
         /// Also the [common errors](Error#common-errors).
-        prove_consistency: AuditClient, ProveConsistencyRequest => ProveConsistencyResponse, call
+        prove_consistency: Audit, ProveConsistencyRequest => ProveConsistencyResponse, call
     );
     method!(
         /// Lists the keys that have signed audit log heads.
@@ -69,7 +66,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_signing_keys: AuditClient, ListSigningKeysRequest => ListSigningKeysResponse, call
+        list_signing_keys: Audit, ListSigningKeysRequest => ListSigningKeysResponse, call
     );
     method!(
         /// Rotates the key that signs audit log heads. A retry may rotate it twice, which is harmless.
@@ -77,7 +74,7 @@ impl Client {
         /// # Errors
         ///
         /// `TOO_MANY` at the limit of signing keys. Also the [common errors](Error#common-errors).
-        rotate_signing_key: AuditClient, RotateSigningKeyRequest => RotateSigningKeyResponse, write
+        rotate_signing_key: Audit, RotateSigningKeyRequest => RotateSigningKeyResponse, write
     );
     method!(
         /// Erases the next batch of personal data of a subject that has no remaining access.
@@ -86,7 +83,7 @@ impl Client {
         ///
         /// `SUBJECT_IN_USE` while the subject is still in use. The message lists the uses. Also the
         /// [common errors](Error#common-errors).
-        erase_subject: AuditClient, EraseSubjectRequest => EraseSubjectResponse, write
+        erase_subject: Audit, EraseSubjectRequest => EraseSubjectResponse, write
     );
     method!(
         /// Searches some of the leaves for a name that an erasure cannot remove.
@@ -94,7 +91,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_leaves_with_name: AuditClient, ListLeavesWithNameRequest => ListLeavesWithNameResponse, call
+        list_leaves_with_name: Audit, ListLeavesWithNameRequest => ListLeavesWithNameResponse, call
     );
     method!(
         /// Stores the head of another audit log. The call is idempotent.
@@ -104,7 +101,7 @@ impl Client {
         /// `LOG_FORKED` if the head contradicts the last witnessed one, `WITNESSED_HEAD_MOVED` if the proof does not
         /// start there, and `WITNESSED_KEY_MISSING` if that head's signing key is not given. Also the
         /// [common errors](Error#common-errors).
-        witness_head: AuditClient, WitnessHeadRequest => WitnessHeadResponse, write
+        witness_head: Audit, WitnessHeadRequest => WitnessHeadResponse, write
     );
     method!(
         /// Lists the latest witnessed heads of other audit logs.
@@ -112,7 +109,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_witnessed_heads: AuditClient, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse, call
+        list_witnessed_heads: Audit, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse, call
     );
 
     method!(
@@ -121,7 +118,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        report_grants: ReportsClient, ReportGrantsRequest => stream ReportGrantsResponse, tenant
+        report_grants: Reports, ReportGrantsRequest => stream ReportGrantsResponse, tenant
     );
     method!(
         /// Lists unused roles, entitlements or API keys.
@@ -129,7 +126,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        report_unused: ReportsClient, ReportUnusedRequest => stream ReportFindingsResponse, tenant
+        report_unused: Reports, ReportUnusedRequest => stream ReportFindingsResponse, tenant
     );
     method!(
         /// Lists records that refer to something missing.
@@ -137,7 +134,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        report_orphans: ReportsClient, ReportOrphansRequest => stream ReportFindingsResponse, tenant
+        report_orphans: Reports, ReportOrphansRequest => stream ReportFindingsResponse, tenant
     );
     method!(
         /// Lists all permissions of a subject, or all subjects with access to a resource.
@@ -145,7 +142,7 @@ impl Client {
         /// # Errors
         ///
         /// `TYPE_NOT_FOUND` if the schema lacks a requested type. Also the [common errors](Error#common-errors).
-        report_access: ReportsClient, ReportAccessRequest => stream ReportAccessResponse, tenant
+        report_access: Reports, ReportAccessRequest => stream ReportAccessResponse, tenant
     );
     method!(
         /// Lists the current access of a subject, including what locks and deactivations hold back.
@@ -154,7 +151,7 @@ impl Client {
         ///
         /// `TYPE_NOT_FOUND` if the schema lacks the subject's type, and `TOO_MANY` beyond 50,000 entries. Also the
         /// [common errors](Error#common-errors).
-        report_held_access: ReportsClient, ReportHeldAccessRequest => stream ReportHeldAccessResponse, tenant
+        report_held_access: Reports, ReportHeldAccessRequest => stream ReportHeldAccessResponse, tenant
     );
     method!(
         /// Lists who had a permission during a time range, with the grants, requests and approvers behind it.
@@ -162,6 +159,6 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::lookup_past_subjects`], and `TOO_MANY` beyond 50,000 intervals.
-        report_past_access: ReportsClient, LookupPastSubjectsRequest => stream ReportPastAccessResponse, tenant
+        report_past_access: Reports, LookupPastSubjectsRequest => stream ReportPastAccessResponse, tenant
     );
 }

@@ -1,9 +1,7 @@
 //! Checks and lookups with contextual relationships. `with_relationships` turns an ordinary request into one of these.
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_wire::v1;
-use portcullis_wire::v1::contextual_authorization_client::ContextualAuthorizationClient;
 
 use super::Messages;
 use crate::client::Client;
@@ -16,8 +14,7 @@ impl Client {
         /// # Errors
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of [`Client::check`].
-        check_contextual: ContextualAuthorizationClient,
-        CheckContextualRequest => CheckResponse, decide, tenant
+        check_contextual: ContextualAuthorization, CheckContextualRequest => CheckResponse, decide, tenant
     );
     method!(
         /// Like [`Client::batch_check`], with relationships that hold for this call only.
@@ -26,7 +23,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::batch_check`].
-        batch_check_contextual: ContextualAuthorizationClient,
+        batch_check_contextual: ContextualAuthorization,
         BatchCheckContextualRequest => BatchCheckResponse, decide, tenant
     );
     method!(
@@ -36,7 +33,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::lookup_permissions`].
-        lookup_permissions_contextual: ContextualAuthorizationClient,
+        lookup_permissions_contextual: ContextualAuthorization,
         LookupPermissionsContextualRequest => LookupPermissionsResponse, decide, tenant
     );
     method!(
@@ -46,8 +43,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::explain`].
-        explain_contextual: ContextualAuthorizationClient,
-        ExplainContextualRequest => ExplainResponse, decide, tenant
+        explain_contextual: ContextualAuthorization, ExplainContextualRequest => ExplainResponse, decide, tenant
     );
     method!(
         /// Like [`Client::lookup_resources`], with relationships that hold for this call only.
@@ -56,7 +52,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::lookup_resources`].
-        lookup_resources_contextual: ContextualAuthorizationClient,
+        lookup_resources_contextual: ContextualAuthorization,
         LookupResourcesContextualRequest => lookup LookupResourcesResponse
     );
     method!(
@@ -66,7 +62,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::lookup_subjects`].
-        lookup_subjects_contextual: ContextualAuthorizationClient,
+        lookup_subjects_contextual: ContextualAuthorization,
         LookupSubjectsContextualRequest => lookup LookupSubjectsResponse
     );
 }

@@ -1,10 +1,7 @@
 //! Lookups of resources and subjects. One that is interrupted resumes by itself, at any node.
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_wire::v1;
-use portcullis_wire::v1::authorization_client::AuthorizationClient;
-use portcullis_wire::v1::lookups_client::LookupsClient;
 
 use super::Messages;
 use crate::client::Client;
@@ -42,7 +39,7 @@ impl Client {
         /// # Ok(())
         /// # }
         /// ```
-        lookup_resources: AuthorizationClient, LookupResourcesRequest => lookup LookupResourcesResponse
+        lookup_resources: Authorization, LookupResourcesRequest => lookup LookupResourcesResponse
     );
     method!(
         /// Lists the subjects of a type that have a permission on a resource, in order, as they are found.
@@ -51,7 +48,7 @@ impl Client {
         ///
         /// `CURSOR_INVALID` if the page token is malformed or from another lookup, and the
         /// [evaluation errors](Error#evaluation-errors). Also the [common errors](Error#common-errors).
-        lookup_subjects: AuthorizationClient, LookupSubjectsRequest => lookup LookupSubjectsResponse
+        lookup_subjects: Authorization, LookupSubjectsRequest => lookup LookupSubjectsResponse
     );
     method!(
         /// Like [`Client::lookup_resources`], but can be limited to a scope, and can validate its types.
@@ -59,7 +56,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::lookup_resources`]. With `strict`, also `TYPE_NOT_FOUND` and `RELATION_NOT_FOUND`.
-        list_resources: LookupsClient, ListResourcesRequest => lookup LookupResourcesResponse
+        list_resources: Lookups, ListResourcesRequest => lookup LookupResourcesResponse
     );
     method!(
         /// Like [`Client::lookup_subjects`], but can validate its types.
@@ -67,6 +64,6 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::lookup_subjects`]. With `strict`, also `TYPE_NOT_FOUND` and `RELATION_NOT_FOUND`.
-        list_subjects: LookupsClient, ListSubjectsRequest => lookup LookupSubjectsResponse
+        list_subjects: Lookups, ListSubjectsRequest => lookup LookupSubjectsResponse
     );
 }

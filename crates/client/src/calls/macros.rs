@@ -17,10 +17,22 @@ macro_rules! key {
     };
 }
 
-/// Creates a generated client that also accepts the few responses that cannot be split into messages of 4 MiB.
-macro_rules! stub {
-    ($service:ident, $channel:expr) => {
-        $service::new($channel).max_decoding_message_size(portcullis_model::limit::EVENT_BYTES_MAX)
+/// Returns the [`Retry`](crate::rpc::Retry) of a message.
+macro_rules! retry {
+    (call, $message:expr) => {
+        $crate::rpc::Retry::Plain
+    };
+    (decide, $message:expr) => {
+        $crate::rpc::Retry::Decision
+    };
+    (write, $message:expr) => {
+        $crate::rpc::Retry::Write
+    };
+    (remove, $message:expr) => {
+        $crate::rpc::Retry::Removal
+    };
+    (write_or_remove, $message:expr) => {
+        $crate::write::retry_of(&$message)
     };
 }
 
@@ -28,7 +40,7 @@ macro_rules! method {
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident) => {
         $(#[$doc])*
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
-            self.$call(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
+            self.clone().unary(&portcullis_wire::rpc::$service::$name(), message, retry!($call, message))
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident, tenant $(, $key:ident)?) => {
@@ -36,39 +48,35 @@ macro_rules! method {
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
             tenant!(self, message);
             $($key!(message);)?
-            method!(@about self, message, $call, $service, $name)
+            let retry = retry!($call, message);
+            self.about(&message.tenant).unary(&portcullis_wire::rpc::$service::$name(), message, retry)
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident, key) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
             key!(message);
-            self.$call(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
+            self.clone().unary(&portcullis_wire::rpc::$service::$name(), message, retry!($call, message))
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident) => {
         $(#[$doc])*
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
-            self.stream(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
+            self.clone().stream(&portcullis_wire::rpc::$service::$name(), message)
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident, tenant) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
             tenant!(self, message);
-            method!(@about self, message, stream, $service, $name)
+            self.about(&message.tenant).stream(&portcullis_wire::rpc::$service::$name(), message)
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => lookup $response:ident) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
             tenant!(self, message);
-            method!(@about self, message, lookup, $service, $name)
+            Box::pin(self.about(&message.tenant).lookup(portcullis_wire::rpc::$service::$name, message))
         }
     };
-    (@about $client:expr, $message:expr, $call:ident, $service:ident, $name:ident) => {{
-        let client = $client.about(&$message.tenant);
-        let send = |channel: tonic::transport::Channel, request| async move { stub!($service, channel).$name(request).await };
-        async move { client.$call($message, send).await }.boxed()
-    }};
 }

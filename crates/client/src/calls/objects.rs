@@ -1,9 +1,7 @@
 //! The writes that follow one change in an application.
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_wire::v1;
-use portcullis_wire::v1::relationships_client::RelationshipsClient;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -15,7 +13,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::write_relationships`], and `FILTER_TOO_WIDE` if too many would be deleted.
-        replace_subjects: RelationshipsClient, ReplaceSubjectsRequest => ReplaceSubjectsResponse, remove, tenant, key
+        replace_subjects: Relationships, ReplaceSubjectsRequest => ReplaceSubjectsResponse, remove, tenant, key
     );
     method!(
         /// Atomically deletes every relationship, and revokes every grant, that names an object on either side.
@@ -24,6 +22,6 @@ impl Client {
         ///
         /// `FILTER_TOO_WIDE` if there are too many, and `TYPE_NOT_FOUND` if there are none and the schema lacks the type.
         /// Also the [common errors](Error#common-errors).
-        delete_object: RelationshipsClient, DeleteObjectRequest => DeleteObjectResponse, remove, tenant, key
+        delete_object: Relationships, DeleteObjectRequest => DeleteObjectResponse, remove, tenant, key
     );
 }

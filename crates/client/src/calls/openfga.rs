@@ -1,13 +1,13 @@
 //! The methods of OpenFGA's API that copying a store needs.
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_model::Ulid;
-use portcullis_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
 use portcullis_wire::openfga::{ID_HEADER, v1};
+use portcullis_wire::rpc::OpenFGAService;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::rpc::Retry;
 
 /// Calls OpenFGA's API with a client's endpoints, credential and failover.
 ///
@@ -32,14 +32,8 @@ macro_rules! methods {
         ///
         /// OpenFGA's, and the [common errors](Error#common-errors).
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'a, Result<v1::$response, Error>> {
-            let id = self.id.as_ref().and_then(|id| id.as_str().parse::<tonic::metadata::AsciiMetadataValue>().ok());
-            let send = move |channel, mut request: tonic::Request<_>| {
-                if let Some(id) = &id {
-                    request.metadata_mut().insert(ID_HEADER, id.clone());
-                }
-                async move { stub!(OpenFgaServiceClient, channel).$name(request).await }
-            };
-            self.client.call(message, send).boxed()
+            let header = self.id.as_ref().and_then(|id| Some((ID_HEADER, id.as_str().parse().ok()?)));
+            self.client.clone().unary_with(header, &OpenFGAService::$name(), message, Retry::Plain)
         }
     )+};
 }

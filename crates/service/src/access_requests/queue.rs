@@ -6,7 +6,7 @@ use portcullis_wire::{self as wire, v1};
 
 use super::shown::permissions_digest;
 use super::{Page, detailed, page, readable};
-use crate::{Call, Error, Request, Service, error, grants};
+use crate::{Call, CallContext, Error, Request, Service, error, grants};
 
 /// The maximum number of requests that are sorted for one page.
 const SORTED_MAX: usize = 100_000;
@@ -96,7 +96,7 @@ impl Service {
         }
         let id = call.node.reads().renewed_by(&source, &tenant, &found.id)?.unwrap_or(found.id);
         let grant = call.node.reads().grant(&source, &tenant, &id)?.found;
-        Ok(grants::shown(&call.with(()), &source, &tenant, grant.as_slice()).await?.pop())
+        Ok(grants::shown(&call, &source, &tenant, grant.as_slice()).await?.pop())
     }
 
     /// Like [`Service::get_approval_status`], as a value.
@@ -158,9 +158,9 @@ impl Selection {
     }
 
     /// Returns a page in the order of IDs, and the position of the next one.
-    pub(super) fn read<T>(
+    pub(super) fn read(
         &self,
-        call: &Call<T>,
+        call: &CallContext,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,

@@ -10,7 +10,7 @@ use portcullis_wire::{self as wire, v1};
 use sha2::{Digest, Sha256};
 
 use super::{details, missing, review};
-use crate::{Call, Error, Request, Service, error, reason};
+use crate::{Call, CallContext, Error, Request, Service, error, reason};
 
 const DIGEST_BYTES: usize = 16;
 
@@ -47,7 +47,7 @@ impl Service {
 }
 
 async fn review_shown(
-    call: Call<()>,
+    call: CallContext,
     message: &v1::ReviewAccessRequestRequest,
     shown: &str,
 ) -> Result<v1::ReviewAccessRequestResponse, Error> {
@@ -58,7 +58,7 @@ async fn review_shown(
     .await
 }
 
-async fn rely_on_shown(call: &Call<()>, message: &v1::ReviewAccessRequestRequest, shown: &str) -> Result<(), Error> {
+async fn rely_on_shown(call: &CallContext, message: &v1::ReviewAccessRequestRequest, shown: &str) -> Result<(), Error> {
     let tenant = wire::tenant(&message.tenant)?;
     let id: RequestId = wire::field("id", &message.id)?;
     let source = call.source(None).await?;

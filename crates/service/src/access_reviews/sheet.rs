@@ -5,7 +5,7 @@ use portcullis_node::{Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::missing;
-use crate::{Call, Error, Request, Service, grants};
+use crate::{Call, CallContext, Error, Request, Service, grants};
 
 /// The number of grants that are read at a time in the search for one to decide.
 const SEARCH_PAGE: usize = 100;
@@ -50,8 +50,8 @@ impl Service {
 }
 
 /// Returns whether a review has an undecided grant that is not the caller's own.
-pub(super) fn has_work<T>(
-    call: &Call<T>,
+pub(super) fn has_work(
+    call: &CallContext,
     source: &Source,
     tenant: &TenantId,
     id: &AccessReviewId,
@@ -70,13 +70,13 @@ pub(super) fn has_work<T>(
     }
 }
 
-fn is_undecided<T>(call: &Call<T>, item: &ReviewedGrant, grant: &Grant) -> bool {
+fn is_undecided(call: &CallContext, item: &ReviewedGrant, grant: &Grant) -> bool {
     item.decision.is_none()
         && grant.state.is_live()
         && grant.window.end.is_none_or(|end| call.node.wall().latest() < end)
 }
 
-fn own<T>(call: &Call<T>, tenant: &TenantId, grants: &[Grant]) -> Result<Vec<bool>, ViewError> {
+fn own(call: &CallContext, tenant: &TenantId, grants: &[Grant]) -> Result<Vec<bool>, ViewError> {
     match call.person() {
         Some(who) => call.node.reads().own_grants(tenant, (&who, call.admission.groups()), grants),
         None => Ok(vec![false; grants.len()]),

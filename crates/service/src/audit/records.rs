@@ -8,7 +8,7 @@ use portcullis_wire::v1::audit_record::Verification;
 use portcullis_wire::v1::read_records_request::From;
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, Caller};
+use crate::call::{CallContext, Caller};
 use crate::{Error, Request, Service, Stream, error};
 
 /// The maximum size of the JSON, and of the evidence, in one part of a record.
@@ -117,7 +117,7 @@ impl Service {
 
 /// Returns the tenant to read, if it is only one, and the first revision that the caller may see. Only an auditor of
 /// the whole cluster sees deleted tenants of the same name.
-async fn scope(caller: Caller, given: &str, default: &str) -> Result<(Call<()>, Option<TenantId>, Revision), Error> {
+async fn scope(caller: Caller, given: &str, default: &str) -> Result<(CallContext, Option<TenantId>, Revision), Error> {
     let tenant: Option<TenantId> = wire::optional("tenant", given)?;
     if let Some(call) = caller.having(&[Right::Audit], &TenantId::system()).await? {
         if let Some(tenant) = &tenant {

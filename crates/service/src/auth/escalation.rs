@@ -4,7 +4,7 @@ use portcullis_machine::{Precondition, Refusal};
 use portcullis_model::{Object, RoleId, Subject, TenantId, Timestamp};
 use portcullis_node::{Credential, DecideError, Holding, Right, WriteError};
 
-use crate::call::Call;
+use crate::call::CallContext;
 
 #[derive(Clone)]
 pub(crate) struct RequestedGrant {
@@ -15,7 +15,7 @@ pub(crate) struct RequestedGrant {
     pub(crate) end: Timestamp,
 }
 
-impl Call<()> {
+impl CallContext {
     /// Prevents privilege escalation: the caller must hold everything that it grants. Returns the precondition under
     /// which it still does.
     pub(crate) async fn check_escalation(

@@ -7,7 +7,7 @@
 use portcullis_model::{GrantId, TenantId};
 use portcullis_node::{Concern, Right};
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, error};
 
 /// Error reasons that reveal whether something exists.
@@ -26,7 +26,7 @@ const REVEALING_REASONS: [&str; 9] = [
 /// The reason and message that callers without `read` get instead of the details of a lock.
 pub(crate) const LOCKED: (&str, &str) = ("LOCKED", "a lock denies this operation: retry once the lock is lifted");
 
-impl<T> Call<T> {
+impl CallContext {
     /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.
     pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Error> {
         let source = self.source(None).await?;

@@ -6,7 +6,7 @@ use portcullis_model::{Actor, TenantId, Verified};
 use portcullis_node::{Credential, Node, RefusedCall, RightsError};
 use tokio::time::Instant;
 
-use crate::{Error, Request, meter};
+use crate::{Error, Request, RequiresPermissions, meter};
 
 /// The maximum length of a recorded error message, in characters.
 const MESSAGE_CHARS_MAX: usize = 512;
@@ -25,8 +25,8 @@ impl Origin {
         Self { message_type: std::any::type_name::<T>(), source }
     }
 
-    pub(crate) fn with_message<T>(self) -> Self {
-        Self { message_type: std::any::type_name::<T>(), ..self }
+    pub(crate) fn with_message(self, message: &dyn RequiresPermissions) -> Self {
+        Self { message_type: message.type_name(), ..self }
     }
 
     /// Records `error` if it refuses an authenticated caller for lack of rights.

@@ -16,7 +16,7 @@ use crate::{Error, Home, Streamed};
 /// Metadata key for the tenant of an `authzed.api.v1` call.
 pub const TENANT_HEADER: &str = "portcullis-tenant";
 
-pub trait RequiresPermissions: Sync {
+pub trait RequiresPermissions: Send + Sync {
     fn rights(&self) -> &'static [Right];
 
     /// Returns the tenant in which the permissions are required; empty for the default tenant.
@@ -26,9 +26,14 @@ pub trait RequiresPermissions: Sync {
     fn tenant_field(&mut self) -> Option<&mut String>;
 
     fn home(&self) -> Home<'_>;
+
+    /// Returns the Rust name of the message type.
+    fn type_name(&self) -> &'static str {
+        std::any::type_name::<Self>()
+    }
 }
 
-pub(crate) fn needed<T: RequiresPermissions>(message: &T, headers: &HeaderMap) -> Result<RequiredPermissions, Error> {
+pub(crate) fn needed(message: &dyn RequiresPermissions, headers: &HeaderMap) -> Result<RequiredPermissions, Error> {
     let tenant = wire::tenant(&message.over(headers))?;
     Ok(RequiredPermissions { rights: over(message.rights(), &tenant), tenant })
 }

@@ -6,7 +6,7 @@
 use portcullis_model::{Actor, Object, Subject, TenantId};
 use portcullis_node::{Right, RightsError};
 
-use super::{Call, with_leader_hint};
+use super::{Call, CallContext, with_leader_hint};
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::auth::{AS, named};
 use crate::{Error, Request, Service, error};
@@ -14,7 +14,7 @@ use crate::{Error, Request, Service, error};
 /// An authenticated caller, and the subject that it wants to act for.
 pub(crate) struct Caller {
     /// The call of the caller itself.
-    pub(crate) own: Call<()>,
+    pub(crate) own: CallContext,
     on_behalf_of: Option<Object>,
 }
 
@@ -33,9 +33,9 @@ impl Caller {
         Ok((Self { own, on_behalf_of }, message))
     }
 
-    pub(crate) async fn needing(&self, rights: &'static [Right], tenant: &TenantId) -> Result<Call<()>, Error> {
+    pub(crate) async fn needing(&self, rights: &'static [Right], tenant: &TenantId) -> Result<CallContext, Error> {
         self.admit(rights, tenant).await.map_err(|problem| {
-            let Call { node, admission, origin, .. } = &self.own;
+            let CallContext { node, admission, origin, .. } = &self.own;
             let on_behalf_of = self.on_behalf_of.clone().map(Subject::Object);
             let error = error::rights(&problem);
             origin.refused(node, &Actor { on_behalf_of, ..admission.actor.clone() }, Some(tenant), &error);
@@ -44,7 +44,11 @@ impl Caller {
     }
 
     /// Like [`Caller::needing`], but returns `None` and records no refusal if a right is missing.
-    pub(crate) async fn having(&self, rights: &'static [Right], tenant: &TenantId) -> Result<Option<Call<()>>, Error> {
+    pub(crate) async fn having(
+        &self,
+        rights: &'static [Right],
+        tenant: &TenantId,
+    ) -> Result<Option<CallContext>, Error> {
         match self.admit(rights, tenant).await {
             Ok(call) => Ok(Some(call)),
             Err(problem) if problem.is_denial() => Ok(None),
@@ -52,10 +56,10 @@ impl Caller {
         }
     }
 
-    async fn admit(&self, rights: &'static [Right], tenant: &TenantId) -> Result<Call<()>, RightsError> {
-        let Call { node, admission, deadline, .. } = &self.own;
+    async fn admit(&self, rights: &'static [Right], tenant: &TenantId) -> Result<CallContext, RightsError> {
+        let CallContext { node, admission, deadline, .. } = &self.own;
         let admission =
             node.auth().admit_as(admission, self.on_behalf_of.clone(), rights, tenant.clone(), *deadline).await?;
-        Ok(Call { admission, ..self.own.with(()) })
+        Ok(CallContext { admission, ..self.own.clone() })
     }
 }

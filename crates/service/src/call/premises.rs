@@ -11,7 +11,7 @@ use portcullis_model::{Revision, RoleId, Subject, TenantId};
 use portcullis_node::{Admission, Right, RightsError, ViewError, WriteError, WriteRequest, Written};
 use tokio::time::Instant;
 
-use super::Call;
+use super::CallContext;
 use crate::auth::RequestedGrant;
 use crate::{Error, error};
 
@@ -54,7 +54,7 @@ impl Clone for Premises {
     }
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Adds a premise to the writes of this call, and of the copies that are made of it from now on.
     pub(crate) fn assume(&self, premise: Premise) {
         self.premises.lock().push(premise);
@@ -79,7 +79,7 @@ impl<T> Call<T> {
     }
 
     pub(crate) async fn require(&self, rights: &'static [Right], tenant: &TenantId) -> Result<(), Error> {
-        self.assume(Premise::Rights(self.with(()).needing(rights, tenant).await?.admission));
+        self.assume(Premise::Rights(self.clone().needing(rights, tenant).await?.admission));
         Ok(())
     }
 
@@ -98,7 +98,7 @@ impl<T> Call<T> {
     /// Returns whether the caller's credential covers all permissions of `role`. An API key may be restricted to fewer.
     pub(crate) async fn key_covers(&self, role: &RoleId) -> Result<bool, Error> {
         let covers =
-            self.with(()).key_holds(role).await.map_err(|problem| self.record_failure(error::decide(&problem)))?;
+            self.clone().key_holds(role).await.map_err(|problem| self.record_failure(error::decide(&problem)))?;
         if covers {
             self.assume(Premise::KeyCovers(role.clone()));
         }
@@ -126,11 +126,11 @@ impl<T> Call<T> {
     /// Runs a handler that reads and then writes, and runs it again for as long as what it read changes before its write.
     pub(crate) async fn replanning<R, F: Future<Output = Result<R, Error>>>(
         &self,
-        handle: impl Fn(Call<()>) -> F,
+        handle: impl Fn(CallContext) -> F,
     ) -> Result<R, Error> {
-        let mut call = self.with(());
+        let mut call = self.clone();
         loop {
-            match handle(call.with(())).await {
+            match handle(call.context()).await {
                 Err(error) if error::is_contended(&error) && Instant::now() < self.deadline => {}
                 done => return done,
             }
@@ -141,7 +141,7 @@ impl<T> Call<T> {
 
     /// Returns what a write would answer now, and changes nothing.
     pub(crate) async fn dry_run(&self, write_request: WriteRequest) -> Result<Outcome, Error> {
-        self.with(()).preconditions().await.map_err(|problem| self.record_failure(error::write(&problem)))?;
+        self.clone().preconditions().await.map_err(|problem| self.record_failure(error::write(&problem)))?;
         let decided = self.node.writes().dry_run(write_request, self.deadline).await;
         decided.map_err(|problem| self.record_failure(error::view(&problem)))?.map_err(|refusal| {
             error::refused(&refusal).with(|details| details.cause = Some(error::Cause::Refused(refusal)))
@@ -150,7 +150,7 @@ impl<T> Call<T> {
 }
 
 /// Methods that do not depend on the message type, so that they are compiled only once.
-impl Call<()> {
+impl CallContext {
     /// Executes a write if all premises hold when it is applied. While one may have changed, tests them again and retries.
     pub(super) async fn write_on_premises(mut self, write_request: WriteRequest) -> Result<Written, WriteError> {
         let gives = self.premises.lock().iter().any(|premise| matches!(premise, Premise::Gives(_)));

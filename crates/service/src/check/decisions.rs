@@ -7,9 +7,9 @@ use portcullis_decisions::{Answer as Decision, Decided};
 use portcullis_model::TenantId;
 use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Served};
 
-use crate::call::Call;
+use crate::call::CallContext;
 
-impl<T> Call<T> {
+impl CallContext {
     pub(super) fn record(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
         if !self.decisions.is_on() {
             return;

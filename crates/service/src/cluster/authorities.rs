@@ -6,7 +6,7 @@ use portcullis_pki::authority;
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, CallContext, position};
 use crate::{Error, error, reason};
 
 /// Keeps the chain that nodes present well within the size of a TLS handshake message.
@@ -93,6 +93,6 @@ pub(crate) fn wire(authority: &Authority) -> v1::Authority {
 }
 
 /// Reads the cluster's latest trust state: its certificate authorities and join tokens.
-pub(crate) async fn trust<T>(call: &Call<T>) -> Result<Trust, Error> {
+pub(crate) async fn trust(call: &CallContext) -> Result<Trust, Error> {
     call.node.admin().trust(call.deadline).await.map_err(|error| call.record_failure(error::view(&error)))
 }

@@ -24,7 +24,7 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
     // Omitted fields keep their values, so those must be current.
     call.node.prove_fresh(call.deadline).await.map_err(|problem| call.record_failure(error::view(&problem)))?;
     let unknown = || error::administer(&AdministerError::Refused(MembershipError::NotMember(id).to_string()));
-    let mut others = call.with(()).nodes().await?;
+    let mut others = call.context().nodes().await?;
     let old = others.remove(&id).ok_or_else(unknown)?;
     for (field, address) in [("peer", &peer), ("client", &client)] {
         let Some(address) = address else { continue };

@@ -8,7 +8,7 @@ use portcullis_model::{Grant, GrantFilter, GrantId, KeyId, Subject, TenantId, li
 use portcullis_node::{Node, Source, ViewError};
 
 use crate::Error;
-use crate::call::Call;
+use crate::call::CallContext;
 
 /// How many of a key's last secrets a revocation names even if they have ended, so that its retry is the same request.
 const NAMED_MAX: usize = 100;
@@ -26,12 +26,12 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    pub(super) async fn read(call: &Call<()>, id: KeyId) -> Result<Option<Self>, Error> {
+    pub(super) async fn read(call: &CallContext, id: KeyId) -> Result<Option<Self>, Error> {
         Ok(Self::at(&call.node, call.source(None).await?, id)?)
     }
 
     /// Makes the call's write depend on there being no further secret.
-    pub(super) fn rely_on_no_rotation(&self, call: &Call<()>) {
+    pub(super) fn rely_on_no_rotation(&self, call: &CallContext) {
         call.rely_on(&TenantId::system(), Fact::Grant(grant_id(self.id, self.next), None));
     }
 

@@ -3,7 +3,7 @@
 use portcullis_model::{EntitlementId, TenantId, limit};
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, error, size};
 
 /// Maximum size of an entitlement, in bytes.
@@ -28,7 +28,7 @@ pub(super) fn check(given: Option<&v1::Entitlement>) -> Result<(), Error> {
 /// An edit may revoke grants, so it never waits for this node to catch up, and proceeds if the entitlement cannot be
 /// read. [`fit`] covers an entitlement that grows regardless.
 pub(super) async fn check_edit(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     id: &EntitlementId,
     edit: &v1::EditEntitlementRequest,

@@ -7,7 +7,7 @@ use portcullis_node::{Right, Source};
 use portcullis_wire::v1;
 
 use crate::Error;
-use crate::call::Call;
+use crate::call::CallContext;
 
 /// The number of reviewers and groups that are examined for one entitlement. Beyond it, there is no warning.
 const EXAMINED_MAX: usize = 500;
@@ -78,7 +78,7 @@ fn settings(policy: &Policy) -> Vec<(&'static str, String)> {
 
 /// Warns about each approval rule that has fewer subjects who can review than it needs approvals.
 pub(super) async fn unreachable_rules(
-    call: &Call<()>,
+    call: &CallContext,
     source: &Source,
     tenant: &TenantId,
     policy: &Policy,
@@ -103,7 +103,7 @@ pub(super) async fn unreachable_rules(
 
 /// Returns how many of a rule's approvers can review, if they are certainly too few. Groups are resolved as for reviews.
 async fn shortage(
-    call: &Call<()>,
+    call: &CallContext,
     source: &Source,
     tenant: &TenantId,
     rule: &Alternative,

@@ -9,7 +9,7 @@ use portcullis_wire::v1;
 
 use crate::auth::AS;
 use crate::auth::required_permissions::RequiresPermissions;
-use crate::call::{Call, Caller, deadline};
+use crate::call::{Call, CallContext, Caller, deadline};
 use crate::{Error, Request, Service};
 
 /// The rights over a tenant with which a caller reads the rights granted over it.
@@ -61,7 +61,7 @@ pub(crate) async fn admit<T: RequiresPermissions + Clone>(
     service: &Service,
     request: Request<T>,
     about: About,
-) -> Result<(Call<()>, T), Error> {
+) -> Result<(CallContext, T), Error> {
     if service.callers.are_authenticated() && request.headers.contains_key(AS) {
         let (mut caller, mut message) = Caller::new(service, request.clone()).await?;
         caller.own.deadline = deadline(&request);
@@ -81,10 +81,10 @@ pub(crate) async fn admit<T: RequiresPermissions + Clone>(
 }
 
 pub(super) async fn may_list(
-    call: Call<()>,
+    call: CallContext,
     tenant: &TenantId,
     (subject, scope): (Option<Subject>, Option<Object>),
-) -> Result<(Call<()>, Reader), Error> {
+) -> Result<(CallContext, Reader), Error> {
     if !call.has(&[Right::Read], tenant).await? {
         if let Some(over) = scope.and_then(|scope| managed(tenant, &scope))
             && call.has(MANAGES_RIGHTS, &over).await?
@@ -101,12 +101,12 @@ pub(super) async fn may_list(
     Ok((call.needing(&[Right::Read], tenant).await?, Reader::Tenant))
 }
 
-pub(crate) async fn may_get(call: Call<()>, tenant: &TenantId, id: &str) -> Result<(Call<()>, Reader), Error> {
+pub(crate) async fn may_get(call: CallContext, tenant: &TenantId, id: &str) -> Result<(CallContext, Reader), Error> {
     if !call.has(&[Right::Read], tenant).await?
         && let (Some(grant), revision) = find(&call, tenant, id).await?
     {
         let about = (Some(grant.subject.clone()), Some(grant.scope.clone()));
-        let (delegated, reader) = may_list(call.with(()), tenant, about).await?;
+        let (delegated, reader) = may_list(call.context(), tenant, about).await?;
         if reader.sees(&grant, revision) {
             return Ok((delegated, reader));
         }
@@ -115,7 +115,7 @@ pub(crate) async fn may_get(call: Call<()>, tenant: &TenantId, id: &str) -> Resu
 }
 
 /// Authorizes revoking grants by id. The scope of a grant never changes, and its id is never reused.
-pub(super) async fn may_revoke(call: Call<()>, tenant: &TenantId, ids: &[String]) -> Result<Call<()>, Error> {
+pub(super) async fn may_revoke(call: CallContext, tenant: &TenantId, ids: &[String]) -> Result<CallContext, Error> {
     let mut over = None;
     if *tenant == TenantId::system() && ids.len() <= limit::UPDATES_MAX && !call.has(&[Right::Revoke], tenant).await? {
         for id in ids {
@@ -135,7 +135,7 @@ pub(super) async fn may_revoke(call: Call<()>, tenant: &TenantId, ids: &[String]
 
 /// Authorizes a revocation by filter in `tenant`. A caller that was admitted for the tenant in the filter's scope must
 /// administer it, or a `granter` could remove the tenant's administrators.
-pub(super) async fn may_revoke_by_filter(call: Call<()>, tenant: &TenantId) -> Result<Call<()>, Error> {
+pub(super) async fn may_revoke_by_filter(call: CallContext, tenant: &TenantId) -> Result<CallContext, Error> {
     match call.admission.tenant().filter(|over| *over != tenant).cloned() {
         Some(_) if call.has(&[Right::Revoke], tenant).await? => call.needing(&[Right::Revoke], tenant).await,
         Some(over) => call.needing(REVOKES_RIGHTS, &over).await,
@@ -144,7 +144,7 @@ pub(super) async fn may_revoke_by_filter(call: Call<()>, tenant: &TenantId) -> R
 }
 
 /// Returns a grant, and the revision that was read.
-async fn find(call: &Call<()>, tenant: &TenantId, id: &str) -> Result<(Option<Grant>, Revision), Error> {
+async fn find(call: &CallContext, tenant: &TenantId, id: &str) -> Result<(Option<Grant>, Revision), Error> {
     let source = call.source(None).await?;
     let Ok(id) = id.parse::<GrantId>() else { return Ok((None, source.revision())) };
     Ok((call.node.reads().grant(&source, tenant, &id)?.found, source.revision()))

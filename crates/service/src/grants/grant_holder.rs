@@ -9,7 +9,7 @@ use portcullis_wire::{self as wire, v1};
 
 use super::{Derived, readable};
 use crate::access_requests::{detailed, state_only};
-use crate::call::{Call, position};
+use crate::call::{CallContext, position};
 use crate::{Error, reason};
 
 pub(crate) enum Change {
@@ -32,8 +32,8 @@ impl Changed {
 }
 
 /// Extends or ends a grant. The caller must be its holder, or be permitted to grant or revoke for others.
-pub(crate) async fn change<T: Sync>(
-    call: &Call<T>,
+pub(crate) async fn change(
+    call: &CallContext,
     tenant: &str,
     id: &str,
     options: Option<&v1::WriteOptions>,
@@ -54,8 +54,8 @@ pub(crate) async fn change<T: Sync>(
 }
 
 /// Returns the command, and whether the caller acts by its rights.
-async fn step<T>(
-    call: &Call<T>,
+async fn step(
+    call: &CallContext,
     tenant: &TenantId,
     grant: GrantId,
     how: Change,
@@ -88,8 +88,8 @@ async fn step<T>(
 }
 
 /// Returns the grant that a write changed, with its constraints.
-async fn changed<T>(
-    call: &Call<T>,
+async fn changed(
+    call: &CallContext,
     tenant: &TenantId,
     id: &GrantId,
     written: Written<GrantOrRequest>,

@@ -7,7 +7,7 @@ use portcullis_model::TenantId;
 use portcullis_node::{Beginning, CheckError, Found, Freshness, LookupQuery};
 
 use super::ActiveLookup;
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, Guarded, Service, error, reason};
 
 /// How often a whole list is narrowed again because a deletion overtook it.
@@ -15,9 +15,9 @@ const ATTEMPTS_MAX: usize = 32;
 
 impl Service {
     /// Starts a linearizable lookup that fails at a conditional result.
-    pub async fn definite_lookup<T>(
+    pub async fn definite_lookup(
         &self,
-        call: &Call<T>,
+        call: &CallContext,
         tenant: TenantId,
         sought: LookupQuery,
     ) -> Result<ActiveLookup, Error> {

@@ -31,7 +31,7 @@ impl ActiveLookup {
     where
         F: Fn(&Self, &Found) -> Option<T> + Send + 'static,
     {
-        let caller = self.call.with(());
+        let caller = self.call.context();
         let next = async |mut each: Box<Each<F>>| {
             let Each { lookup, batch, message } = &mut *each;
             // The futures of the rare paths are boxed so that they do not enlarge that of every result.

@@ -11,7 +11,7 @@ use portcullis_wire::{self as wire, v1};
 
 use super::lookback::{intervals, past_subject};
 use crate::reports::in_parts;
-use crate::{Call, Error, Request, Service, Stream, reason};
+use crate::{Call, CallContext, Error, Request, Service, Stream, reason};
 
 /// The maximum number of intervals in one answer, which is held in memory.
 const INTERVALS_MAX: usize = 50_000;
@@ -47,7 +47,7 @@ impl Service {
     ) -> Result<Stream<v1::ReportPastAccessResponse>, Error> {
         let call = Call::streamed(self, request).await?;
         let batches = intervals(&call).await?;
-        let caller = call.with(());
+        let caller = call.context();
         let found = async move { Ok(past_access(&call, batches).await?.into_iter().map(Into::into).collect()) };
         Ok(in_parts(&caller, found, |access| v1::ReportPastAccessResponse { access }))
     }
@@ -115,8 +115,8 @@ impl GrantSource {
     }
 }
 
-fn grant_source<T>(
-    call: &Call<T>,
+fn grant_source(
+    call: &CallContext,
     source: &Source,
     tenant: &TenantId,
     id: &GrantId,

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::auth::required_permissions;
-use crate::call::{Call, Caller, freshness, position};
+use crate::call::{Call, CallContext, Caller, freshness, position};
 use crate::relationships::reading::{ReadStart, Reading};
 use crate::{Error, Stream, error};
 
@@ -69,7 +69,7 @@ impl Import {
     /// Executes the writes concurrently and yields each result.
     fn execute<S>(
         self,
-        call: Call<()>,
+        call: CallContext,
         writes: S,
     ) -> impl futures::Stream<Item = Result<(usize, Written<Counts>), Error>> + Send
     where
@@ -80,11 +80,11 @@ impl Import {
         let progressed_at = Arc::new(Mutex::new(Instant::now()));
         let written = written.map_ok(move |(updates, sequence)| {
             let import = self.clone();
-            let call = call.with(());
+            let call = call.context();
             let progressed_at = Arc::clone(&progressed_at);
             async move {
                 let count = updates.len();
-                let written = import.one(call.with(()), updates, sequence, &progressed_at).await;
+                let written = import.one(call.context(), updates, sequence, &progressed_at).await;
                 Ok((count, written.map_err(|problem| call.record_failure(error::write(&problem)))?))
             }
         });
@@ -94,7 +94,7 @@ impl Import {
     /// Retries a write while the cluster is busy or electing, as long as the import as a whole makes progress.
     async fn one(
         self,
-        mut call: Call<()>,
+        mut call: CallContext,
         updates: Vec<Update>,
         sequence: u64,
         progressed_at: &Mutex<Instant>,
@@ -138,7 +138,7 @@ impl Import {
     }
 }
 
-impl Call<()> {
+impl CallContext {
     /// Applies a stream of updates in atomic writes, and yields the number of updates in each completed write.
     pub fn import(self, tenant: TenantId, updates: Stream<Vec<Update>>, deadline: Instant) -> Stream<usize> {
         let metadata = Context::default();
@@ -217,7 +217,7 @@ pub(crate) async fn load(
 
 /// Checks tuples against the current schema. The message before an error counts the valid tuples, which locates the invalid one.
 async fn validate(
-    call: Call<()>,
+    call: CallContext,
     tenant: TenantId,
     batches: Stream<Vec<Tuple>>,
 ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {

@@ -6,7 +6,7 @@ use portcullis_node::Freshness;
 use portcullis_node::facets::Reads;
 use portcullis_wire::{page, page_token};
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, Stream, error, paging};
 
 pub enum ReadStart {
@@ -48,7 +48,7 @@ impl Cursors {
 }
 
 pub struct Reading {
-    call: Call<()>,
+    call: CallContext,
     tenant: TenantId,
     filter: TupleFilter,
     cursors: Cursors,
@@ -61,8 +61,8 @@ pub struct Reading {
 
 impl Reading {
     /// Starts a read of at most `max` relationships, in pages of `page_size`. Its cursors name `list`.
-    pub async fn begin<T>(
-        call: &Call<T>,
+    pub async fn begin(
+        call: &CallContext,
         list: &str,
         tenant: TenantId,
         filter: TupleFilter,
@@ -78,19 +78,19 @@ impl Reading {
         let source = call.node.reads().source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.record_failure(error::view(&problem)))?, &tenant).await?;
         let cursors = Cursors { token, list: paging::names_lists(call).then(|| list_name(list, &tenant, &filter)) };
-        Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: max, page_size, is_done: false })
+        Ok(Self { call: call.context(), tenant, filter, cursors, after, left: max, page_size, is_done: false })
     }
 
     /// Streams one message per page. No page is empty.
     pub fn pages<M: Send + 'static>(self, message: impl Fn(&Cursors, &[Tuple]) -> M + Send + 'static) -> Stream<M> {
-        let caller = self.call.with(());
+        let caller = self.call.context();
         let cursors = self.cursors.clone();
         caller.while_admitted(self.tuples().map_ok(move |page| message(&cursors, &page)).boxed())
     }
 
     /// Streams one message per relationship.
     pub fn each<M: Send + 'static>(self, message: impl Fn(&Cursors, &Tuple) -> M + Send + 'static) -> Stream<M> {
-        let caller = self.call.with(());
+        let caller = self.call.context();
         let cursors = self.cursors.clone();
         let tuples = self.tuples().map_ok(|page| stream::iter(page).map(Ok::<_, Error>)).try_flatten();
         caller.while_admitted(tuples.map_ok(move |tuple| message(&cursors, &tuple)).boxed())

@@ -9,10 +9,10 @@ use portcullis_model::{RelationName, TenantId, TupleFilter};
 use portcullis_node::{Freshness, WriteError};
 use portcullis_schema::Schema;
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, error};
 
-impl<T> Call<T> {
+impl CallContext {
     /// Refuses updates that delete a relationship which the schema does not allow.
     pub(crate) async fn check_deletions(&self, tenant: &TenantId, updates: &[Update]) -> Result<(), Error> {
         let deleted = || updates.iter().filter(|update| matches!(update, Update::Delete(_))).map(Update::relationship);

@@ -9,7 +9,7 @@ use portcullis_wire::v1::consistency::Mode;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
-use crate::call::{Call, freshness};
+use crate::call::{Call, CallContext, freshness};
 use crate::{Error, Freshness, Request, RequiresPermissions, Service, error};
 
 const PIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ pub(super) struct TenantSnapshot {
     pub(super) tenant: TenantId,
     pub(super) when: v1::Consistency,
     caller: Request<()>,
-    pub(super) call: Call<()>,
+    pub(super) call: CallContext,
 }
 
 /// Collects a list field from all pages of a method.
@@ -53,7 +53,7 @@ impl TenantSnapshot {
         let (call, mut message) = Call::streamed(service, request).await?.split();
         let tenant = wire::tenant(message.tenant_field().map_or("", |tenant| tenant.as_str()))?;
         // The client waits for the response to begin, so it should hear why a revision is not available before it gives up.
-        let mut pinning = call.with(());
+        let mut pinning = call.context();
         pinning.deadline = call.deadline.min(Instant::now() + PIN_TIMEOUT);
         let when = match (freshness(consistency.as_ref())?, consistency) {
             (Freshness::Exactly(_) | Freshness::ExactlyAt(_), Some(when)) => when,

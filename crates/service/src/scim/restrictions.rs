@@ -16,14 +16,14 @@ use portcullis_node::{Freshness, LatestReader, WriteError};
 use tokio::time::Instant;
 
 use super::aliases::{names_beside, own_names_beside, user_named};
-use crate::call::{Call, Premise};
+use crate::call::{CallContext, Premise};
 use crate::{Error, error, identity_providers};
 
 /// The number of characters of a lock's ID with which the IDs of its copies begin.
 const STEM_CHARS_MAX: usize = 90;
 
 /// Makes the call's writes depend on the right to restrict a target under all its names.
-pub(crate) async fn assume_right(call: &Call<()>, tenant: &TenantId, target: &Subject) -> Result<(), Error> {
+pub(crate) async fn assume_right(call: &CallContext, tenant: &TenantId, target: &Subject) -> Result<(), Error> {
     call.assume(Premise::Restricts(tenant.clone(), target.clone()));
     let Subject::Object(subject) = target.clone() else { return Ok(()) };
     for name in read_local(call, tenant, move |rows, tenant| names_beside(rows, tenant, &subject)).await? {
@@ -33,7 +33,7 @@ pub(crate) async fn assume_right(call: &Call<()>, tenant: &TenantId, target: &Su
 }
 
 /// Gives the other names of a user the restrictions of `subject`.
-pub(crate) async fn copy(call: &Call<()>, tenant: &TenantId, subject: &Object) -> Result<(), Error> {
+pub(crate) async fn copy(call: &CallContext, tenant: &TenantId, subject: &Object) -> Result<(), Error> {
     let mut done = Vec::new();
     // A rename copies from the user's object, which may have got its own copy only afterwards.
     loop {
@@ -51,7 +51,7 @@ pub(crate) async fn copy(call: &Call<()>, tenant: &TenantId, subject: &Object) -
 }
 
 /// Removes the copies of a lock that has been removed.
-pub(crate) async fn unlock_copies(call: &Call<()>, tenant: &TenantId, id: &LockId) -> Result<(), Error> {
+pub(crate) async fn unlock_copies(call: &CallContext, tenant: &TenantId, id: &LockId) -> Result<(), Error> {
     let removed = format!("{:.STEM_CHARS_MAX$}", id.as_str());
     let copies = read(call, tenant, move |rows, tenant| {
         let mut locks = rows.locks(tenant, None, usize::MAX)?.items;
@@ -63,7 +63,7 @@ pub(crate) async fn unlock_copies(call: &Call<()>, tenant: &TenantId, id: &LockI
 }
 
 /// Lifts the copied deactivations of an active user, once none of its names has an original.
-pub(crate) async fn reactivate_copies(call: &Call<()>, tenant: &TenantId, subject: Object) -> Result<(), Error> {
+pub(crate) async fn reactivate_copies(call: &CallContext, tenant: &TenantId, subject: Object) -> Result<(), Error> {
     let plan = read(call, tenant, move |rows, tenant| {
         let Some(user) = user_named(rows, tenant, &subject)? else { return Ok(None) };
         let locks = rows.locks(tenant, None, usize::MAX)?.items;
@@ -85,8 +85,8 @@ pub(crate) async fn reactivate_copies(call: &Call<()>, tenant: &TenantId, subjec
 }
 
 /// Lifts copies for as long as a fact holds. A new restriction relies on the copies that it finds, so it must stop this.
-async fn lift(call: &Call<()>, tenant: &TenantId, fact: Fact, lifts: Vec<impl Operation>) -> Result<(), Error> {
-    let call = call.with(());
+async fn lift(call: &CallContext, tenant: &TenantId, fact: Fact, lifts: Vec<impl Operation>) -> Result<(), Error> {
+    let call = call.context();
     call.rely_on(tenant, fact);
     for command in lifts {
         match write(&call, tenant, None, command).await {
@@ -108,7 +108,7 @@ pub(crate) fn may_have_copies<T>(written: &Result<T, Error>) -> bool {
 }
 
 /// Like [`copy`] from a user's object, and from each of its other names that was restricted before it became the user's.
-pub(super) async fn copy_after_rename(call: &Call<()>, tenant: &TenantId, user: Object) -> Result<(), Error> {
+pub(super) async fn copy_after_rename(call: &CallContext, tenant: &TenantId, user: Object) -> Result<(), Error> {
     let sources = read(call, tenant, move |rows, tenant| {
         let locks = rows.locks(tenant, None, usize::MAX)?.items;
         let mut sources = vec![user.clone()];
@@ -129,14 +129,19 @@ pub(super) async fn copy_after_rename(call: &Call<()>, tenant: &TenantId, user: 
 
 /// Returns the names that are offboarded with `subject`.
 pub(crate) async fn offboarded_with(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     subject: Object,
 ) -> Result<BTreeSet<Object>, Error> {
     read(call, tenant, move |rows, tenant| own_names_beside(rows, tenant, &subject)).await
 }
 
-pub(super) async fn deactivate(call: &Call<()>, tenant: &TenantId, subject: Object, owner: Owner) -> Result<(), Error> {
+pub(super) async fn deactivate(
+    call: &CallContext,
+    tenant: &TenantId,
+    subject: Object,
+    owner: Owner,
+) -> Result<(), Error> {
     write(call, tenant, owner.reason(), DeactivateAlias { subject, owner }).await
 }
 
@@ -183,7 +188,7 @@ fn is_copy(lock: &Lock) -> bool {
     Owner::by_reason(lock.reason.as_ref()) == Owner::Copy && lock.id.as_str().rsplit('.').next().is_some_and(is_random)
 }
 
-async fn write_copy(call: &Call<()>, tenant: &TenantId, name: &Object, lock: Option<&Lock>) -> Result<(), Error> {
+async fn write_copy(call: &CallContext, tenant: &TenantId, name: &Object, lock: Option<&Lock>) -> Result<(), Error> {
     if let (Some(lock), Ok(target)) = (lock, LockTarget::try_from(Subject::Object(name.clone()))) {
         let id = LockId::new(&format!("{}.{}", stem(lock), call.node.process().new_key())).ok();
         let generates_id = id.is_none();
@@ -199,7 +204,7 @@ async fn write_copy(call: &Call<()>, tenant: &TenantId, name: &Object, lock: Opt
 }
 
 async fn write(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     reason: Option<Reason>,
     command: impl Operation,
@@ -219,7 +224,7 @@ async fn write(
 
 /// Reads the latest rows. That waits for pending writes, so it is skipped in a tenant that does not use SCIM.
 async fn read<T: Default + Send + 'static>(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     find: impl FnOnce(&LatestReader, &TenantId) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
@@ -231,7 +236,7 @@ async fn read<T: Default + Send + 'static>(
 
 /// Reads this node's rows without waiting, if the cluster has aliases.
 async fn read_local<T: Default + Send + 'static>(
-    call: &Call<()>,
+    call: &CallContext,
     tenant: &TenantId,
     find: impl FnOnce(&LatestReader, &TenantId) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
@@ -245,8 +250,8 @@ async fn read_local<T: Default + Send + 'static>(
 }
 
 /// Returns the call with time for one more step, because a user may have many names.
-fn renewed(call: &Call<()>) -> Call<()> {
-    let mut call = call.with(());
+fn renewed(call: &CallContext) -> CallContext {
+    let mut call = call.context();
     call.deadline = call.deadline.max(Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS));
     call
 }

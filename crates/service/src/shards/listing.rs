@@ -7,7 +7,7 @@ use portcullis_model::{GroupId, TenantId};
 use portcullis_node::{Directory, Freshness, Node, ROOT_GROUP, ShardHealth};
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::{Error, Request, Service, error};
 
 /// The most tenants that one call locates.
@@ -76,7 +76,7 @@ impl Service {
     }
 }
 
-impl Call<()> {
+impl CallContext {
     async fn add_health(&self, shard: &mut v1::Shard) {
         // The list must be sent in time, however many shards are down.
         let now = tokio::time::Instant::now();

@@ -6,7 +6,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
 use super::with_reason;
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::{Error, Request, Service, error, reason};
 
 impl Service {
@@ -59,7 +59,7 @@ impl Service {
     }
 }
 
-impl Call<()> {
+impl CallContext {
     async fn last_move(&self, tenant: &TenantId) -> Result<Option<ListedMove>, Error> {
         self.node.shards().refresh(self.deadline).await?;
         Ok(self.node.shards().listed_move(tenant)?)

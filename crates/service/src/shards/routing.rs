@@ -77,9 +77,9 @@ impl Service {
     }
 
     /// Continues only at a replica of the message's shard.
-    pub(crate) async fn route_message<T: RequiresPermissions>(
+    pub(crate) async fn route_message(
         &self,
-        message: &mut T,
+        message: &mut dyn RequiresPermissions,
         headers: &HeaderMap,
         deadline: Instant,
     ) -> Result<Routed, Error> {

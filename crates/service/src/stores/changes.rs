@@ -4,7 +4,7 @@ use portcullis_model::{GroupId, Revision, TenantId, Timestamp, TypeName};
 use portcullis_node::{TupleChange, ViewError};
 use tokio::time::Instant;
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, error};
 
 /// How many revisions are read before other calls get a turn.
@@ -36,7 +36,7 @@ pub struct TimedChange {
     pub position: ChangePosition,
 }
 
-impl<T> Call<T> {
+impl CallContext {
     /// Returns the next changes, or `None` if the position is not one of this store's. After a move or a restore it may no longer be,
     /// and continuing would miss deletions.
     pub async fn tuple_changes(

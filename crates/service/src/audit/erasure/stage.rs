@@ -7,7 +7,7 @@ use portcullis_machine::shard::{Phase, Refusal};
 use portcullis_model::{GroupId, Revision};
 use portcullis_node::{Directory, ROOT_GROUP};
 
-use crate::call::Call;
+use crate::call::CallContext;
 use crate::{Error, error};
 
 /// Begins the cursor of a cluster with shards. That of one replica begins with the version of its encoding.
@@ -32,7 +32,7 @@ impl Stage {
         Some((Some(Self { shard: GroupId(u32::from_be_bytes(*shard)), erases: erases == 1, last_move }), within))
     }
 
-    pub(super) async fn first<T>(root: &Call<T>) -> Result<Self, Error> {
+    pub(super) async fn first(root: &CallContext) -> Result<Self, Error> {
         root.node.shards().refresh(root.deadline).await?;
         Self::beginning(&root.node.process().directory())
     }
@@ -49,7 +49,7 @@ impl Stage {
         [MARK, &[u8::from(self.erases)], &self.shard.0.to_be_bytes(), &self.last_move.0.to_be_bytes(), within].concat()
     }
 
-    pub(super) async fn next<T>(self, call: &Call<T>) -> Result<Option<Self>, Error> {
+    pub(super) async fn next(self, call: &CallContext) -> Result<Option<Self>, Error> {
         // A stale directory would skip a new shard.
         call.node.shards().refresh(call.deadline).await?;
         let directory = call.node.process().directory();
