@@ -22,6 +22,7 @@ mod read_paths;
 mod revocations;
 mod shard;
 mod summary;
+mod throttle;
 mod transcript;
 
 use std::process::ExitCode;
@@ -92,10 +93,16 @@ pub async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     }
     cluster.stop().await;
     if matches!(passed, Ok(true)) {
+        if !flags.keep {
+            say!(
+                "\nNext, start a cluster of your own with `portcullis dev`, or keep this one with `portcullis demo --keep`."
+            );
+        }
         return Ok(ExitCode::SUCCESS);
     }
     eprintln!("The data and logs of the nodes are kept in `{}`.", folder.keep().display());
-    passed.map(|_| ExitCode::FAILURE)
+    let advice = "on a busy machine, try a smaller run: `portcullis demo --grants 1000 --revocations 10`";
+    passed.map(|_| ExitCode::FAILURE).map_err(|error| anyhow::anyhow!("{error:#}\n{advice}"))
 }
 
 /// Runs every part, and returns whether all answers were correct.

@@ -8,12 +8,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use portcullis_client::v1;
 
+use super::throttle::{CONCURRENT_MAX, Throttle};
 use crate::cluster::Cluster;
 
 const FOLDERS: u32 = 200;
 const ROLE: &str = "viewer";
-/// Enough to hide the round trips between regions.
-const CONCURRENT_WRITES: usize = 768;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the demo knows about a grant.
@@ -61,10 +60,14 @@ impl Dataset {
         clients[0].write_relationships(documents()).await?;
         let style = ProgressStyle::with_template("  {bar:40} {human_pos} of {human_len} grants, {eta} left")?;
         let bar = &ProgressBar::new(self.len().into()).with_style(style);
+        let throttle = &Throttle::new();
         stream::iter((0..self.len()).zip(clients.iter().cycle()))
             .map(Ok)
-            .try_for_each_concurrent(CONCURRENT_WRITES, |(number, client)| async move {
-                client.create_grant(grant(number)).await.with_context(|| format!("cannot write grant {number}"))?;
+            .try_for_each_concurrent(CONCURRENT_MAX, |(number, client)| async move {
+                let options = Some(v1::WriteOptions { idempotency_key: grant_id(number), ..Default::default() });
+                let request = v1::CreateGrantRequest { options, ..grant(number) };
+                let written = throttle.write(|| client.create_grant(request.clone())).await;
+                written.with_context(|| format!("cannot write grant {number}"))?;
                 bar.inc(1);
                 anyhow::Ok(())
             })
