@@ -2,10 +2,13 @@
 # Sourced by check.sh and test.sh: installs the pinned tools into CACHE_FOLDER, and the checkout's SDK into `$scratch/sdk`.
 mkdir -p "${1:?usage: $0 CACHE_FOLDER}"
 cache=$(cd "$1" && pwd)
-PORTCULLIS_BIN=$(realpath "$(command -v "${PORTCULLIS_BIN:-portcullis}")") || {
-    echo "put portcullis on the path, or set PORTCULLIS_BIN" >&2
-    exit 2
-}
+# The static checks run before the binary is built.
+if [ "${2:-}" != lint ]; then
+    PORTCULLIS_BIN=$(realpath "$(command -v "${PORTCULLIS_BIN:-portcullis}")") || {
+        echo "put portcullis on the path, or set PORTCULLIS_BIN" >&2
+        exit 2
+    }
+fi
 export PORTCULLIS_BIN PYTHONDONTWRITEBYTECODE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 cd "$(dirname "$0")" || exit
 

@@ -1,6 +1,10 @@
 #!/usr/bin/env bash
-# Lints, builds, type-checks and tests the package: `check.sh CACHE_FOLDER`. PORTCULLIS_BIN names the node's binary.
+# Lints, builds, type-checks and tests the package: `check.sh CACHE_FOLDER [lint|test]`. PORTCULLIS_BIN names the node's binary.
 set -euo pipefail
+case ${2:-both} in
+    lint | test | both) part=${2:-both} ;;
+    *) echo "unknown part \`$2\`: give \`lint\` or \`test\`" >&2 && exit 2 ;;
+esac
 mkdir -p "${1:?usage: check.sh CACHE_FOLDER}"
 cache=$(cd "$1" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
@@ -16,10 +20,16 @@ export PATH=$tools/bin:$PATH
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-cd "$here/../.."
-ruff check --quiet --no-cache sdk/python examples/python tests/interop/sdk
-ruff format --quiet --no-cache --diff --line-length 120 sdk/python/*.py sdk/python/src sdk/python/tests
 pip install --quiet --no-build-isolation --no-deps --no-compile --target "$scratch" "$here"
-cd "$scratch"
-mypy --strict --cache-dir "$cache/mypy" portcullis_client "$here/hatch_build.py"
-PYTHONPATH=$scratch pytest --quiet --tb=short -p no:cacheprovider --basetemp "$scratch/tmp" "$here/tests"
+
+if [ "$part" != test ]; then
+    cd "$here/../.."
+    ruff check --quiet --no-cache sdk/python examples/python tests/interop/sdk
+    ruff format --quiet --no-cache --diff --line-length 120 sdk/python/*.py sdk/python/src sdk/python/tests
+    cd "$scratch"
+    mypy --strict --cache-dir "$cache/mypy" portcullis_client "$here/hatch_build.py"
+fi
+if [ "$part" != lint ]; then
+    cd "$scratch"
+    PYTHONPATH=$scratch pytest --quiet --tb=short -p no:cacheprovider --basetemp "$scratch/tmp" "$here/tests"
+fi

@@ -1,6 +1,11 @@
 #!/usr/bin/env bash
-# Builds and lints the SDK, its driver and its example, and tests the SDK against the node in PORTCULLIS_BIN.
+# Builds and lints the SDK, its driver and its example, and tests the SDK against the node in PORTCULLIS_BIN:
+# `check.sh CACHE_FOLDER [lint|test]`
 set -euo pipefail
+case ${2:-both} in
+    lint | test | both) part=${2:-both} ;;
+    *) echo "unknown part \`$2\`: give \`lint\` or \`test\`" >&2 && exit 2 ;;
+esac
 . "$(dirname "$0")/environment.sh"
 
 tools=$cache/tools
@@ -22,6 +27,10 @@ cp "$repository"/examples/typescript/{service.ts,tsconfig.json} example
 cp "$repository/tests/interop/sdk/drivers/typescript/driver.js" .
 
 npm run --silent prepare
-node_modules/.bin/tsc --project example --noEmit
-npm run --silent lint
-npm test --silent
+if [ "$part" != test ]; then
+    node_modules/.bin/tsc --project example --noEmit
+    npm run --silent lint
+fi
+if [ "$part" != lint ]; then
+    npm test --silent
+fi

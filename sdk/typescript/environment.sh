@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# Sourced by check.sh and driver.sh, whose argument is the cache folder.
+# Sourced by check.sh and driver.sh, whose first argument is the cache folder.
 
-if [ $# -ne 1 ]; then
+if [ $# -eq 0 ]; then
     echo "usage: $0 CACHE_FOLDER" >&2
     exit 2
 fi

@@ -25,10 +25,10 @@ func main() { etcdmain.Main(os.Args) }
 
 /// Runs the groups of measurements that `args` name, or all. `tests/bench` parses the arguments.
 pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
-    let mut bench = Command::new(build::binary(cargo, "portcullis-bench")?);
+    let mut bench = Command::new(build::binary(cargo.root(), "portcullis-bench")?);
     bench
         .arg("--portcullis")
-        .arg(build::portcullis(cargo)?)
+        .arg(build::portcullis(cargo.root())?)
         .arg("--docs")
         .arg(cargo.root().join("docs/reference"))
         .args(args);

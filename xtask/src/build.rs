@@ -17,30 +17,30 @@ const PACKAGES: [&str; 6] =
     ["--package", "portcullis", "--package", "portcullis-jepsen", "--package", "portcullis-bench"];
 
 /// Builds `portcullis` and returns the path of the stripped binary.
-pub(crate) fn portcullis(cargo: &Cargo) -> Result<PathBuf> {
-    binary(cargo, "portcullis")
+pub(crate) fn portcullis(root: &Path) -> Result<PathBuf> {
+    binary(root, "portcullis")
 }
 
 /// Builds `portcullis` with line tables, and returns the path of a stripped copy that has its symbols beside it.
-pub(crate) fn with_symbols(cargo: &Cargo) -> Result<PathBuf> {
-    let built = compile(cargo, SYMBOLS_PROFILE, "portcullis")?;
+pub(crate) fn with_symbols(root: &Path) -> Result<PathBuf> {
+    let built = compile(root, SYMBOLS_PROFILE, "portcullis")?;
     let stripped = built.with_file_name("stripped").join("portcullis");
     split_symbols(&built, &stripped)?;
     Ok(stripped)
 }
 
 /// Builds `portcullis` and the fault-injection harness, and returns the path of the former.
-pub(crate) fn all(cargo: &Cargo) -> Result<PathBuf> {
-    let portcullis = portcullis(cargo)?;
-    binary(cargo, "jepsen")?;
+pub(crate) fn all(root: &Path) -> Result<PathBuf> {
+    let portcullis = portcullis(root)?;
+    binary(root, "jepsen")?;
     Ok(portcullis)
 }
 
 /// Builds `portcullis` and copies it to the folder that `cargo install` uses.
-pub(crate) fn install(cargo: &Cargo) -> Result<()> {
+pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = install_folder(|name| std::env::var_os(name).filter(|value| !value.is_empty()))?;
     let installed = folder.join("portcullis");
-    files::replace(&portcullis(cargo)?, &installed)?;
+    files::replace(&portcullis(root)?, &installed)?;
     println!("Installed {}", installed.display());
     if !std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|entry| entry == folder) {
         println!("To put it on the path:\n  {}", crate::env::path_export(&folder));
@@ -69,11 +69,12 @@ pub(crate) fn split_symbols(binary: &Path, stripped: &Path) -> Result<()> {
 }
 
 /// Builds a stripped release binary, and returns its path.
-pub(crate) fn binary(cargo: &Cargo, name: &str) -> Result<PathBuf> {
-    compile(cargo, "release", name)
+pub(crate) fn binary(root: &Path, name: &str) -> Result<PathBuf> {
+    compile(root, "release", name)
 }
 
-fn compile(cargo: &Cargo, profile: &str, name: &str) -> Result<PathBuf> {
+fn compile(root: &Path, profile: &str, name: &str) -> Result<PathBuf> {
+    let cargo = Cargo::prepare_release(root)?;
     cargo.run(["build", "--locked", "--profile", profile, "--bin", name].into_iter().chain(PACKAGES))?;
     Ok(cargo.target().join(profile).join(name))
 }

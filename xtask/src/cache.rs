@@ -6,7 +6,8 @@
 //!   rocksdb/<key>/key.txt             what it was compiled from, in words
 //!   releases/<commit>/portcullis      see `previous_release`
 //!   mirror/                           see `mirror`
-//!   model/<hash>                      marks inputs with which the model check passed
+//!   rocksdb-prebuilt/                 the shared library from conda-forge
+//!   passes/<hash>/<step>              see `passes`
 //!   spicedb/, authzed-python/         see `interop`
 //!   cargo-deb/                        see `dist`
 //!   build/                            cargo's intermediate artefacts, see `cargo`

@@ -9,12 +9,16 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{cache, rocksdb, setup, subprocess, toolchain, workspace};
+use crate::rocksdb::{self, Library};
+use crate::{cache, setup, subprocess, toolchain, workspace};
 
 /// Every development build selects the whole workspace and these features, which enable fault injection and test support. Cargo unifies the
 /// features of what it builds together, so any other selection would compile the same crates again.
 const FEATURES: &str = "portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants,\
     portcullis-machine/test-support,portcullis-eval/test-support,portcullis-storage/test-support";
+
+/// The feature of the binaries that only `interop` and `failover` run.
+pub(crate) const TOOLS: &str = "portcullis-tests/tools";
 
 /// Variables of the caller that would change what is built: they override `.cargo/config.toml`, move the results, or
 /// describe xtask's own package to build scripts that watch them.
@@ -25,6 +29,8 @@ const DROPPED: &[&str] = &[
     "CARGO_ENCODED_RUSTFLAGS",
     "OUT_DIR",
     "ROCKSDB_COMPILE",
+    "ROCKSDB_RPATH",
+    "ROCKSDB_STATIC",
     "RUSTC_WORKSPACE_WRAPPER",
     "RUSTFLAGS",
 ];
@@ -37,14 +43,25 @@ pub(crate) struct Cargo {
 }
 
 impl Cargo {
-    /// Installs what is missing and compiles RocksDB if it is not cached.
+    /// Installs what test builds need.
     pub(crate) fn prepare(root: &Path) -> Result<Self> {
         setup::ensure_tools()?;
-        let exports = vec![
-            ("CARGO_BUILD_BUILD_DIR", cache::root()?.join("build").into_os_string()),
-            ("ROCKSDB_LIB_DIR", rocksdb::ensure(root, &workspace::metadata(root)?)?.into_os_string()),
-            ("ROCKSDB_STATIC", "1".into()),
-        ];
+        Self::linking(root, rocksdb::for_tests(root, &workspace::metadata(root)?)?)
+    }
+
+    /// Installs what release builds need, and compiles RocksDB if it is not cached.
+    pub(crate) fn prepare_release(root: &Path) -> Result<Self> {
+        setup::ensure_tools()?;
+        Self::linking(root, rocksdb::for_releases(root, &workspace::metadata(root)?)?)
+    }
+
+    fn linking(root: &Path, rocksdb: Library) -> Result<Self> {
+        let mut exports = vec![("CARGO_BUILD_BUILD_DIR", cache::root()?.join("build").into_os_string())];
+        exports.extend(match rocksdb {
+            // `.cargo/rustc` turns the second variable into a linker argument.
+            Library::Shared(folder) => [("ROCKSDB_LIB_DIR", folder.clone().into()), ("ROCKSDB_RPATH", folder.into())],
+            Library::Static(folder) => [("ROCKSDB_LIB_DIR", folder.into()), ("ROCKSDB_STATIC", "1".into())],
+        });
         Ok(Self { root: root.to_path_buf(), exports })
     }
 

@@ -10,64 +10,29 @@ use anyhow::{Context, Result};
 use crate::cargo::Cargo;
 use crate::{files, setup, subprocess};
 
-/// A harness run that is part of `test`.
+/// A line of `jepsen/plans.txt`.
 pub(crate) struct Plan {
-    /// The run's folder in `target/jepsen`.
-    name: &'static str,
-    args: &'static str,
+    /// The name of the step, and of its folder in `target/jepsen`.
+    pub(crate) name: String,
+    args: Vec<String>,
 }
 
-pub(crate) const DEFAULT: Plan =
-    Plan { name: "3-nodes", args: "--nodes 3 --nemesis partition,pause,kill --seed 7 --time 20" };
-pub(crate) const FIVE_NODES: Plan =
-    Plan { name: "5-nodes", args: "--nodes 5 --nemesis partition,kill --seed 8 --time 20" };
-pub(crate) const JSON: Plan = Plan {
-    name: "json",
-    args: "--nodes 3 --workload revocation-json --nemesis partition,pause,kill --seed 7 --time 40",
-};
-pub(crate) const AUTHZEN: Plan = Plan {
-    name: "authzen",
-    args: "--nodes 3 --workload revocation-authzen --nemesis partition,pause,kill --seed 7 --time 40",
-};
-pub(crate) const OPENFGA: Plan = Plan {
-    name: "openfga",
-    args: "--nodes 3 --workload revocation-openfga --nemesis partition,pause,kill --seed 7 --time 40",
-};
-pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
-pub(crate) const BACKUP: Plan = Plan {
-    name: "backup",
-    args: "--nodes 3 --workload backup --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
-};
-pub(crate) const LINKS: Plan = Plan {
-    name: "links",
-    args: "--nodes 4 --learners 1 --workload revocation-stream --nemesis mtu,flap --seed 1 --time 35 --clients 12",
-};
-pub(crate) const SHARD: Plan = Plan {
-    name: "shard",
-    args: "--nodes 4 --workload revocation-shard --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
-};
-pub(crate) const OCEAN: Plan = Plan {
-    name: "ocean",
-    args: "--nodes 4 --workload revocation-shard --nemesis ocean,pause --seed 7 --time 40 --clients 12",
-};
-pub(crate) const SHARD_KEYS: Plan = Plan {
-    name: "shard-keys",
-    args: "--nodes 4 --workload keys-shard --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
-};
-/// A move needs majorities in up to three shards, and this seed leaves time for that between the faults.
-pub(crate) const MOVES: Plan = Plan {
-    name: "moves",
-    args: "--nodes 4 --workload revocation-shard --nemesis move,partition,pause,kill --seed 2 --time 60 --clients 12",
-};
-pub(crate) const REGIONS: Plan =
-    Plan { name: "regions", args: "--nodes 3 --workload locks --nemesis region --seed 1 --time 35 --clients 12" };
-/// With this seed, each operator mistake is injected once.
-pub(crate) const OPERATOR: Plan = Plan { name: "operator", args: "--nodes 3 --nemesis operator --seed 103 --time 58" };
-/// The seed aims half of the faults at the leader.
-pub(crate) const CLOCKS: Plan =
-    Plan { name: "clocks", args: "--nodes 3 --workload expiry --nemesis clock-far --seed 1012 --time 40 --clients 8" };
-pub(crate) const UPGRADE: Plan =
-    Plan { name: "upgrade", args: "--nodes 3 --nemesis restart,partition --seed 9 --time 40" };
+impl Plan {
+    /// Whether the plan's last argument expects the binary of the last release.
+    pub(crate) fn upgrades(&self) -> bool {
+        self.args.last().is_some_and(|flag| flag == "--upgrade-from")
+    }
+}
+
+/// Reads the plans of a checkout.
+pub(crate) fn plans(checkout: &Path) -> Result<Vec<Plan>> {
+    let text = String::from_utf8(files::read(&checkout.join("jepsen/plans.txt"))?)?;
+    let plan = |line: &str| {
+        let mut words = line.split_whitespace().map(str::to_owned);
+        Some(Plan { name: words.next()?, args: words.collect() })
+    };
+    Ok(text.lines().filter(|line| !line.starts_with('#')).filter_map(plan).collect())
+}
 
 /// Builds the harness and `portcullis`, runs the harness with these arguments, and returns its exit status.
 pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<ExitStatus> {
@@ -77,16 +42,14 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<ExitStatus> {
 
 /// Runs a plan with the binaries that are already built. Returns the faults that this machine cannot inject, with the reasons.
 pub(crate) fn run_plan(cargo: &Cargo, plan: &Plan, upgrade_from: Option<&Path>) -> Result<Vec<String>> {
-    let folder = cargo.target().join("jepsen").join(plan.name);
+    let folder = cargo.target().join("jepsen").join(&plan.name);
     files::remove_dir(&folder)?;
     let mut command = command(cargo)?;
-    command.arg("run").args(plan.args.split(' ')).arg("--dir").arg(&folder);
-    if let Some(binary) = upgrade_from {
-        command.arg("--upgrade-from").arg(binary);
-    }
+    command.args(&plan.args).args(upgrade_from).arg("--dir").arg(&folder);
     subprocess::finish(command)
         .with_context(|| format!("see the history, logs and report in `{}`", folder.display()))?;
-    skipped_in(&folder)
+    // Other commands make many runs, and fail if they cannot inject a fault.
+    if plan.args[0] == "run" { skipped_in(&folder) } else { Ok(Vec::new()) }
 }
 
 /// Returns the faults that a run skipped. They are listed in the first record of its history, which describes the run.

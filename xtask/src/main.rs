@@ -1,7 +1,7 @@
 //! Sets up, builds, tests and packages the repository.
 //!
 //! xtask is compiled before anything else, so it has few dependencies. It starts every other build, so that RocksDB is
-//! compiled once (`rocksdb`) and all builds share one environment and one feature set (`cargo`).
+//! provided once (`rocksdb`) and all builds share one environment and one feature set (`cargo`).
 
 mod bench;
 mod build;
@@ -18,14 +18,17 @@ mod heartbeat;
 mod interop;
 mod jepsen;
 mod layering;
+mod lint;
 mod mirror;
 mod model;
+mod passes;
 mod previous_release;
 mod rocksdb;
 mod sdk;
 mod setup;
 mod sim;
 mod source;
+mod steps;
 mod subprocess;
 mod test;
 mod tidy;
@@ -51,14 +54,17 @@ usage: cargo xtask COMMAND
   dist [--image] [--binary FILE]
                     write a tarball, a .deb, the Helm chart, debug symbols and checksums to target/dist
                     --image   add the container image, built by $BUILDER: buildah (the default), podman or docker
-  test [--full] [--mirror] [FILTER...]
-                    run every check that must pass before a commit; filters select tests by name
-                    --full    add more simulation seeds, the mutants, a rolling upgrade and the packaged release binary
+  test [--changed | --full] [--step NAME,...] [--mirror] [FILTER...]
+                    run the unit, documentation and black-box tests, a few seeds of each simulation, and one fault-injection run;
+                    filters select tests by name
+                    --changed add the SDKs and the model check, unless they have passed with the same inputs
+                    --full    add every other step; after an interruption or a failure, it resumes unless a file has changed
+                    --step    run only these steps, of any tier; an unknown name lists them
                     --mirror  build in a cached copy of the checkout, so that a fresh clone reuses earlier builds
   test --black-box [FILTER...]
                     rebuild `portcullis` and run only black-box tests
-  interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb, oidc-provider, keycloak,
-                    stock-clients, zed, authzed-node
+  lint [--mirror]   check the format, lints and types of every language, and run `layering`, `deny` and `tidy`
+  interop [NAME]    test against other programs in pinned versions; an unknown name lists the suites
   bench [GROUP...] [--baseline BINARY] [--move-size N]
                     compare the release binary with its references: checks, alternatives, protocols, writes, watches,
                     lookups, footprint, large, shards, moves
@@ -81,7 +87,7 @@ usage: cargo xtask COMMAND
   layering          check the dependencies between crates
   deny              check the licences, bans and sources of dependencies
   tidy              check the rules for files that no compiler checks
-  setup             install missing system packages and compile RocksDB, once per machine
+  setup             install missing system packages and RocksDB, once per machine
   env               print the environment for calling cargo directly: eval \"$(cargo xtask env)\"
 ";
 
@@ -105,11 +111,11 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
     let heartbeat = Heartbeat::start();
     match args {
         ["setup"] => println!("nothing is missing\n{}", env::exports(&cargo()?)?.trim_end()),
-        ["build"] => println!("{}", build::all(&cargo()?)?.display()),
-        ["install"] => build::install(&cargo()?)?,
+        ["build"] => println!("{}", build::all(&root)?.display()),
+        ["install"] => build::install(&root)?,
         ["demo", args @ ..] => return Ok(success_or_failure(demo::run(&cargo()?, args, heartbeat)?)),
         ["dist"] | ["dist", "--image"] => {
-            dist::run(&root, &build::with_symbols(&cargo()?)?, args.contains(&"--image"))?.print();
+            dist::run(&root, &build::with_symbols(&root)?, args.contains(&"--image"))?.print();
         }
         ["dist", "--binary", binary]
         | ["dist", "--image", "--binary", binary]
@@ -117,6 +123,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
             dist::run(&root, Path::new(binary), args.contains(&"--image"))?.print();
         }
         ["test", args @ ..] => return test::run(&root, args),
+        ["lint", args @ ..] => return lint::run(&root, args),
         ["bench", args @ ..] => bench::run(&cargo()?, args)?,
         ["failover", faults @ ..] => interop::stock_clients::bench(&cargo()?, faults)?,
         ["interop"] => interop::run(&root, None)?,

@@ -1,17 +1,15 @@
 //! `model`: the exhaustive check of the lease protocol, with all rules in place and with each rule broken.
 
 use anyhow::Result;
-use sha2::{Digest, Sha256};
 
 use crate::cargo::Cargo;
 use crate::subprocess;
-use crate::tree::Tree;
 
 /// The name of the test executable.
 pub(crate) const TARGET: &str = "model";
 
 /// The files and folders that determine the result: the model, the code that it runs, and how both are compiled.
-const INPUTS: &[&str] =
+pub(crate) const INPUTS: &[&str] =
     &["crates/lease/", "crates/fault/", "Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo/"];
 
 /// Runs the check. `args` may be `--deep` for larger bounds, and parts of the names of slices and of broken rules.
@@ -21,29 +19,10 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
     subprocess::finish(command)
 }
 
-/// Returns a hash of everything that determines the result of the check.
-pub(crate) fn inputs_hash(tree: &Tree) -> String {
-    let mut hash = Sha256::new();
-    for (path, text) in tree.files().filter(|(path, _)| INPUTS.iter().any(|input| path.starts_with(input))) {
-        hash.update(format!("{path}\0{}\0{text}", text.len()));
-    }
-    format!("{:x}", hash.finalize())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::workspace;
-
-    #[test]
-    fn only_inputs_change_the_hash() {
-        let hash = |files: &[(&str, &str)]| inputs_hash(&Tree::of(files));
-        let lease = ("crates/lease/src/lib.rs", "a");
-        assert_eq!(hash(&[lease]), hash(&[lease, ("crates/node/src/lib.rs", "b")]));
-        assert_ne!(hash(&[lease]), hash(&[("crates/lease/src/lib.rs", "b")]));
-        assert_ne!(hash(&[lease]), hash(&[("crates/lease/src/main.rs", "a")]));
-        assert_ne!(hash(&[lease]), hash(&[lease, ("Cargo.lock", "")]));
-    }
 
     #[test]
     fn the_inputs_include_every_workspace_crate_that_the_model_uses() {

@@ -9,7 +9,8 @@ use crate::cargo::Cargo;
 use crate::{cache, files, subprocess, toolchain};
 
 /// The commit of the last release.
-const COMMIT: &str = "1439a51e";
+const COMMIT: &str = "7b660416";
+const WRAPPER: &str = ".cargo/rustc";
 
 /// The release runs only for a minute under a light load, so optimising it would cost far more than it saves.
 const PROFILE: &[&str] =
@@ -26,6 +27,8 @@ pub(crate) fn binary(checkout: &Path) -> Result<PathBuf> {
     let source = folder.join("source");
     export(checkout, COMMIT, &source)?;
     eprintln!("xtask: building release {COMMIT} into `{}`", folder.display());
+    // The release's own wrapper does not pass on the location of a shared RocksDB.
+    files::copy(&checkout.join(WRAPPER), &source.join(WRAPPER))?;
     let cargo = Cargo::prepare(&source)?;
     let settings = PROFILE.iter().flat_map(|setting| ["--config", setting]);
     cargo.run(["build", "--locked", "--workspace", "--bin", "portcullis"].into_iter().chain(settings))?;

@@ -6,39 +6,74 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::cargo::Cargo;
+use crate::cargo::{Cargo, TOOLS};
+use crate::passes::Passes;
+use crate::steps::Outcome;
 use crate::{cache, files, subprocess, toolchain};
 
 /// A folder in another language than Rust, with a script `check.sh`.
 pub(crate) struct Package {
     pub(crate) name: &'static str,
     folder: &'static str,
-    /// A command that succeeds if the language is installed.
+    /// The paths outside its folder that its checks read.
+    inputs: &'static [&'static str],
+    /// A command that succeeds if the language is installed, and prints its version.
     probe: &'static [&'static str],
-    pub(crate) needs: &'static str,
+    needs: &'static str,
 }
 
-const PYTHON_PROBE: &[&str] = &["python3", "-c", "import ensurepip"];
-const PYTHON: Package =
-    Package { name: "python", folder: "sdk/python", probe: PYTHON_PROBE, needs: "Python with `venv`" };
-const GO: Package = Package { name: "go", folder: "sdk/go", probe: &["go", "version"], needs: "Go" };
-const TYPESCRIPT: Package =
-    Package { name: "node", folder: "sdk/typescript", probe: &["npm", "--version"], needs: "Node.js with npm" };
-const APPLICATION: Package = Package { name: "example", folder: "examples/documents", ..PYTHON };
+const PYTHON: Package = Package {
+    name: "python",
+    folder: "sdk/python",
+    inputs: &["proto/", "examples/python/", "tests/interop/sdk/", "ruff.toml"],
+    probe: &["python3", "-c", "import ensurepip, sys; print(sys.version)"],
+    needs: "Python with `venv`",
+};
+const GO: Package = Package {
+    name: "go",
+    folder: "sdk/go",
+    inputs: &["proto/", "examples/go/", "tests/interop/sdk/"],
+    probe: &["go", "version"],
+    needs: "Go",
+};
+const TYPESCRIPT: Package = Package {
+    name: "node",
+    folder: "sdk/typescript",
+    inputs: &["proto/", "examples/typescript/", "tests/interop/sdk/"],
+    probe: &["npm", "version"],
+    needs: "Node.js with npm",
+};
+const APPLICATION: Package =
+    Package { name: "example", folder: "examples/documents", inputs: &["proto/", "sdk/python/"], ..PYTHON };
 pub(crate) const PACKAGES: [Package; 4] = [PYTHON, GO, TYPESCRIPT, APPLICATION];
 
 impl Package {
-    pub(crate) fn has_toolchain(&self) -> bool {
-        toolchain::output(Command::new(self.probe[0]).args(&self.probe[1..])).is_ok()
+    /// Runs one part of `check.sh`: `lint` or `test`.
+    pub(crate) fn check(&self, cargo: &Cargo, checkout: &Path, part: &str) -> Result<Outcome> {
+        if self.toolchain().is_err() {
+            return Ok(Outcome::Skipped(format!("it needs {}", self.needs)));
+        }
+        self.run(cargo, checkout, "check.sh", &[part]).map(|_| Outcome::Passed)
+    }
+
+    /// Like [`Package::check`], unless that has passed with the same files and toolchain.
+    pub(crate) fn check_if_changed(&self, cargo: &Cargo, checkout: &Path, part: &str) -> Result<Outcome> {
+        let inputs = [&[self.folder], self.inputs].concat();
+        let passes = Passes::of(checkout, &inputs, &self.toolchain().unwrap_or_default())?;
+        passes.run(part, || self.check(cargo, checkout, part))
+    }
+
+    fn toolchain(&self) -> Result<String> {
+        toolchain::output(Command::new(self.probe[0]).args(&self.probe[1..]))
     }
 
     /// Runs one of its scripts with the binary that is already built. Returns the script's folder in the cache.
-    pub(crate) fn run(&self, cargo: &Cargo, checkout: &Path, script: &str) -> Result<PathBuf> {
+    fn run(&self, cargo: &Cargo, checkout: &Path, script: &str, args: &[&str]) -> Result<PathBuf> {
         let folder = cache::root()?.join(format!("sdk-{}", self.name));
         let _lock = files::lock(&folder.with_added_extension("lock"), &format!("tests `{}`", self.folder))?;
         std::fs::create_dir_all(&folder)?;
         let mut command = Command::new(checkout.join(self.folder).join(script));
-        command.arg(&folder).env("PORTCULLIS_BIN", cargo.binary("portcullis"));
+        command.arg(&folder).args(args).env("PORTCULLIS_BIN", cargo.binary("portcullis"));
         subprocess::finish(command)?;
         Ok(folder)
     }
@@ -46,8 +81,8 @@ impl Package {
 
 /// Installs each client as its users would, and runs the shared scenarios on all of them.
 pub(crate) fn scenarios(cargo: &Cargo) -> Result<()> {
-    cargo.build(&["--bin", "portcullis", "--bin", "sdk-driver"])?;
-    let install = |package: Package| package.run(cargo, cargo.root(), "driver.sh");
+    cargo.build(&["--bin", "portcullis", "--bin", "sdk-driver", "--features", TOOLS])?;
+    let install = |package: Package| package.run(cargo, cargo.root(), "driver.sh", &[]);
     let python = install(PYTHON)?;
     let drivers = [
         ("rust", cargo.binary("sdk-driver")),
@@ -69,5 +104,5 @@ pub(crate) fn scenarios(cargo: &Cargo) -> Result<()> {
 /// Tests the example application against PostgreSQL.
 pub(crate) fn application(cargo: &Cargo) -> Result<()> {
     cargo.build(&["--bin", "portcullis"])?;
-    APPLICATION.run(cargo, cargo.root(), "test.sh").map(drop)
+    APPLICATION.run(cargo, cargo.root(), "test.sh", &[]).map(drop)
 }

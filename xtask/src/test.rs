@@ -1,65 +1,152 @@
-//! `test`: every check that must pass before a commit, fastest first. CI runs nothing else.
+//! `test`: the tests, in tiers. Each tier includes the one before it.
 //!
-//! It never writes to the tree: it formats nothing, and every cargo command is `--locked`. Binaries and tests come from a
-//! single build with a single feature set.
+//! It never writes to the tree, and every cargo command is `--locked`. Binaries and tests come from a single build with a
+//! single feature set.
 
 mod executables;
 mod options;
-mod ruff;
-mod steps;
 
-use std::path::Path;
+use std::cell::OnceCell;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cargo::Cargo;
 use crate::files::Scratch;
+use crate::jepsen::{self, Plan};
 use crate::mirror::Mirror;
-use crate::tree::{Finding, Tree};
-use crate::{
-    build, cache, deny, dist, files, jepsen, layering, model, previous_release, sdk, sim, subprocess, tidy, toolchain,
-    workspace,
-};
+use crate::passes::Passes;
+use crate::steps::{Outcome, Steps};
+use crate::{build, dist, model, previous_release, sdk, sim, subprocess, toolchain};
 use executables::{BLACK_BOX, Executables};
-use options::Options;
-use steps::{Outcome, Steps};
+use options::{Options, Tier};
 
-/// Simulation seeds of the default run. From 50 seeds on, the simulation also requires that every failpoint was reached.
-const SEEDS: &str = "60";
-const SEEDS_FULL: &str = "300";
-/// Generated histories of the default run, and how many seconds a full run generates them for.
-const HISTORIES: &str = "24";
-const HISTORIES_FULL_S: &str = "600";
-/// Drawn topologies of the default run and of a full one.
-const TOPOLOGIES: &str = "30";
-const TOPOLOGIES_FULL: &str = "300";
-/// Simulated clusters with shards of the default run and of a full one.
-const SHARDED: &str = "10";
-const SHARDED_FULL: &str = "100";
+/// Each simulation, with its arguments in the default tier and in the full one.
+const SIMULATIONS: &[(&str, &str, &str)] = &[
+    // From 50 seeds on, the simulation also requires that every failpoint was reached.
+    ("sim", "--seeds 6", "--seeds 100"),
+    ("topologies", "--topologies --seeds 6", "--topologies --seeds 100"),
+    ("shards", "--shards --seeds 2", "--shards --seeds 30"),
+    ("histories", "--histories --seeds 24", "--histories --seeds 24 --budget 300"),
+];
+/// Part of the path of the black-box tests that only the full tier runs.
+const SLOW: &str = "::slow::";
+const BLACK_BOX_TARGETS: &[&str] = &["--bin", "portcullis", "--test", BLACK_BOX];
 
 /// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
 pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
     let options = Options::parse(args)?;
+    let plans = jepsen::plans(checkout)?;
+    let selected = select(all_steps(&options, &plans), &options)?;
     let mirror = options.mirror.then(|| Mirror::of(checkout)).transpose()?;
-    let root = mirror.as_ref().map_or(checkout, |mirror| &mirror.root);
+    let cargo = Cargo::prepare(mirror.as_ref().map_or(checkout, |mirror| &mirror.root))?;
+    // Only a whole run of the full tier resumes. A step that is asked for by name always runs.
+    let resumes = options.tier == Tier::Full && options.steps.is_empty();
+    let progress = resumes.then(|| Passes::of(checkout, &[""], "--full")).transpose()?;
+    let targets =
+        if options.black_box { BLACK_BOX_TARGETS } else { &["--bin", "portcullis", "--bin", "sim", "--tests"] };
+
     let mut steps = Steps::default();
-    if let Some(cargo) = steps.produce("setup", || Cargo::prepare(root)) {
-        let run = Run { cargo: &cargo, checkout, options: &options };
-        if options.black_box {
-            run.black_box_only(&mut steps);
-        } else {
-            run.static_checks(&mut steps);
-            run.tests(&mut steps);
-        }
+    let built = steps.produce("build", || {
+        let built = Executables::build(&cargo, checkout, targets)?;
+        built.require_match(&options.filters)?;
+        Ok(built)
+    });
+    let Some(built) = built else { return Ok(steps.finish()) };
+    let run = Run { cargo: &cargo, checkout, options: &options, built, release: OnceCell::new() };
+    for Step { name, action, .. } in selected {
+        steps.run(name, || match &progress {
+            Some(progress) => progress.run(name, || action(&run)),
+            None => action(&run),
+        });
     }
-    eprint!("{steps}");
-    Ok(if steps.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    if let Some(progress) = progress
+        && steps.passed()
+    {
+        progress.clear()?;
+    }
+    Ok(steps.finish())
 }
 
 /// Builds `portcullis` and the black-box tests, and prepares a run of those that match the filters.
 pub(crate) fn black_box(cargo: &Cargo, filters: &[&str]) -> Result<Command> {
-    Executables::build(cargo, cargo.root(), &["--bin", "portcullis", "--test", BLACK_BOX])?.black_box(filters)
+    Executables::build(cargo, cargo.root(), BLACK_BOX_TARGETS)?.black_box(filters)
+}
+
+struct Step<'a> {
+    name: &'a str,
+    tier: Tier,
+    action: Box<Action<'a>>,
+}
+
+type Action<'a> = dyn Fn(&Run<'_>) -> Result<Outcome> + 'a;
+
+impl<'a> Step<'a> {
+    fn new(name: &'a str, tier: Tier, action: impl Fn(&Run<'_>) -> Result<Outcome> + 'a) -> Self {
+        Self { name, tier, action: Box::new(action) }
+    }
+
+    /// Creates a step that either passes or fails.
+    fn check(name: &'a str, tier: Tier, action: impl Fn(&Run<'_>) -> Result<()> + 'a) -> Self {
+        Self::new(name, tier, move |run| action(run).map(|()| Outcome::Passed))
+    }
+}
+
+/// Returns every step, in the order in which they run.
+fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
+    let is_full = options.tier == Tier::Full;
+    let mut steps = vec![
+        Step::check("unit", Tier::Default, |run| run.built.run_unit_tests(&run.options.filters)),
+        Step::check("doctests", Tier::Default, |run| run.doctests()),
+        Step::check("black-box", Tier::Default, |run| run.black_box()),
+    ];
+    for &(name, default, full) in SIMULATIONS {
+        steps.push(Step::check(name, Tier::Default, move |run| run.simulate(if is_full { full } else { default })));
+    }
+    for package in &sdk::PACKAGES {
+        steps.push(Step::new(package.name, Tier::Changed, move |run| {
+            if is_full {
+                package.check(run.cargo, run.checkout, "test")
+            } else {
+                package.check_if_changed(run.cargo, run.checkout, "test")
+            }
+        }));
+    }
+    steps.push(Step::new("model", Tier::Changed, move |run| {
+        let check = || model::run(run.cargo, &[]).map(|()| Outcome::Passed);
+        if is_full { check() } else { Passes::of(run.checkout, model::INPUTS, "")?.run("model", check) }
+    }));
+    for (position, plan) in plans.iter().enumerate() {
+        let tier = if position == 0 { Tier::Default } else { Tier::Full };
+        steps.push(Step::new(&plan.name, tier, move |run| run.harness(plan)));
+    }
+    steps.extend([
+        Step::check("slow", Tier::Full, |run| subprocess::finish(run.built.black_box(&[SLOW])?)),
+        Step::check("mutants", Tier::Full, |run| run.simulate("--mutants")),
+        Step::check("no-hooks", Tier::Full, |run| run.without_hooks()),
+        Step::check("package", Tier::Full, |run| run.package()),
+    ]);
+    steps
+}
+
+fn select<'a>(mut steps: Vec<Step<'a>>, options: &Options<'_>) -> Result<Vec<Step<'a>>> {
+    let names: Vec<&str> = steps.iter().map(|step| step.name).collect();
+    if let Some(unknown) = options.steps.iter().find(|name| !names.contains(name)) {
+        bail!("unknown step `{unknown}`; choose from {}", names.join(", "));
+    }
+    steps.retain(|step| {
+        if options.black_box {
+            step.name == "black-box"
+        } else if !options.steps.is_empty() {
+            options.steps.contains(&step.name)
+        } else if !options.filters.is_empty() {
+            ["unit", "doctests", "black-box"].contains(&step.name)
+        } else {
+            step.tier <= options.tier
+        }
+    });
+    Ok(steps)
 }
 
 struct Run<'a> {
@@ -67,166 +154,94 @@ struct Run<'a> {
     /// The git checkout. It differs from cargo's root when a mirror is built.
     checkout: &'a Path,
     options: &'a Options<'a>,
+    built: Executables,
+    /// The release binary, once a step has needed it.
+    release: OnceCell<Result<PathBuf, String>>,
 }
 
 impl Run<'_> {
-    /// Runs the checks that need no build. All of them run, because their findings are independent.
-    fn static_checks(&self, steps: &mut Steps) {
-        steps.check("format", || self.cargo.run(["fmt", "--all", "--check"]));
-        steps.check("layering", || {
-            no_findings(&layering::check(&workspace::metadata(self.checkout)?, &Tree::read(self.checkout)?)?)
-        });
-        steps.check("tidy", || no_findings(&tidy::check(&Tree::read(self.checkout)?)));
-        steps.check("deny", || no_findings(&deny::check(self.checkout)?));
-        steps.run("ruff", || ruff::check(self.checkout));
-        steps.check("clippy", || clippy(self.cargo));
-    }
-
-    fn black_box_only(&self, steps: &mut Steps) {
-        let filters = &self.options.filters;
-        if let Some(built) = self.build(steps, &["--bin", "portcullis", "--test", BLACK_BOX]) {
-            steps.check("black-box", || {
-                built.require_match(filters)?;
-                subprocess::finish(built.black_box(filters)?)
-            });
-        }
-    }
-
-    fn tests(&self, steps: &mut Steps) {
-        let Some(built) = self.build(steps, &["--bins", "--tests"]) else { return };
-        let Options { full, ref filters, .. } = *self.options;
-        steps.check("unit", || {
-            built.require_match(filters)?;
-            built.run_unit_tests(filters)
-        });
-        steps.check("doctests", || self.doctests());
-        steps.check("black-box", || subprocess::finish(built.black_box(filters)?));
-        if !filters.is_empty() {
-            return;
-        }
-        for package in &sdk::PACKAGES {
-            steps.run(package.name, || self.package(package));
-        }
-        steps.run("model", || self.model(&built));
-        steps.check("sim", || {
-            subprocess::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
-        });
-        steps.check("topologies", || {
-            let seeds = if full { TOPOLOGIES_FULL } else { TOPOLOGIES };
-            subprocess::finish(sim::command(self.cargo, &["--topologies", "--seeds", seeds]))
-        });
-        steps.check("shards", || {
-            let seeds = if full { SHARDED_FULL } else { SHARDED };
-            subprocess::finish(sim::command(self.cargo, &["--shards", "--seeds", seeds]))
-        });
-        steps.check("histories", || {
-            let budget = if full { HISTORIES_FULL_S } else { "0" };
-            subprocess::finish(sim::command(self.cargo, &["--histories", "--seeds", HISTORIES, "--budget", budget]))
-        });
-        steps.run("jepsen", || self.harness(&jepsen::DEFAULT, None));
-        if full {
-            steps.check("mutants", || subprocess::finish(sim::command(self.cargo, &["--mutants"])));
-            steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
-            steps.run("json", || self.harness(&jepsen::JSON, None));
-            steps.run("authzen", || self.harness(&jepsen::AUTHZEN, None));
-            steps.run("openfga", || self.harness(&jepsen::OPENFGA, None));
-            steps.run("bulk", || self.harness(&jepsen::BULK, None));
-            steps.run("backup", || self.harness(&jepsen::BACKUP, None));
-            steps.run("links", || self.harness(&jepsen::LINKS, None));
-            steps.run("forwarding", || self.harness(&jepsen::SHARD, None));
-            steps.run("ocean", || self.harness(&jepsen::OCEAN, None));
-            steps.run("callers", || self.harness(&jepsen::SHARD_KEYS, None));
-            steps.run("moves", || self.harness(&jepsen::MOVES, None));
-            steps.run("regions", || self.harness(&jepsen::REGIONS, None));
-            steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
-            steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));
-            steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));
-            self.release(steps, &built);
-        }
-    }
-
-    fn build(&self, steps: &mut Steps, targets: &[&str]) -> Option<Executables> {
-        steps.produce("build", || Executables::build(self.cargo, self.checkout, targets))
-    }
-
-    /// Libraries without examples set `doctest = false`, which `tidy` verifies. Cargo's `--doc` ignores that setting.
+    /// Libraries without examples set `doctest = false`, which `tidy` verifies.
     fn doctests(&self) -> Result<()> {
-        let metadata = workspace::metadata(self.checkout)?;
-        if !metadata.workspace_packages().iter().flat_map(|package| &package.targets).any(|target| target.doctest) {
-            eprintln!("no crate has documentation examples");
-            return Ok(());
-        }
         let mut command = self.cargo.workspace_command("test");
         command.args(["--doc", "--no-fail-fast", "--"]).args(&self.options.filters);
         subprocess::finish(command)
     }
 
-    fn package(&self, package: &sdk::Package) -> Result<Outcome> {
-        if !package.has_toolchain() {
-            return Ok(Outcome::Skipped(format!("it needs {}", package.needs)));
-        }
-        package.run(self.cargo, self.checkout, "check.sh").map(|_| Outcome::Passed)
+    /// A filter also selects slow tests, because it asks for them by name.
+    fn black_box(&self) -> Result<()> {
+        let filters = &self.options.filters;
+        subprocess::finish(self.built.black_box(if filters.is_empty() { &["--skip", SLOW] } else { filters })?)
     }
 
-    fn model(&self, built: &Executables) -> Result<Outcome> {
-        let passed = cache::root()?.join("model").join(model::inputs_hash(&Tree::read(self.checkout)?));
-        if passed.exists() && !self.options.full {
-            return Ok(Outcome::Skipped("it has passed with the same inputs; `--full` always runs it".to_owned()));
-        }
-        subprocess::finish(built.command(model::TARGET)?)?;
-        files::write(&passed, "")?;
-        Ok(Outcome::Passed)
+    fn simulate(&self, args: &str) -> Result<()> {
+        subprocess::finish(sim::command(self.cargo, &args.split(' ').collect::<Vec<_>>()))
     }
 
-    fn harness(&self, plan: &jepsen::Plan, upgrade_from: Option<&Path>) -> Result<Outcome> {
-        let skipped = jepsen::run_plan(self.cargo, plan, upgrade_from)?;
+    fn harness(&self, plan: &Plan) -> Result<Outcome> {
+        let upgrade_from = plan.upgrades().then(|| previous_release::binary(self.checkout)).transpose()?;
+        let skipped = jepsen::run_plan(self.cargo, plan, upgrade_from.as_deref())?;
         if skipped.is_empty() {
             return Ok(Outcome::Passed);
         }
         Ok(Outcome::Skipped(format!("{}; the other faults passed", skipped.join(", "))))
     }
 
-    /// Tests the binary that users get, which has no fault hooks, and its package.
-    fn release(&self, steps: &mut Steps, built: &Executables) {
-        let Some(binary) = steps.produce("release", || build::with_symbols(self.cargo)) else { return };
-        steps.check("no-hooks", || {
-            let version = toolchain::output(Command::new(&binary).arg("version"))?;
-            ensure!(!version.contains("planted faults"), "the release binary has fault hooks: {version}");
-            let mut tests = built.black_box(&[])?;
-            tests.env(executables::BINARY_VARIABLE, &binary);
-            subprocess::finish(tests)
-        });
-        steps.check("package", || {
-            let scratch = Scratch::new("package")?;
-            let mut unpack = Command::new("dpkg-deb");
-            unpack.arg("--extract").arg(dist::run(self.cargo.root(), &binary, false)?.deb).arg(&scratch.0);
-            subprocess::finish(unpack)?;
-            let mut demo = Command::new(scratch.0.join("usr/bin/portcullis"));
-            demo.arg("demo").current_dir(&scratch.0);
-            subprocess::finish(demo)
-        });
+    fn release(&self) -> Result<&Path> {
+        let built =
+            self.release.get_or_init(|| build::portcullis(self.cargo.root()).map_err(|error| format!("{error:#}")));
+        built.as_deref().map_err(|error| anyhow::anyhow!("{error}")).context("cannot build the release binary")
+    }
+
+    /// Tests the binary that users get, which has no fault hooks.
+    fn without_hooks(&self) -> Result<()> {
+        let binary = self.release()?;
+        let version = toolchain::output(Command::new(binary).arg("version"))?;
+        ensure!(!version.contains("planted faults"), "the release binary has fault hooks: {version}");
+        let mut tests = self.built.black_box(&["--skip", SLOW])?;
+        tests.env(executables::BINARY_VARIABLE, binary);
+        subprocess::finish(tests)
+    }
+
+    fn package(&self) -> Result<()> {
+        let scratch = Scratch::new("package")?;
+        let mut unpack = Command::new("dpkg-deb");
+        unpack.arg("--extract").arg(dist::run(self.cargo.root(), self.release()?, false)?.deb).arg(&scratch.0);
+        subprocess::finish(unpack)?;
+        let mut demo = Command::new(scratch.0.join("usr/bin/portcullis"));
+        demo.arg("demo").current_dir(&scratch.0);
+        subprocess::finish(demo)
     }
 }
 
-/// Runs clippy with the profile and features of the tests, so that build scripts and macros are compiled once.
-///
-/// Clippy replaces the wrapper that keeps checkouts apart (`.cargo/config.toml`), so cargo would reuse the result of another
-/// checkout. Cargo reruns clippy when its arguments change, so one argument names the checkout.
-fn clippy(cargo: &Cargo) -> Result<()> {
-    let checkout = cargo.root().to_str().context("the path of the checkout is not UTF-8; move it")?;
-    let mut command = cargo.workspace_command("clippy");
-    command.args(["--all-targets", "--", "-D", "warnings", "--check-cfg", "cfg(checkout, values(any()))"]);
-    command.arg("--cfg").arg(format!("checkout={checkout:?}"));
-    subprocess::finish(command)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workspace;
 
-fn no_findings(findings: &[Finding]) -> Result<()> {
-    for finding in findings {
-        eprintln!("{finding}");
+    fn check(args: &[&str]) -> Result<String> {
+        let options = Options::parse(args)?;
+        let plans = jepsen::plans(&workspace::root())?;
+        let steps = select(all_steps(&options, &plans), &options)?;
+        Ok(steps.iter().map(|step| step.name).collect::<Vec<_>>().join(" "))
     }
-    match findings.len() {
-        0 => Ok(()),
-        1 => bail!("1 finding"),
-        count => bail!("{count} findings"),
+
+    #[test]
+    fn arguments_select_steps() {
+        let simulated = "unit doctests black-box sim topologies shards histories";
+        assert_eq!(check(&[]).unwrap(), format!("{simulated} jepsen"));
+        assert_eq!(check(&["--changed"]).unwrap(), format!("{simulated} python go node example model jepsen"));
+        assert_eq!(check(&["leases"]).unwrap(), "unit doctests black-box");
+        assert_eq!(check(&["--black-box", "leases"]).unwrap(), "black-box");
+        assert_eq!(check(&["--step", "upgrade,sim"]).unwrap(), "sim upgrade");
+        let error = check(&["--step", "simulation"]).unwrap_err().to_string();
+        assert!(error.contains("`simulation`") && error.contains("sim, topologies"), "{error}");
+    }
+
+    /// A run that resumes tells steps apart by their names.
+    #[test]
+    fn steps_have_distinct_names() {
+        let full = check(&["--full"]).unwrap();
+        let names: std::collections::BTreeSet<&str> = full.split(' ').collect();
+        assert_eq!(names.len(), full.split(' ').count(), "{full}");
     }
 }

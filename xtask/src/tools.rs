@@ -22,7 +22,7 @@ pub(crate) fn installed(name: &str, versions: &[u8], install: impl FnOnce(&Path)
 }
 
 /// Whether [`installed`] would find these versions in the cache.
-fn is_installed(name: &str, versions: &[u8]) -> Result<bool> {
+pub(crate) fn is_installed(name: &str, versions: &[u8]) -> Result<bool> {
     Ok(std::fs::read(cache::root()?.join(name).join("installed.txt")).is_ok_and(|installed| installed == versions))
 }
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Sourced by check.sh and driver.sh, whose argument is the cache folder. Everything that Go writes goes into it.
-if [ $# -ne 1 ]; then
+# Sourced by check.sh and driver.sh, whose first argument is the cache folder. Everything that Go writes goes into it.
+if [ $# -eq 0 ]; then
     echo "usage: $0 CACHE_FOLDER" >&2
     exit 2
 fi

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::Cargo;
+use crate::cargo::{Cargo, TOOLS};
 use crate::tools::{install_python, installed};
 use crate::{build, files, subprocess};
 
@@ -19,7 +19,7 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
 
 /// Measures these faults, or all of them, on the release binary.
 pub(crate) fn bench(cargo: &Cargo, faults: &[&str]) -> Result<()> {
-    failover(cargo, &build::portcullis(cargo)?, "bench", faults)
+    failover(cargo, &build::portcullis(cargo.root())?, "bench", faults)
 }
 
 fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Result<()> {
@@ -27,7 +27,7 @@ fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Resu
         "cannot build the examples; they need Python 3.11 or later with `venv`, Go 1.26 or later, and access to PyPI and the Go \
          module proxy",
     )?;
-    cargo.build(&["--bin", "failover"])?;
+    cargo.build(&["--bin", "failover", "--features", TOOLS])?;
     let mut command = Command::new(cargo.binary("failover"));
     command.arg(mode).arg(folder).args(args).env("PORTCULLIS_BIN", portcullis);
     subprocess::finish(command)

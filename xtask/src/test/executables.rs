@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use cargo_metadata::Message;
 
 use crate::cargo::{self, Cargo};
-use crate::{model, subprocess, toolchain};
+use crate::{subprocess, toolchain};
 
 /// The executable that tests real processes.
 pub(super) const BLACK_BOX: &str = "black_box";
@@ -47,8 +47,7 @@ impl Executables {
         for message in Message::parse_stream(messages) {
             if let Message::CompilerArtifact(artifact) = message.context("cannot read cargo's messages")?
                 && let Some(path) = artifact.executable
-                // A test with its own harness is not marked as built with the test profile.
-                && (artifact.profile.test || artifact.target.is_test())
+                && artifact.profile.test
             {
                 let package_folder = artifact.manifest_path.with_file_name("").into();
                 all.push(Executable { target: artifact.target.name, path: path.into(), package_folder });
@@ -68,10 +67,10 @@ impl Executables {
         Ok(Self { all, environment })
     }
 
-    /// Runs every executable except the model check and the black-box tests, even after a failure.
+    /// Runs every executable except the black-box tests, even after a failure.
     pub(super) fn run_unit_tests(&self, filters: &[&str]) -> Result<()> {
         let mut failed = Vec::new();
-        for executable in self.with_standard_harness().filter(|executable| executable.target != BLACK_BOX) {
+        for executable in self.all.iter().filter(|executable| executable.target != BLACK_BOX) {
             eprintln!("-- {}", executable.target);
             if !subprocess::status(self.prepare(executable).args(filters))?.success() {
                 failed.push(executable.target.as_str());
@@ -97,7 +96,7 @@ impl Executables {
         if filters.is_empty() || filters.contains(&"--list") {
             return Ok(());
         }
-        for executable in self.with_standard_harness() {
+        for executable in &self.all {
             let listed = toolchain::output(self.prepare(executable).arg("--list").args(filters))?;
             if listed.lines().any(|line| line.ends_with(": test")) {
                 return Ok(());
@@ -107,13 +106,9 @@ impl Executables {
     }
 
     /// Prepares a run of the executable of this target.
-    pub(super) fn command(&self, target: &str) -> Result<Command> {
+    fn command(&self, target: &str) -> Result<Command> {
         let found = self.all.iter().find(|executable| executable.target == target);
         Ok(self.prepare(found.with_context(|| format!("cargo built no test `{target}`"))?))
-    }
-
-    fn with_standard_harness(&self) -> impl Iterator<Item = &Executable> {
-        self.all.iter().filter(|executable| executable.target != model::TARGET)
     }
 
     /// Sets the working directory and the manifest folder as `cargo test` does.

@@ -1,10 +1,22 @@
 //! The arguments of `test`.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+
+/// How much is tested.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    #[default]
+    Default,
+    /// Adds the slow steps that few files affect.
+    Changed,
+    Full,
+}
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Options<'a> {
-    pub(super) full: bool,
+    pub(super) tier: Tier,
+    /// The steps that were asked for by name.
+    pub(super) steps: Vec<&'a str>,
     pub(super) mirror: bool,
     pub(super) black_box: bool,
     /// Arguments for the test executables: name filters, and their own options such as `--nocapture`.
@@ -28,22 +40,28 @@ const HARNESS_OPTIONS: &[&str] = &[
 impl<'a> Options<'a> {
     pub(super) fn parse(args: &[&'a str]) -> Result<Self> {
         let mut options = Self::default();
-        for &arg in args {
+        let mut args = args.iter().copied();
+        while let Some(arg) = args.next() {
             let name = arg.split('=').next().unwrap_or(arg);
             match arg {
-                "--full" => options.full = true,
+                "--changed" => options.tier = options.tier.max(Tier::Changed),
+                "--full" => options.tier = Tier::Full,
+                "--step" => options.steps.extend(args.next().context("`--step` needs a name")?.split(',')),
                 "--mirror" => options.mirror = true,
                 "--black-box" => options.black_box = true,
                 "--" => {}
                 _ if arg.starts_with("--") && !HARNESS_OPTIONS.contains(&name) => bail!(
-                    "unknown option `{arg}`; `test` takes --full, --mirror and --black-box, and passes on {}",
+                    "unknown option `{arg}`; `test` takes --changed, --full, --step, --mirror and --black-box, and passes on {}",
                     HARNESS_OPTIONS.join(", ")
                 ),
                 _ => options.filters.push(arg),
             }
         }
-        if options.full && (options.black_box || !options.filters.is_empty()) {
-            bail!("`--full` runs everything; leave out either `--full`, or `--black-box` and the filters");
+        let selects_steps = options.tier != Tier::Default || !options.steps.is_empty();
+        if selects_steps && (options.black_box || !options.filters.is_empty()) {
+            bail!(
+                "`--changed`, `--full` and `--step` run whole steps; leave them out, or `--black-box` and the filters"
+            );
         }
         Ok(options)
     }
@@ -58,7 +76,7 @@ mod tests {
         let parsed = Options::parse(&["leases", "--black-box", "--", "--test-threads=1"]).unwrap();
         let filters = vec!["leases", "--test-threads=1"];
         assert_eq!(parsed, Options { black_box: true, filters, ..Options::default() });
-        assert_eq!(Options::parse(&["--full"]).unwrap(), Options { full: true, ..Options::default() });
+        assert_eq!(Options::parse(&["--full"]).unwrap(), Options { tier: Tier::Full, ..Options::default() });
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::steps::Outcome;
+use crate::steps::Outcome;
 use crate::{files, subprocess, toolchain, tools};
 
 const REQUIREMENT: &str = "ruff==0.17.8";
