@@ -25,7 +25,7 @@ const WITHOUT_GATES: &str = " without gates";
 pub struct Mutant {
     /// Its name in the harness.
     pub name: &'static str,
-    /// Its name in `crates/fault`.
+    /// Its name in `crates/base/fault`.
     pub fault: &'static str,
     /// A description of the faulty behavior.
     pub what: &'static str,

@@ -10,7 +10,7 @@ import base64, contextlib, json, os, re, shlex, shutil, subprocess, sys, tempfil
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-RECORDER = HERE.parent.parent / 'crates/storage/src/state/tests/releases/recorder.rs'
+RECORDER = HERE.parent.parent / 'crates/cluster/storage/src/state/tests/releases/recorder.rs'
 # The enums of which every variant has to appear in a log.
 KINDS = ('Command', 'Elevation', 'Refusal', 'Elevation/Refusal', 'AccessReview/Refusal', 'Witnessed/Refusal', 'ParametersError',
          'IdpStep', 'IdpRefusal', 'ShardStep', 'ShardChange', 'MoveStep', 'ShardReconcile', 'ShardRefusal', 'OpenFgaRefusal')
@@ -142,7 +142,7 @@ def language_script(checkout, inputs):
         (inputs / name).write_text(text)
         lines.append(f'write-schema @{name}')
 
-    for path in sorted(checkout.glob('crates/schema/testscripts/*')):
+    for path in sorted(checkout.glob('crates/engine/schema/testscripts/*')):
         for block in re.findall(r'^schema\n((?:\|.*\n)+)', path.read_text(), re.M):
             schema(re.sub(r'^\| ?', '', block, flags=re.M))
     for path in sorted(checkout.glob('fuzz/corpus/schema/*')):
@@ -151,7 +151,7 @@ def language_script(checkout, inputs):
     for line in (HERE / 'later-syntax.txt').read_text().splitlines():
         if not line.startswith('#'):
             schema(line)
-    for path in sorted(checkout.glob('crates/caveat/testscripts/*')):
+    for path in sorted(checkout.glob('crates/engine/caveat/testscripts/*')):
         for line in path.read_text().splitlines():
             word, _, rest = line.rsplit(' ->', 1)[0].partition(' ')
             if word == 'caveat':
@@ -169,7 +169,7 @@ def record_logs(checkout, out, scratch):
     """Has the release's own crates apply its scripts, which reach commands and refusals that no client can."""
     inputs, recordings = scratch / 'inputs', scratch / 'recordings'
     inputs.mkdir()
-    scripts = {path.stem: path.read_text() for path in checkout.glob('crates/machine/testscripts/*.txt')}
+    scripts = {path.stem: path.read_text() for path in checkout.glob('crates/engine/machine/testscripts/*.txt')}
     # The rest of this script stores 100,000 relationships.
     scripts['limits'] = scripts['limits'].split('# Relationships that one filter deletes.')[0]
     scripts['extra'], *others = re.split(r'^# Log (\w+)\.', (HERE / 'extra-script.txt').read_text(), flags=re.M)
@@ -203,7 +203,7 @@ fn main() {
     pack(recordings, out / 'logs.tar.xz')
 
     # The release's frozen samples have every variant; the byte after the format version is its position.
-    samples = (checkout / 'crates/storage/frozen/values-v1.txt').read_text()
+    samples = (checkout / 'crates/cluster/storage/frozen/values-v1.txt').read_text()
     kinds = [f'{of}::{name} {int(position, 16)}\n' for of, name, position in re.findall(r'^(\S+)::(\w+) ..(..)', samples, re.M)
              if of in KINDS]
     assert {kind.split('::')[0] for kind in kinds} == set(KINDS), 'the frozen samples have other names'
@@ -544,7 +544,7 @@ def record_names(checkout, out):
         return ''.join(path.read_text().split('#[cfg(test)]\nmod tests {')[0] for path in sorted(checkout.glob(pattern))
                        if 'tests' not in path.relative_to(checkout).with_suffix('').parts)
 
-    product = source('crates/*/src/**/*.rs')
+    product = source('crates/**/src/**/*.rs')
     reasons = set(re.findall(r'(?:"|reason::)([A-Z][A-Z_]+)\b', product)) & set(re.findall(r'`(\w+)`', next(checkout.glob('docs/**/errors.md')).read_text()))
     literals = sorted(set(re.findall(r'"(portcullis_[a-z_0-9]+)"', product))) + sorted(reasons)
     (out / 'literals.txt').write_text(''.join(f'{literal}\n' for literal in literals))

@@ -10,7 +10,7 @@ pub(crate) const TARGET: &str = "model";
 
 /// The files and folders that determine the result: the model, the code that it runs, and how both are compiled.
 pub(crate) const INPUTS: &[&str] =
-    &["crates/lease/", "crates/fault/", "Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo/"];
+    &["crates/base/lease/", "crates/base/fault/", "Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo/"];
 
 /// Runs the check. `args` may be `--deep` for larger bounds, and parts of the names of slices and of broken rules.
 pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
@@ -29,7 +29,7 @@ mod tests {
         for folder in INPUTS.iter().filter(|input| input.starts_with("crates/")) {
             let manifest = std::fs::read_to_string(workspace::root().join(folder).join("Cargo.toml")).unwrap();
             for name in manifest.lines().filter_map(|line| line.strip_prefix("portcullis-")?.split(['.', ' ']).next()) {
-                assert!(INPUTS.contains(&format!("crates/{name}/").as_str()), "add `crates/{name}/` to INPUTS");
+                assert!(INPUTS.contains(&format!("crates/base/{name}/").as_str()), "add `{name}` to INPUTS");
             }
         }
     }

@@ -11,7 +11,7 @@
 //!   last sync ([`Disk::lose_power`]). Data before that point is never missing, as in an append-only file.
 //!
 //! The model does not cover the following: file names are durable as soon as they are created, tables and manifests as
-//! soon as they are written, and a slot of `ACKED` is never torn. `crates/storage` has tests for those cases. RocksDB's
+//! soon as they are written, and a slot of `ACKED` is never torn. `crates/cluster/storage` has tests for those cases. RocksDB's
 //! in-memory environment (`Env::mem_env`) would be no better: its binding cannot drop unsynced data, and the node reads
 //! and renames some of the files itself.
 

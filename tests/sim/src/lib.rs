@@ -11,7 +11,7 @@
 //! histories through the whole public API.
 //!
 //! Two things are not covered. A power loss only truncates files ([`disk`]). No client reads slowly, so no response waits
-//! between its revalidation and its connection (`crates/transport/src/response_guard.rs`).
+//! between its revalidation and its connection (`crates/api/transport/src/response_guard.rs`).
 
 pub mod bandwidth;
 pub mod bulk;

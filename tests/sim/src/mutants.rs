@@ -1,5 +1,5 @@
 //! Checks that the simulation detects lease mutants. It must detect those that a few random runs can hit; the model
-//! check (`crates/lease`) explores all orders of events and detects every one.
+//! check (`crates/base/lease`) explores all orders of events and detects every one.
 
 #[cfg(feature = "mutants")]
 mod planted {

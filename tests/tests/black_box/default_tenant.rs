@@ -75,7 +75,7 @@ fn every_tenant_field_takes_the_default() {
         "ReadRecordsRequest",
         "ListRefusedCallsRequest",
     ];
-    let table = include_str!("../../../crates/service/src/auth/required_permissions.rs");
+    let table = include_str!("../../../crates/api/service/src/auth/required_permissions.rs");
     let lists: Vec<&str> =
         table.split("\nneeds! {").filter(|list| list.contains("Some(&mut message.tenant)")).collect();
     for input in Method::native().into_iter().filter_map(|method| method.input) {

@@ -146,7 +146,7 @@ async fn health_stays_readable_without_a_majority_but_not_with_an_api_key() -> a
 fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |path: &str| std::fs::read_to_string(root.join(path));
-    let (code, help) = (sources(&root.join("crates"))?, read("crates/server/src/metric_help.txt")?);
+    let (code, help) = (sources(&root.join("crates"))?, read("crates/runtime/server/src/metric_help.txt")?);
     let is_metric = |text: &&str| {
         let is_name = text.bytes().all(|byte| byte == b'_' || byte.is_ascii_lowercase());
         // The bare prefix begins the names of the broker's database roles.
@@ -159,7 +159,7 @@ fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::
     let is_alarm =
         |text: &&str| text.contains('_') && text.bytes().all(|byte| byte == b'_' || byte.is_ascii_uppercase());
     let replication =
-        sources(&root.join("crates/node/src/tasks/replication"))? + &read("crates/node/src/tasks/replication.rs")?;
+        sources(&root.join("crates/cluster/node/src/tasks/replication"))? + &read("crates/cluster/node/src/tasks/replication.rs")?;
     let named = code.split('"').filter_map(|text| Some(text.split_once(": ")?.0));
     let alarms = named.chain(replication.split('"')).filter(is_alarm);
     let (rules, runbook) = (read("deploy/monitoring/alerts.yml")?, read("docs/runbook.md")?);

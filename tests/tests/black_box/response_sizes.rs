@@ -25,7 +25,7 @@ fn long_id(nth: usize) -> String {
 
 #[test]
 fn every_list_is_bounded_by_bytes() {
-    let adapter = include_str!("../../../crates/api-grpc/src/native.rs");
+    let adapter = include_str!("../../../crates/api/api-grpc/src/native.rs");
     let is_list = |method: &&crate::methods::Method| {
         method.input.as_ref().is_some_and(|input| input.get_field_by_name("page_size").is_some())
     };

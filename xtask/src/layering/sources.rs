@@ -85,10 +85,10 @@ fn imported_from_std(code: &str) -> Vec<(&str, usize)> {
 mod tests {
     use super::*;
 
-    const MANIFEST: (&str, &str) = ("crates/eval/Cargo.toml", "[package]\nname = \"portcullis-eval\"\n");
+    const MANIFEST: (&str, &str) = ("crates/engine/eval/Cargo.toml", "[package]\nname = \"portcullis-eval\"\n");
 
     fn lines(text: &str) -> Vec<usize> {
-        let tree = Tree::of(&[MANIFEST, ("crates/eval/src/lib.rs", text)]);
+        let tree = Tree::of(&[MANIFEST, ("crates/engine/eval/src/lib.rs", text)]);
         check(&tree, &["portcullis-eval"], &[]).iter().map(|finding| finding.line).collect()
     }
 
@@ -113,17 +113,17 @@ mod tests {
 
     #[test]
     fn a_test_module_in_its_own_file_is_exempt() {
-        let root = ("crates/eval/src/lib.rs", "#[cfg(test)]\nmod tests;\n");
-        let tests = ("crates/eval/src/tests.rs", "use std::fs::File;\n");
+        let root = ("crates/engine/eval/src/lib.rs", "#[cfg(test)]\nmod tests;\n");
+        let tests = ("crates/engine/eval/src/tests.rs", "use std::fs::File;\n");
         assert!(check(&Tree::of(&[MANIFEST, root, tests]), &["portcullis-eval"], &[]).is_empty());
-        let root = ("crates/eval/src/lib.rs", "mod tests;\n");
+        let root = ("crates/engine/eval/src/lib.rs", "mod tests;\n");
         assert_eq!(check(&Tree::of(&[MANIFEST, root, tests]), &["portcullis-eval"], &[]).len(), 1);
     }
 
     #[test]
     fn an_exempt_file_is_skipped_but_must_exist() {
-        let root = ("crates/eval/src/lib.rs", "mod rim;\nuse std::fs::File;\n");
-        let rim = ("crates/eval/src/rim.rs", "use std::fs::File;\n");
+        let root = ("crates/engine/eval/src/lib.rs", "mod rim;\nuse std::fs::File;\n");
+        let rim = ("crates/engine/eval/src/rim.rs", "use std::fs::File;\n");
         let found =
             |files: &[(&str, &str)]| check(&Tree::of(files), &[], &[("portcullis-eval", &["src/rim.rs"])]).len();
         assert_eq!(found(&[MANIFEST, root, rim]), 1);
@@ -132,8 +132,8 @@ mod tests {
 
     #[test]
     fn other_crates_are_not_checked() {
-        let manifest = ("crates/node/Cargo.toml", "[package]\nname = \"portcullis-node\"\n");
-        let tree = Tree::of(&[manifest, ("crates/node/src/lib.rs", "use std::fs::File;\n")]);
+        let manifest = ("crates/cluster/node/Cargo.toml", "[package]\nname = \"portcullis-node\"\n");
+        let tree = Tree::of(&[manifest, ("crates/cluster/node/src/lib.rs", "use std::fs::File;\n")]);
         assert!(check(&tree, &["portcullis-eval"], &[]).is_empty());
     }
 }

@@ -8,7 +8,7 @@ use crate::tree::{Finding, Tree};
 const POLLERS: &[&str] = &[
     "tests/src/wait.rs",
     "tests/sim/src/time.rs",
-    "crates/consensus/src/tests/wires.rs",
+    "crates/cluster/consensus/src/tests/wires.rs",
     "tests/bench/src/footprint.rs",
     "tests/bench/src/moves.rs",
     "tests/bench/src/process.rs",

@@ -31,7 +31,7 @@ struct Shape<'a> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_reference_is_current() -> anyhow::Result<()> {
     let code = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates"))?;
-    let help = include_str!("../../../../crates/server/src/metric_help.txt");
+    let help = include_str!("../../../../crates/runtime/server/src/metric_help.txt");
     let cluster = Cluster::start(3).await?;
     let mut table = Ok(String::new());
     let leader = cluster.leader().await?;

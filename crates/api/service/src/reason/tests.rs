@@ -38,7 +38,7 @@ fn every_reason_of_a_lower_layer_is_declared() {
     assert!(named.len() > 100, "too few reasons found in the sources: {named:?}");
     let declared: BTreeSet<&str> = reasons().map(|reason| reason.name).collect();
     let missing: Vec<_> = named.difference(&declared).collect();
-    assert!(missing.is_empty(), "declare {missing:?} in `crates/service/src/reason/`");
+    assert!(missing.is_empty(), "declare {missing:?} in `crates/api/service/src/reason/`");
 }
 
 #[test]

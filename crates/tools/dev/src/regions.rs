@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_delays_are_the_documented_ones() {
-        let documented = include_str!("../../../docs/operate/regions.md");
+        let documented = include_str!("../../../../docs/operate/regions.md");
         for from in Region::value_variants() {
             let cell = |to: &Region| match from.one_way_to(*to).as_millis() {
                 0 => " |".to_owned(),

@@ -222,7 +222,7 @@ fn sequence(rng: &mut TestRng, shares: &mut Shares) {
 
 #[test]
 fn scripts_give_the_same_results_as_over_plain_maps() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../eval/testscripts");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../engine/eval/testscripts");
     let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty(), "no scripts in {folder}");

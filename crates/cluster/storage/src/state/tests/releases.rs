@@ -28,7 +28,7 @@ type Kind = (&'static str, u8);
 
 #[test]
 fn recorded_folders_open_and_replay_and_cover_every_command_and_refusal() {
-    let releases = folders(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases"));
+    let releases = folders(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/releases"));
     assert!(!releases.is_empty(), "no release is recorded");
     for release in releases {
         let unpacked = folder();

@@ -6,7 +6,7 @@ use crate::{Problems, compile, lint, print};
 
 #[test]
 fn examples_compile() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/model/schema.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/model/schema.md");
     let page = fs::read_to_string(page).unwrap();
     let examples: Vec<&str> = page.split("```zed\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(!examples.is_empty());
