@@ -1,10 +1,7 @@
-//! `layering`: checks the dependencies between crates. `docs/reference/source-layout.md` repeats the table; change both in
-//! one commit.
+//! `layering`: checks the dependencies between crates.
 
 mod graph;
 mod sources;
-
-use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use cargo_metadata::{DependencyKind, Metadata};
@@ -12,87 +9,23 @@ use cargo_metadata::{DependencyKind, Metadata};
 use crate::tree::{Finding, Tree};
 use graph::{Graph, Package};
 
-/// The workspace crates that each crate may depend on. A crate may also depend on their permitted dependencies,
-/// transitively.
-const USES: &[(&str, &[&str])] = &[
-    ("portcullis-model", &[]),
-    ("portcullis-caveat", &["portcullis-model"]),
-    ("portcullis-schema", &["portcullis-model", "portcullis-caveat"]),
-    ("portcullis-eval", &["portcullis-model", "portcullis-caveat", "portcullis-schema"]),
-    ("portcullis-machine", &["portcullis-model", "portcullis-schema", "portcullis-lease"]),
-    ("portcullis-lease", &["portcullis-fault"]),
-    ("portcullis-input", &[]),
-    ("portcullis-http-client", &[]),
-    ("portcullis-identity", &["portcullis-model", "portcullis-input", "portcullis-http-client"]),
-    ("portcullis-webhook", &["portcullis-model"]),
-    ("portcullis-fault", &[]),
-    ("portcullis-audit", &[]),
-    ("portcullis-decisions", &["portcullis-model"]),
-    ("portcullis-backup", &["portcullis-storage", "portcullis-http-client"]),
-    ("portcullis-detection", &["portcullis-model"]),
-    ("portcullis-scim", &["portcullis-model"]),
-    (
-        "portcullis-storage",
-        &["portcullis-model", "portcullis-schema", "portcullis-eval", "portcullis-machine", "portcullis-audit"],
-    ),
-    ("portcullis-consensus", &["portcullis-machine", "portcullis-lease", "portcullis-storage"]),
-    ("portcullis-node", &["portcullis-eval", "portcullis-machine", "portcullis-storage", "portcullis-consensus"]),
-    ("portcullis-wire", &["portcullis-model"]),
-    ("portcullis-openfga", &["portcullis-machine", "portcullis-wire"]),
-    ("portcullis-pki", &["portcullis-model"]),
-    ("portcullis-call", &["portcullis-model"]),
-    (
-        "portcullis-transport",
-        &["portcullis-call", "portcullis-node", "portcullis-wire", "portcullis-pki", "portcullis-identity"],
-    ),
-    (
-        "portcullis-service",
-        &[
-            "portcullis-call",
-            "portcullis-node",
-            "portcullis-wire",
-            "portcullis-pki",
-            "portcullis-identity",
-            "portcullis-webhook",
-            "portcullis-decisions",
-            "portcullis-backup",
-            "portcullis-scim",
-        ],
-    ),
-    ("portcullis-api-grpc", &["portcullis-service", "portcullis-transport", "portcullis-openfga"]),
-    ("portcullis-api-http", &["portcullis-api-grpc"]),
-    ("portcullis-console", &["portcullis-api-grpc"]),
-    ("portcullis-server", &["portcullis-api-http", "portcullis-console", "portcullis-detection", "portcullis-backup"]),
-    ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
-    ("portcullis-broker", &["portcullis-client", "portcullis-input", "portcullis-http-client"]),
-    ("portcullis-checker", &["portcullis-client"]),
-    ("portcullis-cli", &["portcullis-client", "portcullis-input", "portcullis-backup"]),
-    (
-        "portcullis-settings",
-        &["portcullis-node", "portcullis-identity", "portcullis-pki", "portcullis-detection", "portcullis-backup"],
-    ),
-    ("portcullis-bootstrap", &["portcullis-settings", "portcullis-server"]),
-    ("portcullis-dev", &["portcullis-cli", "portcullis-settings"]),
-    ("portcullis-benchmark", &["portcullis-dev", "portcullis-server"]),
-    ("portcullis", &["portcullis-bootstrap", "portcullis-benchmark", "portcullis-broker", "portcullis-checker"]),
-    ("portcullis-example", &["portcullis-client"]),
-    ("xtask", &[]),
-    // Black-box tests use only the client. The simulation runs the node in its own process.
-    ("portcullis-tests", &["portcullis-client"]),
-    ("portcullis-bench", &["portcullis-client"]),
-    ("portcullis-sim", &["portcullis-server"]),
-    ("portcullis-shard-model", &[]),
-    ("portcullis-differential", &["portcullis-eval", "portcullis-machine"]),
+/// The folders of `crates/`, lowest first. A crate may depend only on those in its own folder and in lower ones.
+const LAYERS: &[&str] =
+    &["model", "wire", "client", "base", "engine", "cluster", "security", "api", "runtime", "tools", "portcullis"];
+
+/// Packages that must use the product as its users do, with what they may depend on besides the [`PUBLIC`] crates.
+const OUTSIDERS: &[(&str, &[&str])] = &[
+    ("portcullis-example", &[]),
+    ("portcullis-tests", &[]),
+    ("portcullis-bench", &[]),
+    ("portcullis-checker", &[]),
+    ("portcullis-broker", &["portcullis-input", "portcullis-http-client"]),
     // The harness needs the names of the faults that it injects into nodes, and polls as the black-box tests do.
     ("portcullis-jepsen", &["portcullis-checker", "portcullis-fault", "portcullis-tests"]),
-    // The crates that parse external input.
-    (
-        "portcullis-fuzz",
-        &["portcullis-schema", "portcullis-identity", "portcullis-pki", "portcullis-wire", "portcullis-scim"],
-    ),
 ];
+const PUBLIC: &[&str] = &["portcullis-model", "portcullis-wire", "portcullis-client"];
 
-/// Crates that a crate must not depend on directly, and so cannot name, even if [`USES`] reaches them. A trailing `*`
+/// Crates that a crate must not depend on directly, and so cannot name, even though they are in a lower layer. A trailing `*`
 /// matches any suffix.
 const DENIED: &[(&str, &[&str])] = &[
     // An adapter that reached the node could skip authorization, the decision log or the response guard.
@@ -100,7 +33,7 @@ const DENIED: &[(&str, &[&str])] = &[
     ("portcullis-api-http", &["portcullis-node", "portcullis-consensus", "portcullis-storage"]),
     ("portcullis-console", &["portcullis-node", "portcullis-consensus", "portcullis-storage"]),
     // The service layer is shared by all protocols.
-    ("portcullis-service", &["tonic*"]),
+    ("portcullis-service", &["tonic*", "portcullis-transport"]),
 ];
 
 /// Pure crates, which take time, randomness and input as arguments.
@@ -194,7 +127,7 @@ const OWNERS: &[(&str, &[&str])] = &[
 /// Checks the dependency graph and the sources of the pure crates.
 pub(crate) fn check(metadata: &Metadata, tree: &Tree) -> Result<Vec<Finding>> {
     let graph = Graph::of(metadata)?;
-    let mut findings = edges(&graph, USES);
+    let mut findings = edges(&graph);
     findings.extend(denied(&graph, DENIED));
     findings.extend(owners(&graph, OWNERS));
     findings.extend(purity(&graph, PURE, IMPURE));
@@ -205,37 +138,33 @@ pub(crate) fn check(metadata: &Metadata, tree: &Tree) -> Result<Vec<Finding>> {
 }
 
 /// Checks dependencies between workspace crates. Dev-dependencies are exempt, because they affect only tests.
-fn edges(graph: &Graph, uses: &[(&str, &[&str])]) -> Vec<Finding> {
-    let table: BTreeMap<&str, &[&str]> = uses.iter().copied().collect();
+fn edges(graph: &Graph) -> Vec<Finding> {
     let mut findings = Vec::new();
     for package in graph.members() {
-        if !table.contains_key(package.name.as_str()) {
-            findings.push(finding(
-                package,
-                "is not in the table of xtask/src/layering.rs; add it with its permitted dependencies",
-            ));
-            continue;
+        let own = layer(package);
+        if own.is_none() && package.manifest.starts_with("crates/") {
+            findings.push(finding(package, &format!("is in no layer; move it to one of {}", LAYERS.join(", "))));
         }
-        let allowed = closure(&table, &package.name);
+        let outsider = OUTSIDERS.iter().find(|(name, _)| *name == package.name);
         for (kind, other) in graph.dependencies(package) {
-            let tested = kind == DependencyKind::Development;
-            if other.member && !tested && !allowed.contains(other.name.as_str()) {
-                findings.push(finding(package, &format!("must not use {}", other.name)));
+            if !other.member || kind == DependencyKind::Development {
+                continue;
+            }
+            let name = other.name.as_str();
+            if own.is_some_and(|own| layer(other).is_none_or(|used| used > own)) {
+                findings.push(finding(package, &format!("must not use {name}, which is not in its layer or below")));
+            } else if outsider.is_some_and(|(_, allowed)| !PUBLIC.contains(&name) && !allowed.contains(&name)) {
+                findings.push(finding(package, &format!("must not use {name}, which is internal")));
             }
         }
     }
     findings
 }
 
-fn closure<'a>(table: &BTreeMap<&str, &'a [&'a str]>, name: &str) -> BTreeSet<&'a str> {
-    let mut reached = BTreeSet::new();
-    let mut waiting: Vec<&str> = table.get(name).copied().unwrap_or_default().to_vec();
-    while let Some(next) = waiting.pop() {
-        if reached.insert(next) {
-            waiting.extend(table.get(next).copied().unwrap_or_default());
-        }
-    }
-    reached
+/// Returns a package's position in [`LAYERS`].
+fn layer(package: &Package) -> Option<usize> {
+    let (folder, _) = package.manifest.strip_prefix("crates/")?.split_once('/')?;
+    LAYERS.iter().position(|layer| *layer == folder)
 }
 
 /// Checks direct dependencies, of any kind, against the denial list.
@@ -310,24 +239,32 @@ mod tests {
         findings.iter().map(|finding| finding.text.as_str()).collect()
     }
 
-    fn check_edge(from: &str, kind: DependencyKind, to: &str) -> usize {
-        edges(&graph(&[(from, kind, to)]), USES).len()
+    /// Checks one edge between the packages in two folders.
+    fn check_edge(from: &str, kind: DependencyKind, to: &str) -> Vec<String> {
+        let graph = Graph::from_edges(&[(from, kind, to)], |_| true);
+        edges(&graph).into_iter().map(|finding| finding.text).collect()
     }
 
     #[test]
-    fn an_edge_outside_the_table_is_found() {
-        let found = edges(&graph(&[("portcullis-model", NORMAL, "portcullis-storage")]), USES);
-        assert_eq!(texts(&found), ["portcullis-model must not use portcullis-storage"]);
-        assert_eq!(check_edge("portcullis-wire", NORMAL, "portcullis-node"), 1);
-        assert_eq!(check_edge("portcullis-storage", BUILD, "portcullis-consensus"), 1);
+    fn a_crate_uses_only_its_own_layer_and_lower_ones() {
+        for (from, kind, to, expected) in [
+            ("crates/model", NORMAL, "crates/cluster/storage", 1),
+            ("crates/engine/eval", BUILD, "crates/cluster/storage", 1),
+            ("crates/runtime/server", NORMAL, "tests/sim", 1),
+            ("crates/cluster/node", NORMAL, "crates/cluster/storage", 0),
+            ("crates/cluster/node", NORMAL, "crates/model", 0),
+            ("tests/sim", NORMAL, "crates/runtime/server", 0),
+            ("crates/model", DEV, "crates/engine/eval", 0),
+        ] {
+            assert_eq!(check_edge(from, kind, to).len(), expected, "{from} -> {to}");
+        }
     }
 
     #[test]
-    fn listed_transitive_and_dev_dependencies_are_allowed() {
-        assert_eq!(check_edge("portcullis-server", NORMAL, "portcullis-node"), 0);
-        assert_eq!(check_edge("portcullis-node", NORMAL, "portcullis-model"), 0);
-        assert_eq!(check_edge("portcullis", NORMAL, "portcullis-eval"), 0);
-        assert_eq!(check_edge("portcullis-model", DEV, "portcullis-eval"), 0);
+    fn an_outsider_uses_only_public_crates() {
+        let found = check_edge("portcullis-tests", NORMAL, "portcullis-node");
+        assert_eq!(found, ["portcullis-tests must not use portcullis-node, which is internal"]);
+        assert!(check_edge("portcullis-tests", NORMAL, "portcullis-client").is_empty());
     }
 
     #[test]
@@ -345,21 +282,18 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_outside_the_table_is_found() {
-        let found = edges(&graph(&[("portcullis-new", NORMAL, "serde")]), USES);
-        assert!(found[0].text.contains("portcullis-new is not in the table"));
+    fn a_crate_outside_the_layers_is_found() {
+        assert!(check_edge("crates/new", NORMAL, "crates/model")[0].contains("is in no layer"));
     }
 
     #[test]
-    fn the_table_has_no_cycles_or_unknown_crates() {
-        let table: BTreeMap<&str, &[&str]> = USES.iter().copied().collect();
-        for (name, uses) in USES {
-            assert!(!closure(&table, name).contains(name), "{name} reaches itself");
-            assert!(uses.iter().all(|used| table.contains_key(used)), "{name} uses an unknown crate");
+    fn the_tables_name_existing_crates() {
+        let graph = Graph::of(&crate::workspace::metadata(&crate::workspace::root()).unwrap()).unwrap();
+        let tables = [OUTSIDERS, DENIED, PARTLY_PURE].concat();
+        for name in tables.iter().map(|(name, _)| name).chain(PURE) {
+            assert!(graph.members().any(|package| package.name == *name), "{name}");
         }
-        assert!(DENIED.iter().all(|(name, _)| table.contains_key(name)));
-        assert!(PURE.iter().all(|name| table.contains_key(name)));
-        assert!(PARTLY_PURE.iter().all(|(name, _)| table.contains_key(name) && !PURE.contains(name)));
+        assert!(PARTLY_PURE.iter().all(|(name, _)| !PURE.contains(name)));
     }
 
     #[test]
