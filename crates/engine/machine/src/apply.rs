@@ -3,10 +3,11 @@
 use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
+use crate::invariant::{administrators, restriction, rights};
 use crate::shard::moves;
 use crate::{
     Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Read, Refusal,
-    State, Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, shard, since,
+    State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.

@@ -1,7 +1,15 @@
-//! Invariants that `apply` checks for every command.
+//! The rules that hold for every command. The submodules refuse what a caller may not do.
 //!
-//! A violation is a defect of the command, and is the same on every replica. Stopping would stop them all, again at each restart,
+//! A violation of an [`Invariant`] is a defect of the command, and is the same on every replica. Stopping would stop them all, again at each restart,
 //! so the command is refused instead and changes nothing.
+
+pub(crate) mod administrators;
+pub(crate) mod escaped_ids;
+pub(crate) mod observed;
+pub(crate) mod precondition;
+pub(crate) mod restriction;
+pub(crate) mod rights;
+pub(crate) mod suspension;
 
 use serde::{Deserialize, Serialize};
 

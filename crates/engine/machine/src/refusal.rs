@@ -9,7 +9,7 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::precondition::Expected;
+use crate::invariant::precondition::Expected;
 use crate::{Restriction, elevation, witnessed};
 pub use kind::RefusalKind;
 

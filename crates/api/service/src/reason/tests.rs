@@ -6,15 +6,15 @@ use super::*;
 
 /// The files of lower layers in which every quoted upper-case word is a reason.
 const LOWER_LAYERS: [&str; 16] = [
-    include_str!("../../../machine/src/elevation/access_review/refusal.rs"),
-    include_str!("../../../machine/src/elevation/refusal.rs"),
-    include_str!("../../../machine/src/idp/refusal.rs"),
-    include_str!("../../../machine/src/import/refusal.rs"),
-    include_str!("../../../machine/src/openfga/refusal.rs"),
-    include_str!("../../../machine/src/refusal.rs"),
-    include_str!("../../../machine/src/shard/refusal.rs"),
-    include_str!("../../../machine/src/witnessed.rs"),
-    include_str!("../../../node/src/read/check.rs"),
+    include_str!("../../../../engine/machine/src/command/elevation/access_review/refusal.rs"),
+    include_str!("../../../../engine/machine/src/command/elevation/refusal.rs"),
+    include_str!("../../../../engine/machine/src/command/idp/refusal.rs"),
+    include_str!("../../../../engine/machine/src/command/import/refusal.rs"),
+    include_str!("../../../../engine/machine/src/command/openfga/refusal.rs"),
+    include_str!("../../../../engine/machine/src/refusal.rs"),
+    include_str!("../../../../engine/machine/src/command/shard/refusal.rs"),
+    include_str!("../../../../engine/machine/src/command/witnessed.rs"),
+    include_str!("../../../../cluster/node/src/read/check.rs"),
     include_str!("../../../transport/src/cluster_identity.rs"),
     include_str!("../../../transport/src/response_guard.rs"),
     include_str!("../../../transport/src/serving/answer.rs"),
@@ -55,7 +55,7 @@ fn the_error_reference_is_current() {
             writeln!(page, "| `{name}` | {codes} | {meaning} | {remedy} |").unwrap();
         }
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/errors.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/errors.md");
     if std::env::var_os("UPDATE_REFERENCE").is_some() {
         std::fs::write(&path, &page).unwrap();
     }

@@ -13,7 +13,7 @@ use portcullis_schema::{Arrow, Expression, Member, Mode, Schema, SubjectKind};
 use super::relationships::Edge;
 use super::{Bound, Graph, Truth};
 use crate::Read;
-use crate::relationships::schemaless::MEMBER;
+use crate::command::relationships::schemaless::MEMBER;
 
 /// The most rows and lookups that all downward searches for one subject take.
 const WORK_MAX: usize = 10 * limit::MEMBERSHIPS_MAX;

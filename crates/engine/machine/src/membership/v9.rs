@@ -9,8 +9,8 @@ use portcullis_model::{
     Lock, LockId, Object, PARENT, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, limit,
 };
 
+use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Stop};
-use crate::relationships::schemaless::MEMBER;
 use crate::{Effect, Read, State, elevation};
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.

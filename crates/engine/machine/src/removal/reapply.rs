@@ -12,10 +12,10 @@ use portcullis_model::{
 };
 
 use super::{Removal, Removals, is_earlier, tightened};
+use crate::command::relationships::typed::check_restorable;
 use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema};
 use crate::elevation::{Put, end_ineligible, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
-use crate::relationships::typed::check_restorable;
 use crate::{
     Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect, since,
 };

@@ -58,11 +58,11 @@ fn scripts_play_as_written() {
 fn scripts_show_every_command_and_every_refusal() {
     let all: String = scripts().into_iter().map(|(_, script)| script).collect();
     let mut reasons = between("refusal.rs", "=> \"", "\"");
-    reasons.extend(between("elevation/refusal.rs", "=> \"", "\""));
-    reasons.extend(between("witnessed.rs", "=> \"", "\""));
-    reasons.extend(between("openfga/refusal.rs", "=> \"", "\""));
-    reasons.extend(between("shard/refusal.rs", "=> \"", "\""));
-    reasons.extend(between("elevation/access_review/refusal.rs", "=> \"", "\""));
+    reasons.extend(between("command/elevation/refusal.rs", "=> \"", "\""));
+    reasons.extend(between("command/witnessed.rs", "=> \"", "\""));
+    reasons.extend(between("command/openfga/refusal.rs", "=> \"", "\""));
+    reasons.extend(between("command/shard/refusal.rs", "=> \"", "\""));
+    reasons.extend(between("command/elevation/access_review/refusal.rs", "=> \"", "\""));
     assert!(reasons.len() > 20, "{reasons:?}");
     for reason in reasons {
         assert!(all.contains(&format!("REFUSED {reason}: ")), "no script is refused for {reason}");

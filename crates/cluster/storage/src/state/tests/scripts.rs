@@ -142,7 +142,7 @@ fn machine_scripts_give_the_same_results_over_a_store() {
 
 /// Returns another crate's test scripts with their paths.
 pub(super) fn scripts(of: &str) -> Vec<(String, String)> {
-    let folder = format!("{}/../{of}/testscripts", env!("CARGO_MANIFEST_DIR"));
+    let folder = format!("{}/../../engine/{of}/testscripts", env!("CARGO_MANIFEST_DIR"));
     let mut paths: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty(), "no scripts in {folder}");

@@ -24,7 +24,7 @@ impersonal! {
     command::WriteRoutes, command::WriteSchema,
     command::CreateStore, command::WriteModel,
     crate::openfga::Model, crate::openfga::Store, model::Ulid,
-    crate::Invariant, crate::Restriction, crate::StoredSchema, crate::metadata::Reserved, crate::precondition::Expected,
+    crate::Invariant, crate::Restriction, crate::StoredSchema, crate::metadata::Reserved, crate::invariant::precondition::Expected,
     crate::witnessed::Refusal,
     elevation::CloseRequest, elevation::CreateSeparation, elevation::DeleteEntitlement, elevation::DeleteSeparation,
     elevation::DeleteTarget, elevation::EditRole, elevation::EndGrant, elevation::ExpireRequests, elevation::Extension,

@@ -1,0 +1,163 @@
+//! The commands with which the destination copies a tenant and takes it over. They run in that tenant.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{DeadLetter, EventPlace, Revision, Tenant, TenantId, Webhook, WebhookProgress};
+use serde::{Deserialize, Serialize};
+
+use super::restamp::Translation;
+use super::step::position;
+use super::{Arrival, Cursor, Fence, Move, Put, Stage, Transfer, Transit};
+use crate::command::webhooks::event::Carried;
+use crate::command::{Context, Decided, Stop};
+use crate::shard::{self, Placement, Refusal};
+use crate::{Effect, State, Touch, WebhookEffect, WriteSet};
+
+/// A part of a tenant, with the source's revisions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    pub rows: Vec<Effect>,
+    /// The new [thresholds](Transfer::thresholds).
+    pub thresholds: Vec<Revision>,
+    pub next: Cursor,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiveRows {
+    pub id: Revision,
+    /// The number of batches before this one.
+    pub continues: u64,
+    pub batch: Batch,
+}
+
+/// Makes this shard the owner. Webhooks come last, because their positions change until the fence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeOver {
+    pub id: Revision,
+    pub fence: Fence,
+    pub webhooks: Vec<MovedWebhook>,
+    /// The undelivered events and those of dead letters, in the order of their positions in the source.
+    pub events: Vec<(EventPlace, Carried)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedWebhook {
+    pub webhook: Webhook,
+    pub progress: WebhookProgress,
+    pub letters: Vec<DeadLetter>,
+    /// The [discarded ranges](WebhookEffect::Discarded), ascending.
+    pub discarded: Vec<(Revision, Revision)>,
+}
+
+impl Transfer {
+    /// Returns whether every translated revision is below the given one, as those of later writes require.
+    pub fn fits_below(&self, revision: Revision) -> bool {
+        self.base.0 + (self.thresholds.len() as u64) < revision.0
+    }
+
+    pub fn has_reached(&self, fence: Fence) -> bool {
+        self.cursor.as_ref().is_some_and(|cursor| cursor.table.is_none() && cursor.reached >= fence.revision)
+    }
+}
+
+impl ReceiveRows {
+    /// Empty, because no evaluation reads the tenant before [`TakeOver`].
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let (of, before) = arriving(context, self.id)?;
+        let Batch { rows, thresholds, next } = &self.batch;
+        if before.batches != self.continues || before.cursor.is_some_and(|cursor| cursor.since != next.since) {
+            return Err(Refusal::CopyOutOfStep.into());
+        }
+        let thresholds: BTreeSet<Revision> = before.thresholds.iter().chain(thresholds).copied().collect();
+        let transfer = Transfer {
+            base: before.base,
+            thresholds: thresholds.into_iter().collect(),
+            cursor: Some(next.clone()),
+            batches: before.batches + 1,
+            rows: before.rows + rows.len() as u64,
+        };
+        let mut rows = rows.clone();
+        for row in &mut rows {
+            if !row.moves_with(&of.tenant) {
+                return Err(Refusal::CopyOutOfStep.into());
+            }
+            Translation(&transfer).restamp(row, context.revision);
+        }
+        Ok(((), vec![of.put(Put::Copy { rows }), of.at(Stage::Arriving(transfer))]))
+    }
+}
+
+impl TakeOver {
+    pub(crate) fn blank_secrets(&mut self) {
+        self.webhooks.iter_mut().for_each(|moved| moved.webhook.sealed_secret.clear());
+    }
+
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: vec![Touch::Tenant(tenant.clone())], may_remove: Vec::new() }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let Context { state, revision, clock, .. } = *context;
+        let (of, transfer) = arriving(context, self.id)?;
+        // M2.
+        let is_complete = transfer.has_reached(self.fence)
+            && position(state)? >= self.fence.position
+            && transfer.fits_below(revision);
+        let Some(Cursor { last_watched, .. }) = transfer.cursor.clone().filter(|_| is_complete) else {
+            return Err(Refusal::CopyOutOfStep.into());
+        };
+        // The events become the effects from 1 on, which gives them positions in this shard's log.
+        let mut effects = vec![of.at(Stage::Arrived)];
+        effects.extend(self.events.iter().map(|(_, event)| of.put(Put::Event(Box::new(event.clone())))));
+        effects.push(Effect::PutTenant(Tenant { id: of.tenant.clone(), created: revision }));
+        effects.push(of.put(Put::Arrival(Arrival {
+            id: of.id,
+            from: of.from,
+            revision,
+            at: clock.reading,
+            last_watched,
+        })));
+        if state.shard_progress()?.is_some() {
+            let placement = Placement { tenant: of.tenant.clone(), shard: of.to, generation: of.generation };
+            effects.push(Effect::Shard(shard::Put::Placement(placement)));
+        }
+        for moved in &self.webhooks {
+            let rows = self.rows_of(moved, Translation(&transfer), revision);
+            effects.extend(rows.into_iter().map(|row| Effect::webhook(&of.tenant, &moved.webhook.id, row)));
+        }
+        Ok(((), effects))
+    }
+
+    fn rows_of(&self, moved: &MovedWebhook, translation: Translation<'_>, revision: Revision) -> Vec<WebhookEffect> {
+        let MovedWebhook { webhook, progress, letters, discarded } = moved;
+        let place = |old: EventPlace| {
+            let passed = self.events.partition_point(|(place, _)| *place <= old);
+            EventPlace { revision, effect: u32::try_from(passed).unwrap_or(u32::MAX) }
+        };
+        let created = translation.of(webhook.created);
+        let webhook = Webhook { created, redelivered: translation.of(webhook.redelivered), ..webhook.clone() };
+        let progress = WebhookProgress { upto: place(progress.upto), ..*progress };
+        let has_event = |letter: &&DeadLetter| self.events.binary_search_by_key(&letter.place, |it| it.0).is_ok();
+        let letters = letters.iter().filter(has_event);
+        let letters = letters.map(|letter| DeadLetter { place: place(letter.place), ..letter.clone() });
+        let discarded: BTreeSet<_> = discarded.iter().map(|it| (translation.of(it.0), translation.of(it.1))).collect();
+        [WebhookEffect::Put(Box::new(webhook)), WebhookEffect::Told(progress)]
+            .into_iter()
+            .chain(letters.map(|letter| WebhookEffect::PutLetter(Box::new(letter))))
+            .chain(discarded.into_iter().map(|(first, last)| WebhookEffect::Discarded { first, last }))
+            .collect()
+    }
+}
+
+fn arriving<S: State>(context: &Context<'_, S>, id: Revision) -> Result<(Move, Transfer), Stop> {
+    match context.state.transit(context.tenant)? {
+        Some(Transit { of, stage: Stage::Arriving(transfer) }) if of.id == id => Ok((of, transfer)),
+        Some(_) | None => Err(Refusal::CopyOutOfStep.into()),
+    }
+}

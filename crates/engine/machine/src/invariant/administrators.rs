@@ -1,0 +1,128 @@
+//! Keeps an administrator of the cluster who can authenticate.
+//!
+//! API keys are the only credentials that the state knows. A key is a grant in `system` to `api_key:…` on the key's owner. A
+//! cluster whose administrators have no keys uses tokens or certificates, and is not affected.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, Object, Right, Subject, TenantId, Verified, limit};
+
+use crate::command::{Context, Stop};
+use crate::invariant::rights;
+use crate::{Command, Effect, Read, Refusal, State, since};
+
+/// The object type of API keys.
+pub(crate) const KEY_TYPE: &str = "api_key";
+
+/// The best API key that any administrator has, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum BestKey {
+    None,
+    Expiring,
+    Lasting,
+}
+
+/// Refuses a command that leaves no administrator with a key, unless an administrator does so deliberately.
+pub(crate) fn check_command<S: State>(
+    context: &Context<'_, S>,
+    command: &Command,
+    effects: &[Effect],
+) -> Result<(), Stop> {
+    if !loses_last_key(context, effects)? {
+        return Ok(());
+    }
+    let Subject::Object(caller) = &context.actor.caller else { return Err(Refusal::LastAdministratorKey.into()) };
+    let has_no_need = matches!(context.actor.verified, Verified::Certificate | Verified::Token)
+        && administrators(context, effects)?.contains(caller);
+    // A leaked key must be revocable even if it is the last one.
+    let is_deliberate = names_its_targets(command) && administrators(context, &[])?.contains(caller);
+    if has_no_need || is_deliberate { Ok(()) } else { Err(Refusal::LastAdministratorKey.into()) }
+}
+
+/// Returns whether the effects take away the administrators' last key, or their last key without an expiry.
+pub(crate) fn loses_last_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<bool> {
+    if context.version < since::ADMINISTRATOR_KEYS {
+        return Ok(false);
+    }
+    let after = best_key(context, effects)?;
+    Ok(after < BestKey::Lasting && after < best_key(context, &[])?)
+}
+
+/// Removes the administrators' keys from grants that are about to be revoked.
+pub(crate) fn spare_keys<S: State>(context: &Context<'_, S>, grants: &mut Vec<Grant>) -> Read<()> {
+    if context.version >= since::ADMINISTRATOR_KEYS {
+        let owners = administrators(context, &[])?;
+        grants.retain(|grant| !(is_admin_key(grant) && owners.contains(&grant.scope)));
+    }
+    Ok(())
+}
+
+fn names_its_targets(command: &Command) -> bool {
+    matches!(command, Command::RevokeGrants(_) | Command::CreateLock(_))
+}
+
+fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BestKey> {
+    let state = context.state;
+    let mut best = BestKey::None;
+    let locks = rights::locks(state, effects)?;
+    for owner in administrators(context, effects)? {
+        for key in admin_grants(state, owner, effects)?.iter().filter(|grant| is_admin_key(grant)) {
+            let Subject::Object(object) = &key.subject else { continue };
+            if locks.iter().any(|lock| *lock.target.as_subject() == key.subject)
+                || rights::is_deactivated(state, effects, object)?
+            {
+                continue;
+            }
+            if key.window.end.is_none() {
+                return Ok(BestKey::Lasting);
+            }
+            best = BestKey::Expiring;
+        }
+    }
+    Ok(best)
+}
+
+/// Returns the subjects that administer the cluster permanently and are neither locked nor deactivated, after the effects.
+fn administrators<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BTreeSet<Object>> {
+    let state = context.state;
+    let system = TenantId::system();
+    let locks = rights::locks(state, effects)?;
+    let mut found = BTreeSet::new();
+    for grant in admin_grants(state, Right::scope(&system), effects)?.into_iter().filter(rights::is_lasting) {
+        if let Subject::Object(subject) = grant.subject
+            && !rights::is_deactivated(state, effects, &subject)?
+            && !rights::is_locked(context, &locks, effects, &subject, &grant.scope)?
+        {
+            found.insert(subject);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the live grants of `admin` on a scope of `system`, after the effects.
+fn admin_grants<S: State>(state: &S, scope: Object, effects: &[Effect]) -> Read<Vec<Grant>> {
+    let system = TenantId::system();
+    let filter = GrantFilter { subject: None, role: Some(BuiltInRole::Admin.id()), scope: Some(scope) };
+    let mut grants = state.live_grants(&system, &filter, limit::ENDED_BY_FILTER_MAX)?;
+    let stored: BTreeSet<GrantId> = grants.iter().map(|grant| grant.id.clone()).collect();
+    for effect in effects {
+        if let Effect::PutGrant { tenant, grant: changed } = effect
+            && *tenant == system
+            && stored.contains(&changed.id)
+        {
+            grants.retain(|grant| grant.id != changed.id);
+            grants.push((**changed).clone());
+        }
+    }
+    grants.retain(|grant| grant.state.gives());
+    Ok(grants)
+}
+
+fn is_admin_key(grant: &Grant) -> bool {
+    grant.role == BuiltInRole::Admin.id() && is_key(&grant.subject)
+}
+
+/// Returns whether a subject of `system` represents an API key.
+pub(crate) fn is_key(subject: &Subject) -> bool {
+    matches!(subject, Subject::Object(key) if key.object_type.as_str() == KEY_TYPE)
+}
