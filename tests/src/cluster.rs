@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::node::Node;
 use crate::schedule::{self, Reservation};
-use crate::wait;
+use crate::{temporary, wait};
 
 /// The timeout for a cluster to reach an expected state.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,29 +37,26 @@ impl Cluster {
 
     /// Like [`Self::start`], but the last node has no memory budget and reads relationships from disk.
     pub async fn start_with_spilling_node(count: u64) -> anyhow::Result<Self> {
-        let mut cluster = Self::start(count).await?;
-        cluster.kill(count)?;
-        cluster.set_flags(count, &["--memory-budget-mib", "0"]);
-        cluster.restart(count).await?;
-        Ok(cluster)
+        Self::empty(&[]).await?.grown_to(count, &["--memory-budget-mib", "0"]).await
     }
 
     /// Like [`Self::start`], with additional flags for `portcullis serve`.
     pub async fn start_with(count: u64, flags: &[&str]) -> anyhow::Result<Self> {
-        Self::empty(flags).await?.grown_to(count).await
+        Self::empty(flags).await?.grown_to(count, flags).await
     }
 
     /// Starts another cluster under this cluster's scheduling reservation.
     pub async fn start_beside(&self, count: u64) -> anyhow::Result<Self> {
-        Self::made(&[], self.reservation.clone())?.grown_to(count).await
+        Self::made(&[], self.reservation.clone())?.grown_to(count, &[]).await
     }
 
-    async fn grown_to(self, count: u64) -> anyhow::Result<Self> {
+    async fn grown_to(self, count: u64, last_flags: &[&str]) -> anyhow::Result<Self> {
         let mut cluster = self;
-        for id in 1..=count {
-            let join = (id > 1).then_some(1);
-            cluster.launch(id, join)?;
+        let join = |id| (id > 1).then_some(1);
+        for id in 1..count {
+            cluster.launch(id, join(id))?;
         }
+        cluster.launch_flagged(count, join(count), last_flags)?;
         cluster.until_answers(1).await?;
         cluster.node(1).client().init(v1::InitRequest::default()).await?;
         for id in 2..=count {
@@ -79,7 +76,7 @@ impl Cluster {
 
     fn made(flags: &[&str], reservation: Reservation) -> anyhow::Result<Self> {
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let folder = tempfile::Builder::new().prefix("portcullis-test-").tempdir()?;
+        let folder = temporary::folder()?;
         Ok(Self { nodes: BTreeMap::new(), flags, finished: false, folder, reservation })
     }
 

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::cluster::WAIT_TIMEOUT;
 use crate::schedule::{self, Reservation};
-use crate::{binary, wait};
+use crate::{binary, temporary, wait};
 
 /// A running `portcullis dev` on free ports. It is stopped when dropped.
 pub struct Dev {
@@ -48,7 +48,7 @@ impl Dev {
     /// Like [`Dev::start`], with these environment variables.
     pub async fn start_in(environment: &[(&str, &str)], flags: &[&str]) -> anyhow::Result<Self> {
         let reservation = schedule::shared().await;
-        let folder = tempfile::Builder::new().prefix("portcullis-test-").tempdir()?;
+        let folder = temporary::folder()?;
         let (ready_file, log) = (folder.path().join("ready.json"), folder.path().join("dev.log"));
         let mut command = Command::new(binary::portcullis()?);
         command.args(["dev", "--base-port", "0", "--ready-file"]).arg(&ready_file).args(flags);

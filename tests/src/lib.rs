@@ -13,6 +13,7 @@ pub mod node;
 pub mod ports;
 pub mod requests;
 pub mod schedule;
+pub mod temporary;
 mod tls;
 pub mod wait;
 

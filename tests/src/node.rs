@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 
 use crate::{binary, ports};
 
-/// The timeout of a client call.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of a client call, long enough for a busy machine. A test that expects a timeout uses [`Node::client_within`].
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of log lines printed when a test fails.
 const TAIL_LINES: usize = 60;
 

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Options, v1};
 use portcullis_model::limit;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use v1::Decision::{Allow, Deny};
 use v1::access_review::State;
 use v1::create_access_review_request::Until;
@@ -44,7 +45,6 @@ async fn fetch(client: &Client, id: &str) -> anyhow::Result<v1::GetAccessReviewR
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_review_ends_when_it_is_due_although_the_leader_dies() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -53,7 +53,7 @@ async fn a_review_ends_when_it_is_due_although_the_leader_dies() -> anyhow::Resu
     }
     let leader = cluster.leader().await?;
     let other = 1 + leader % 3;
-    let made = root.create_access_review(review("", Duration::from_secs(5))?).await?;
+    let made = root.create_access_review(review("", Duration::from_secs(8))?).await?;
     let id = made.review.context("no review")?.id;
     assert!(id.starts_with("v-"), "{id}");
     let address = cluster.node(other).client_address.clone();
@@ -143,12 +143,12 @@ async fn a_lock_on_a_group_stops_a_reviewer_who_is_in_it_by_token() -> anyhow::R
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_review_is_paginated_and_completes_in_one_call() -> anyhow::Result<()> {
     const GRANTS: usize = 1_200;
-    let _machine = schedule::exclusive().await;
+    const AT_ONCE: usize = 100;
     let cluster = Cluster::start(1).await?;
-    let client = cluster.client(1);
+    let client = &cluster.node(1).client_within(WAIT_TIMEOUT)?;
     make_viewer(client).await?;
     let grant = |nth: usize| client.create_grant(requests::grant("", &format!("user:u{nth}"), VIEWER, "document:plan"));
-    futures::future::try_join_all((0..GRANTS).map(grant)).await?;
+    stream::iter(0..GRANTS).map(grant).buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?;
     client.create_access_review(review("all", Duration::from_hours(1))?).await?;
     let first = fetch(client, "all").await?;
     assert_eq!(first.grants.len(), limit::PAGE_DEFAULT);

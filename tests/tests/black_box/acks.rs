@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_client::{Kind, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use v1::Decision::{Allow, Deny};
 use v1::relationship_update::Operation::{Delete, Touch};
 
@@ -25,7 +25,6 @@ fn update(operation: v1::relationship_update::Operation, relationship: &str) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_additive_write_need_not_wait_for_lease_holders() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let written = cluster.client(1).create_grant(may_view("alice", "plan")).await?.position.unwrap_or_default();

@@ -2,14 +2,13 @@
 //! one runs all other possible checks. Lookups must match checks, both unpaginated and in pages of two.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
-use std::path::Path;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use futures::TryStreamExt;
 use portcullis_client::v1 as own;
 use portcullis_model::{Context, ObjectKey, RelationName, Subject, TypeName};
-use portcullis_tests::{Cluster, schedule};
+use portcullis_tests::Cluster;
 use portcullis_wire::authzed::v1::check_bulk_permissions_pair::Response as Pair;
 use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -18,12 +17,14 @@ use portcullis_wire::authzed::{self as wire, v1};
 use tonic::Request;
 use tonic::transport::Channel;
 
-use crate::conformance::{Answer, FOLDER, File, Question, World, files, ours, question};
+use crate::conformance::{Answer, File, Question, World, files, ours, question};
 
 /// The number of checks per call.
 const BATCH: usize = 1_000;
 /// The maximum number of differences shown per file.
 const SHOWN_MAX: usize = 10;
+/// Outside the slow tier, one in this many files is run.
+const SAMPLE: usize = 16;
 
 /// A tenant, and a client of each node.
 struct Asked {
@@ -285,7 +286,7 @@ fn differs(found: &anyhow::Result<BTreeMap<String, Answer>>, expected: &BTreeMap
     }
 }
 
-async fn assert_conforms(folder: &Path) -> anyhow::Result<()> {
+async fn assert_conforms(paths: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(3).await?;
     let mut nodes = Vec::new();
     for id in 1..=3 {
@@ -294,7 +295,7 @@ async fn assert_conforms(folder: &Path) -> anyhow::Result<()> {
     }
     let mut schemas = SchemaServiceClient::connect(format!("http://{}", cluster.node(2).client_address)).await?;
     let mut failed = Vec::new();
-    for (nth, path) in files(folder).into_iter().enumerate() {
+    for (nth, path) in paths.into_iter().enumerate() {
         let tenant = path.file_stem().and_then(|stem| stem.to_str()).context("the name is UTF-8")?.to_owned();
         cluster.client(1).create_tenant(own::CreateTenantRequest { id: tenant.clone(), ..Default::default() }).await?;
         let file = File::read(&path)?;
@@ -309,18 +310,30 @@ async fn assert_conforms(folder: &Path) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn our_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
-    assert_conforms(&ours()).await
+async fn a_sample_of_our_validation_files_holds_for_other_clients() -> anyhow::Result<()> {
+    assert_conforms(files(&ours()).into_iter().step_by(SAMPLE)).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn further_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
-    let Some(folder) = std::env::var_os(FOLDER) else {
-        // `eprintln` output is hidden for passing tests.
-        writeln!(std::io::stderr(), "SKIPPED: further validation files: {FOLDER} does not name their folder")?;
-        return Ok(());
-    };
-    assert_conforms(&Path::new(&folder).join("spicedb")).await
+/// The lookups of each file are hundreds of calls.
+mod slow {
+    use std::io::Write as _;
+    use std::path::Path;
+
+    use super::assert_conforms;
+    use crate::conformance::{FOLDER, files, ours};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn our_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
+        assert_conforms(files(&ours())).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn further_validation_files_hold_for_other_clients() -> anyhow::Result<()> {
+        let Some(folder) = std::env::var_os(FOLDER) else {
+            // `eprintln` output is hidden for passing tests.
+            writeln!(std::io::stderr(), "SKIPPED: further validation files: {FOLDER} does not name their folder")?;
+            return Ok(());
+        };
+        assert_conforms(files(&Path::new(&folder).join("spicedb"))).await
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::stream::{Stream, StreamExt};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, schedule, wait};
+use portcullis_tests::{Cluster, wait};
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use portcullis_wire::authzed::{self as wire, v1};
 use tonic::transport::{Channel, Endpoint};
@@ -48,7 +48,6 @@ async fn read_slowly<T>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_result_buffered_for_a_slow_caller_is_not_sent_after_revocation() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let mut writer = services(&cluster, 2).await?;
     writer.write_schema(SCHEMA).await?;
@@ -141,7 +140,6 @@ async fn a_waiting_wildcard_excludes_a_subject_that_lost_access() -> anyhow::Res
 /// A node that missed the schema write and cannot reach its peers has no schema. It must not reject names as unknown.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_filter_is_not_validated_against_a_stale_schema() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     let followers = cluster.followers().await?;

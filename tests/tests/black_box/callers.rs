@@ -3,7 +3,7 @@
 use futures::future::{join, join_all};
 use portcullis_client::{Client, Credential, Error, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use v1::Decision::{Allow, Deny};
 
 use crate::checks::{make_viewer, may_view, views};
@@ -124,7 +124,6 @@ async fn a_key_is_valid_on_every_node_until_it_is_revoked() -> anyhow::Result<()
 /// If a caller loses a role while granting it to others, each grant either precedes the revocation or fails.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_cannot_grant_a_role_that_it_has_just_lost() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1);
     make_viewer(root).await?;
@@ -313,7 +312,6 @@ async fn a_recovery_is_not_repeated_after_its_key_is_revoked() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_administrator_is_rejected_by_a_node_that_was_cut_off() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_authenticated(3, &[]).await?;
     let root = cluster.client(1).clone();
     make_viewer(&root).await?;

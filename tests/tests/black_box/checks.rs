@@ -1,7 +1,11 @@
 //! Check requests and assertions shared by several tests.
 
+use std::time::Duration;
+
 use portcullis_client::{Client, v1};
-use portcullis_tests::{Cluster, requests};
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::{Cluster, requests, wait};
+use tonic::{Code, Request, Status};
 use v1::Decision::{Allow, Deny};
 
 /// A role that allows viewing documents.
@@ -37,6 +41,22 @@ async fn assert_all(cluster: &Cluster, question: &v1::CheckRequest, expected: v1
     for (node, answer) in cluster.ask(question).await {
         assert_eq!(answer, Ok(expected), "node {node} on {question:?}");
     }
+}
+
+/// Returns the status with which a node refuses a call just before its deadline. On a busy machine the client may give up
+/// first, and the call is repeated.
+pub(crate) async fn refusal_within<M: Clone, T: std::fmt::Debug>(
+    timeout: Duration,
+    message: M,
+    call: impl AsyncFn(Request<M>) -> Result<T, Status>,
+) -> anyhow::Result<Status> {
+    wait::until("a refusal before the deadline", WAIT_TIMEOUT, async || {
+        let mut request = Request::new(message.clone());
+        request.set_timeout(timeout);
+        let status = call(request).await.expect_err("the node cannot serve the call");
+        Ok(Some(status).filter(|status| status.code() != Code::Cancelled))
+    })
+    .await
 }
 
 /// Returns the ids of all matching grants, as listed by one node.

@@ -1,13 +1,11 @@
 //! `portcullis bench churn`.
 
 use portcullis_tests::dev::Dev;
-use portcullis_tests::schedule;
 
 use crate::shell::run_in;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_benchmark_reports_the_memory_of_each_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let dev = Dev::start(&["--nodes", "1"]).await?;
     let environment = [("PORTCULLIS_ENDPOINT", dev.nodes[0].client.as_str())];
     let printed = run_in(&environment, &["bench", "churn", "--for", "1s", "--rate", "20", "-o", "json"]).await?.done();

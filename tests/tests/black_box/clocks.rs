@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::curl::send;
 use crate::shared_signals::{ACCOUNT_DISABLED, ISSUER, key_set, signed};
-use crate::shell::{CommandOutput, run_in};
+use crate::shell::{CommandOutput, assert_refused_in_time, run_in};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const DAY_S: i64 = 86_400;
@@ -144,7 +144,10 @@ async fn a_single_node_denies_until_its_clock_is_confirmed() -> anyhow::Result<(
     }
     let unsure = run(&cluster, "--timeout 1s check user:weekly view document:plan").await?;
     assert!(unsure.status != Some(0) && !unsure.stdout.contains("ALLOW"), "{unsure:?}");
-    run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["ms apart"]);
+    assert_refused_in_time(&["ms apart"], async || {
+        run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await
+    })
+    .await?;
 
     clock.set(0)?;
     until_alarm(&cluster, "TIME_", false).await?;
@@ -191,7 +194,10 @@ async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
     cluster.restart(1).await?;
 
     until_alarm(&cluster, "TIME_AHEAD", true).await?;
-    run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await?.assert_refused(&["reset-time"]);
+    assert_refused_in_time(&["reset-time"], async || {
+        run(&cluster, "--timeout 1s grant user:brief viewer document:plan --for 2s").await
+    })
+    .await?;
     let dry = run(&cluster, "cluster reset-time --dry-run").await?;
     assert!(dry.stderr.contains("would be reset"), "{dry:?}");
     let reset = wait::until("the cluster version to be raised", TIMEOUT, async || {
@@ -219,23 +225,6 @@ async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
         let ran = run(&cluster, &line).await?;
         assert_eq!(ran.status, Some(0), "{ran:?}");
     }
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_first_synchronisation_backwards_needs_no_operator() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(1).await?;
-    let clock = WallClock::attach(&mut cluster, 1, 7_200).await?;
-    make_viewer(cluster.client(1)).await?;
-    clock.set(0)?;
-    until_alarm(&cluster, "TIME_UNCONFIRMED", true).await?;
-    // The step is accepted after a minute.
-    wait::until_true("a grant with an end to be accepted", TIMEOUT * 2, async || {
-        Ok(run(&cluster, "--timeout 1s grant user:first viewer document:plan --for 1h").await?.status == Some(0))
-    })
-    .await?;
-    until_alarm(&cluster, "TIME_", false).await?;
-    assert_brief_grant_ends(&cluster).await?;
     cluster.finish()
 }
 
@@ -288,7 +277,10 @@ async fn a_relationship_that_has_expired_only_by_the_log_is_refused() -> anyhow:
     run(&cluster, "relationship create document:plan#viewer@user:eve").await?.done();
     assert_allowed(&cluster, &views("eve", "plan")).await;
     run(&cluster, &ban(in_days(365)?)).await?.done();
-    run(&cluster, &format!("--timeout 1s {}", ban(in_days(7)?))).await?.assert_refused(&["reset-time"]);
+    assert_refused_in_time(&["reset-time"], async || {
+        run(&cluster, &format!("--timeout 1s {}", ban(in_days(7)?))).await
+    })
+    .await?;
     assert_denied(&cluster, &views("eve", "plan")).await;
     cluster.finish()
 }
@@ -335,4 +327,27 @@ async fn a_security_event_that_is_too_old_only_by_the_log_can_be_repeated() -> a
     assert_eq!(repeated.status, 202, "{repeated:?}");
     assert_denied(&cluster, &views("ann", "plan")).await;
     cluster.finish()
+}
+
+/// No setting shortens the minute after which a node accepts a step.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_first_synchronisation_backwards_needs_no_operator() -> anyhow::Result<()> {
+        let mut cluster = Cluster::start(1).await?;
+        let clock = WallClock::attach(&mut cluster, 1, 7_200).await?;
+        make_viewer(cluster.client(1)).await?;
+        clock.set(0)?;
+        until_alarm(&cluster, "TIME_UNCONFIRMED", true).await?;
+        // The step is accepted after a minute.
+        wait::until_true("a grant with an end to be accepted", TIMEOUT * 2, async || {
+            Ok(run(&cluster, "--timeout 1s grant user:first viewer document:plan --for 1h").await?.status == Some(0))
+        })
+        .await?;
+        until_alarm(&cluster, "TIME_", false).await?;
+        assert_brief_grant_ends(&cluster).await?;
+        cluster.finish()
+    }
 }

@@ -172,29 +172,6 @@ entitlements: {e: {role: asked, scope: doc:a, who: [user:bob], strict: true}}";
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_compares_caveated_relations_and_large_groups() -> anyhow::Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let folder = Folder::new(Some(&cluster))?;
-    let schema = "caveat big(n int) { n > 5 } definition user {} definition doc { relation viewer: user with big }";
-    folder.write("config/all.yaml", format!("schema: '{schema}'"))?;
-    for line in ["apply -f config", r#"relationship create doc:a#viewer@user:ann[big:{"n":1}]"#, "tenant create large"]
-    {
-        folder.run(line).await?.done();
-    }
-    folder.write("config/all.yaml", format!("schema: '{}'", schema.replace('5', "0")))?;
-    assert_eq!(access(&folder, "").await?, ["user:ann viewer doc:a allow"]);
-
-    // More members than a check may visit.
-    let members: Vec<String> = (0..101_000).map(|n| format!("group:all#member@user:{n}")).collect();
-    folder.pipe("--tenant large relationship import -", members.join("\n").as_bytes()).await?.done();
-    folder.run("--tenant large role create r").await?.done();
-    folder.run("--tenant large grant group:all#member r doc:a").await?.done();
-    folder.write("config/all.yaml", "roles: {r: {permissions: [doc#view]}}")?;
-    assert_eq!(access(&folder, " --tenant large").await?.len(), members.len());
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_mistake_anywhere_changes_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let folder = folder_with_files(Some(&cluster))?;
@@ -282,4 +259,34 @@ assertions: {assertTrue: [document:a#view@user:ann]}
 ";
     assert_eq!(folder.pipe("validate -", schemaless.as_bytes()).await?.done(), "-: ok, 1 assertions\n");
     Ok(())
+}
+
+/// Exceeding what a check may visit takes 101,000 relationships.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dry_run_compares_caveated_relations_and_large_groups() -> anyhow::Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let folder = Folder::new(Some(&cluster))?;
+        let schema = "caveat big(n int) { n > 5 } definition user {} definition doc { relation viewer: user with big }";
+        folder.write("config/all.yaml", format!("schema: '{schema}'"))?;
+        for line in
+            ["apply -f config", r#"relationship create doc:a#viewer@user:ann[big:{"n":1}]"#, "tenant create large"]
+        {
+            folder.run(line).await?.done();
+        }
+        folder.write("config/all.yaml", format!("schema: '{}'", schema.replace('5', "0")))?;
+        assert_eq!(access(&folder, "").await?, ["user:ann viewer doc:a allow"]);
+
+        // More members than a check may visit.
+        let members: Vec<String> = (0..101_000).map(|n| format!("group:all#member@user:{n}")).collect();
+        folder.pipe("--tenant large relationship import -", members.join("\n").as_bytes()).await?.done();
+        folder.run("--tenant large role create r").await?.done();
+        folder.run("--tenant large grant group:all#member r doc:a").await?.done();
+        folder.write("config/all.yaml", "roles: {r: {permissions: [doc#view]}}")?;
+        assert_eq!(access(&folder, " --tenant large").await?.len(), members.len());
+        cluster.finish()
+    }
 }

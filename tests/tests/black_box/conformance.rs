@@ -19,7 +19,7 @@ use portcullis_model::{
     Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple, TypeName, limit,
 };
 use portcullis_schema::{Schema, compile};
-use portcullis_tests::{Cluster, schedule};
+use portcullis_tests::Cluster;
 use serde::{Deserialize, Deserializer};
 
 use crate::shell::run_in;
@@ -347,7 +347,6 @@ fn every_validation_file_is_short_and_has_a_description() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_answers_as_validation_files_say() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with_spilling_node(3).await?;
     let mut failed = Vec::new();
     for path in files(&ours()) {

@@ -58,8 +58,13 @@ async fn health_succeeds_only_while_the_node_is_ready() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_needs_no_credential_with_tls() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
-    until_health(&cluster.node(1).http_address, 0, "is ready").await?;
-    assert!(!cluster.node(1).log().contains("a handshake failed"));
+    let node = cluster.node(1);
+    until_health(&node.http_address, 0, "is ready").await?;
+    // While the node started, callers may have given up in the middle of a handshake.
+    let failures = || node.log().matches("a handshake failed").count();
+    let before = failures();
+    run_in(&[], &["health", &node.http_address, "--timeout", "15s"]).await?.done();
+    assert_eq!(failures(), before);
     cluster.finish()
 }
 

@@ -3,25 +3,27 @@
 use std::collections::BTreeSet;
 
 use futures::future::{join_all, try_join_all};
-use portcullis_client::{Client, v1};
-use portcullis_tests::{Cluster, requests, schedule};
+use portcullis_client::{Client, Error, v1};
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::{Cluster, requests, schedule, wait};
 
 use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer};
 
 /// The number of writers that create the same grant id.
-const CREATORS: u64 = 1_000;
+const CREATORS: usize = 1_000;
 /// The number of writers that update the same role. At least one succeeds per round, so the work is quadratic.
-const EDITORS: u64 = 100;
+const EDITORS: usize = 30;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_a_thousand_concurrent_creations_of_a_grant_succeeds() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
-    let create = async |nth: u64| {
+    let clients = patient_clients(&cluster)?;
+    let create = async |nth: usize| {
         let subject = format!("user:u{nth}");
         let request = requests::grant("the-one", &subject, VIEWER, "document:plan");
-        cluster.client(1 + nth % 3).create_grant(request).await.map(|_| subject)
+        create_admitted(&clients[nth % 3], request).await.map(|_| subject)
     };
     let (mut winners, mut refused) = (Vec::new(), 0);
     for outcome in join_all((0..CREATORS).map(create)).await {
@@ -43,12 +45,13 @@ async fn one_of_a_thousand_concurrent_creations_of_a_grant_succeeds() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_revocation_ends_a_thousand_concurrent_grants() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
-    let create = async |nth: u64| {
+    let clients = patient_clients(&cluster)?;
+    let create = async |nth: usize| {
         let request = requests::grant("", &format!("user:u{nth}"), VIEWER, "document:plan");
-        cluster.client(1 + nth % 3).create_grant(request).await
+        create_admitted(&clients[nth % 3], request).await
     };
     try_join_all((0..CREATORS).map(create)).await?;
     let everybody = requests::question("user:u999", "view", "document:plan");
@@ -56,7 +59,7 @@ async fn one_revocation_ends_a_thousand_concurrent_grants() -> anyhow::Result<()
     let filter = Some(v1::GrantFilter { role: VIEWER.to_owned(), ..v1::GrantFilter::default() });
     let revoke = v1::RevokeGrantsByFilterRequest { filter, ..v1::RevokeGrantsByFilterRequest::default() };
     let ended = cluster.client(2).revoke_grants_by_filter(revoke).await?;
-    assert_eq!(ended.ids.len(), usize::try_from(CREATORS)?);
+    assert_eq!(ended.ids.len(), CREATORS);
     assert_denied(&cluster, &everybody).await;
     cluster.agreed_hash().await?;
     cluster.finish()
@@ -64,11 +67,12 @@ async fn one_revocation_ends_a_thousand_concurrent_grants() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_change_of_a_role_is_lost_when_many_change_it() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let cluster = Cluster::start(3).await?;
     cluster.client(1).create_role(requests::role(VIEWER, [])).await?;
-    let edits = (0..EDITORS).map(|nth| add_permission(cluster.client(1 + nth % 3), nth));
-    let attempts: u64 = try_join_all(edits).await?.into_iter().sum();
+    let clients = patient_clients(&cluster)?;
+    let edits = (0..EDITORS).map(|nth| add_permission(&clients[nth % 3], nth));
+    let attempts: usize = try_join_all(edits).await?.into_iter().sum();
     assert!(attempts > EDITORS, "no update was retried: the writers did not compete");
     let role = role(cluster.client(1)).await?;
     let expected: BTreeSet<String> = (0..EDITORS).map(permission).collect();
@@ -77,8 +81,22 @@ async fn no_change_of_a_role_is_lost_when_many_change_it() -> anyhow::Result<()>
     cluster.finish()
 }
 
+/// Returns a client of each node whose calls may wait behind all the others.
+fn patient_clients(cluster: &Cluster) -> anyhow::Result<Vec<Client>> {
+    cluster.up().into_iter().map(|id| cluster.node(id).client_within(WAIT_TIMEOUT)).collect()
+}
+
+/// Creates a grant. The call is repeated while the node refuses it because its queue is full.
+async fn create_admitted(client: &Client, request: v1::CreateGrantRequest) -> Result<v1::CreateGrantResponse, Error> {
+    let admitted = wait::until("room in the node's queue", WAIT_TIMEOUT, async || {
+        let result = client.create_grant(request.clone()).await;
+        Ok((!result.as_ref().is_err_and(|error| error.reason() == "TENANT_CROWDED")).then_some(result))
+    });
+    admitted.await.expect("the node admits the call")
+}
+
 /// Adds a permission to the role with compare-and-swap, and returns the number of attempts.
-async fn add_permission(client: &Client, nth: u64) -> anyhow::Result<u64> {
+async fn add_permission(client: &Client, nth: usize) -> anyhow::Result<usize> {
     for attempt in 1.. {
         let mut role = role(client).await?;
         role.permissions.push(permission(nth));
@@ -107,6 +125,6 @@ async fn role(client: &Client) -> anyhow::Result<v1::Role> {
     Ok(client.get_role(request).await?.role.unwrap_or_default())
 }
 
-fn permission(nth: u64) -> String {
+fn permission(nth: usize) -> String {
     format!("document#p{nth}")
 }

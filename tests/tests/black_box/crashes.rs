@@ -1,13 +1,12 @@
 //! No acknowledged write is lost when nodes crash.
 
-use portcullis_tests::{Cluster, schedule};
+use portcullis_tests::Cluster;
 
 use crate::checks::make_viewer;
 use crate::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_acknowledged_is_lost_when_nodes_are_killed() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let writers = Writers::start(&cluster.client_of_all()?);

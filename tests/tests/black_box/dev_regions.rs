@@ -18,13 +18,12 @@ fn client(dev: &Dev, node: usize, timeout: Duration) -> anyhow::Result<Client> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_region_stops_answering_and_catches_up_when_healed() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let dev = Dev::start(&THREE_REGIONS).await?;
     let (near, far) = (client(&dev, 1, WAIT_TIMEOUT)?, client(&dev, 3, Duration::from_secs(1))?);
     let environment = [("PORTCULLIS_ENDPOINT", dev.nodes[1].client.as_str())];
     make_viewer(&near).await?;
     near.create_grant(may_view("alice", "plan")).await?;
-    assert_eq!(far.check(views("alice", "plan")).await?.decision(), v1::Decision::Allow);
+    assert_eq!(client(&dev, 3, WAIT_TIMEOUT)?.check(views("alice", "plan")).await?.decision(), v1::Decision::Allow);
 
     run_in(&environment, &["dev", "partition", "4"]).await?.assert_refused(&["no node `4`", "1 to 3"]);
     run_in(&environment, &["dev", "partition", "1", "2", "3"]).await?.assert_refused(&["one side"]);
@@ -41,7 +40,7 @@ async fn a_partitioned_region_stops_answering_and_catches_up_when_healed() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_benchmark_finds_no_revocation_faster_than_the_links_allow() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let dev = Dev::start(&[THREE_REGIONS, ["--link-mbit", "8"]].concat()).await?;
     // Draining the import over slow links can take longer than `run_in` waits.
     let mut bench = tokio::process::Command::new(binary::portcullis()?);

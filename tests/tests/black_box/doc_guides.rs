@@ -70,7 +70,7 @@ async fn the_retention_settings_prune_records() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_sizing_benchmark_runs() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let [bench] = commands("docs/operate/sizing.md")?;
     let cluster = Cluster::start(1).await?;
     let mut shell = Shell::start(&cluster.node(1).client_address)?;

@@ -1,4 +1,4 @@
-//! Runs the walkthroughs in `docs/`, each page on a fresh cluster of three real nodes.
+//! Runs the walkthroughs in `docs/`, each page on a fresh cluster. It has three nodes if the page is about them, or else one.
 //!
 //! A `console` block contains commands after `$ `, each followed by its output, in which `…` matches any text.
 
@@ -75,6 +75,8 @@ const FIXED_PORTS: [&str; 4] = ["127.0.0.", "localhost:", "portcullis serve", "p
 const MARK: &str = "--- done ";
 /// The harness runs this command itself, so that it knows that the node's exit is expected.
 const KILL: &str = "kill -9 \"$NODE_1\"";
+/// A page needs three nodes if one of its commands contains one of these.
+const ABOUT_NODES: [&str; 4] = [KILL, "portcullis cluster ", "portcullis shard ", "portcullis verify "];
 
 /// A command and its expected output.
 #[derive(Debug)]
@@ -252,9 +254,11 @@ async fn play(story: &str) -> anyhow::Result<()> {
     }
     let receiver = TcpListener::bind("127.0.0.1:0")?;
     let story = story.replace(RECEIVER, &receiver.local_addr()?.to_string());
+    let is_about_nodes = |line: &Line<'_>| ABOUT_NODES.iter().any(|text| line.command.contains(text));
+    let nodes = if lines(&story).iter().any(is_about_nodes) { 3 } else { 1 };
     // The guides assume `portcullis dev`, which lets webhooks call this machine.
-    let mut cluster = Cluster::start_with(3, &["--webhook-allow", "127.0.0.1/32"]).await?;
-    let endpoints: Vec<&str> = (1..=3).map(|id| cluster.node(id).client_address.as_str()).collect();
+    let mut cluster = Cluster::start_with(nodes, &["--webhook-allow", "127.0.0.1/32"]).await?;
+    let endpoints: Vec<&str> = (1..=nodes).map(|id| cluster.node(id).client_address.as_str()).collect();
     let endpoints = endpoints.join(",");
     let mut shell = Shell::start(&endpoints)?;
     let mut differs = Vec::new();

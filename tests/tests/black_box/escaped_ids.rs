@@ -7,7 +7,7 @@ use portcullis_wire::authzed::v1::relationship_update::Operation;
 
 use crate::authzed::{question, services};
 use crate::checks::{assert_allowed, assert_denied, make_viewer};
-use crate::shell::{CommandOutput, run_in};
+use crate::shell::{CommandOutput, assert_refused_in_time, run_in};
 
 async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<CommandOutput> {
     let args: Vec<&str> = line.split(' ').collect();
@@ -74,7 +74,10 @@ async fn an_escaped_id_is_not_written_before_version_9() -> anyhow::Result<()> {
         "relationship create document:a%20b#parent@folder:c",
         "lock add group:a%20b#member --reason test",
     ] {
-        run(&cluster, &format!("{line} --timeout 2s")).await?.assert_refused(&["`a%20b` needs version 9"]);
+        assert_refused_in_time(&["`a%20b` needs version 9"], async || {
+            run(&cluster, &format!("{line} --timeout 2s")).await
+        })
+        .await?;
     }
     assert_denied(&cluster, &requests::question("user:a%20b", "view", "document:plan")).await;
     run(&cluster, "grant user:a viewer document:plan --reason 100%25").await?.done();

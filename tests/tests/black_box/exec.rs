@@ -7,7 +7,7 @@ use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, binary, schedule, wait};
+use portcullis_tests::{Cluster, binary, wait};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
@@ -84,7 +84,6 @@ impl Job {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_runs_only_while_its_grant_is_in_effect() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let (folder, issuer) = (tempfile::tempdir()?, Issuer::new(1));
     let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
     let cluster = Cluster::start_authenticated(1, &["--callers-file", &callers]).await?;
@@ -144,7 +143,6 @@ async fn a_command_runs_only_while_its_grant_is_in_effect() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guard_of_a_suspended_job_follows_the_end_of_the_grant() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.node(1).client_address.as_str();
     let run =
@@ -186,7 +184,6 @@ async fn the_guard_of_a_suspended_job_follows_the_end_of_the_grant() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_follows_a_keep_alive_that_an_edit_shortens() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.node(1).client_address.as_str();
     let run =

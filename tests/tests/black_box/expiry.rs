@@ -6,7 +6,7 @@ use anyhow::Context;
 use portcullis_client::v1;
 use portcullis_model::Timestamp;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, schedule, wait};
+use portcullis_tests::{Cluster, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::create_grant_request::Until;
 
@@ -14,15 +14,14 @@ use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
-    let duration = Some(Until::Duration(Duration::from_secs(2).try_into()?));
+    let duration = Some(Until::Duration(Duration::from_secs(5).try_into()?));
     let request = v1::CreateGrantRequest { until: duration, ..may_view("alice", "plan") };
     let asked = now();
     let grant = cluster.client(2).create_grant(request).await?.grant.unwrap_or_default();
     let end = end_of(&grant)?;
-    assert!(end <= now().plus_ms(2_000) && end > asked, "it lasts no longer than was asked: {grant:?}");
+    assert!(end <= now().plus_ms(5_000) && end > asked, "it lasts no longer than was asked: {grant:?}");
     assert_allowed(&cluster, &views("alice", "plan")).await;
     watch_until_denied(&cluster, "plan", Timestamp(0), end).await?;
 
@@ -39,10 +38,9 @@ async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scheduled_grant_begins_and_ends_by_itself() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
-    let (start, end) = (now().plus_ms(1_500), now().plus_ms(4_000));
+    let (start, end) = (now().plus_ms(3_000), now().plus_ms(7_000));
     let request = v1::CreateGrantRequest {
         start: Some(wire_timestamp(start)),
         until: Some(Until::End(wire_timestamp(end))),
@@ -50,7 +48,7 @@ async fn a_scheduled_grant_begins_and_ends_by_itself() -> anyhow::Result<()> {
     };
     let grant = cluster.client(3).create_grant(request).await?.grant.unwrap_or_default();
     assert_eq!(grant.state(), v1::grant::State::Scheduled);
-    wait::until_true("the grant to begin", WAIT_TIMEOUT, async || {
+    wait::closely_until_true("the grant to begin", WAIT_TIMEOUT, async || {
         let answers = cluster.ask(&views("alice", "plan")).await;
         let answered = now();
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(v1::Decision::Allow)).count();
@@ -64,7 +62,6 @@ async fn a_scheduled_grant_begins_and_ends_by_itself() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_ends_although_the_leader_dies_before() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let duration = Some(Until::Duration(Duration::from_secs(1).try_into()?));
@@ -81,7 +78,7 @@ async fn a_grant_ends_although_the_leader_dies_before() -> anyhow::Result<()> {
 
 /// Checks until every node denies. No allow may be returned before `start`, or for a check sent at or after `end`.
 async fn watch_until_denied(cluster: &Cluster, document: &str, start: Timestamp, end: Timestamp) -> anyhow::Result<()> {
-    wait::until_true("every node to deny", WAIT_TIMEOUT, async || {
+    wait::closely_until_true("every node to deny", WAIT_TIMEOUT, async || {
         let sent = now();
         let answers = cluster.ask(&views("alice", document)).await;
         let allowed = answers.iter().any(|(_, answer)| *answer == Ok(v1::Decision::Allow));

@@ -6,7 +6,7 @@ use anyhow::Context;
 use portcullis_client::{Client, v1};
 use portcullis_model::Timestamp;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::Allow;
 use v1::grant::State;
@@ -37,14 +37,13 @@ async fn grant(client: &Client, id: &str) -> anyhow::Result<v1::Grant> {
 /// No node allows at or after the end of the contract, although the grant was created without an expiry.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_a_contract_ends_a_grant_without_expiry() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
-    let until = in_ms(3_000)?;
+    let until = in_ms(5_000)?;
     assert_eq!(register(cluster.client(2), "user:alice", until).await?, 1);
     assert_allowed(&cluster, &views("alice", "plan")).await;
-    wait::until_true("every node to deny", WAIT_TIMEOUT, async || {
+    wait::closely_until_true("every node to deny", WAIT_TIMEOUT, async || {
         let asked = in_ms(0)?;
         let answers = cluster.ask(&views("alice", "plan")).await;
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(Allow)).count();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{TryStreamExt, stream};
 use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, schedule, wait};
+use portcullis_tests::{Cluster, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use portcullis_wire::v1::grants_client::GrantsClient;
 use tonic_health::pb::HealthCheckRequest;
@@ -17,7 +17,6 @@ use crate::shell::run_in;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_refuses_reads_before_their_deadline_and_recovers() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let (channel, others) = (cluster.client(1).channel(), [2, 3]);
@@ -61,7 +60,6 @@ async fn a_node_without_a_cluster_never_reports_that_it_serves() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_of_call_passes_over_a_hung_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let (leader, hung) = (cluster.leader().await?, cluster.followers().await?[0]);
     make_viewer(cluster.client(leader)).await?;

@@ -9,7 +9,7 @@ use anyhow::Context;
 use portcullis_client::{Client, Credential, Options, Trust, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::schedule::{self, Reservation};
-use portcullis_tests::{binary, ports, wait};
+use portcullis_tests::{binary, ports, temporary, wait};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -37,7 +37,7 @@ impl Fleet {
     fn reserved(reservation: Option<Reservation>) -> anyhow::Result<Self> {
         // A reserved port number makes the network unique.
         let [high, low] = ports::free()?.to_be_bytes();
-        let (network, folder) = (format!("127.{high}.{low}."), tempfile::tempdir()?);
+        let (network, folder) = (format!("127.{high}.{low}."), temporary::folder()?);
         Ok(Self { network, processes: BTreeMap::new(), folder, _reservation: reservation })
     }
 

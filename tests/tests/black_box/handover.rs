@@ -4,14 +4,13 @@ use std::time::{Duration, Instant};
 
 use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, schedule, wait};
+use portcullis_tests::{Cluster, wait};
 
 use crate::checks::make_viewer;
 use crate::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_transferred_to_the_requested_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let writers = Writers::start(&cluster.client_of_all()?);
@@ -38,7 +37,6 @@ async fn leadership_is_transferred_to_the_requested_node() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_transfers_leadership_before_shutting_down() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let writers = Writers::start(&cluster.client_of_all()?);
@@ -65,7 +63,6 @@ async fn a_leader_transfers_leadership_before_shutting_down() -> anyhow::Result<
 /// lease to expire.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_still_starting_shuts_down_gracefully() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(1).await?;
     cluster.launch_flagged(2, None, &[])?;
     let log = cluster.node(2).data_dir.join("log");

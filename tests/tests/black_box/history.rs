@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use portcullis_client::{Client, Error, Kind, v1};
-use portcullis_model::Timestamp;
+use portcullis_model::{GroupId, Revision, Timestamp, Token};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::{timestamp, wire_timestamp};
 use v1::Decision::{Allow, Deny};
 
@@ -241,14 +241,13 @@ async fn the_cli_reads_at_a_revision_a_token_or_a_time() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_history_is_compacted_on_every_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--history-retention-s", "1"]).await?;
     let client = cluster.client(2);
     make_viewer(client).await?;
     let granted = client.create_grant(may_view("alice", "plan")).await?;
     let (made, allowed) = (made_at(granted.grant)?, at(granted.position));
     later_than(client, made).await?;
-    let revoked = at(client.revoke_grants(requests::revoke("plan")).await?.position);
+    let revoked = client.revoke_grants(requests::revoke("plan")).await?.position.unwrap_or_default().revision;
     for id in 1..=3 {
         let refused = wait::until("history to be compacted", WAIT_TIMEOUT, async || {
             Ok(decision(cluster.client(id), "plan", &allowed).await.err())
@@ -263,8 +262,15 @@ async fn old_history_is_compacted_on_every_node() -> anyhow::Result<()> {
         assert_eq!(listed.reason(), "REVISION_NOT_RETAINED", "node {id}: {listed}");
         assert!(cluster.node(id).gauge("portcullis_history_floor_revision").await? > 0);
     }
-    // The first revision of the retained history is still readable.
-    assert_eq!(decision(client, "plan", &revoked).await, Ok(Deny));
+    // The first revision of the retained history is still readable. Later entries, such as a new leader's, may move it.
+    let first = wait::until("a read at the first retained revision", WAIT_TIMEOUT, async || {
+        let floor = cluster.node(2).gauge("portcullis_history_floor_revision").await?;
+        let token = Token { group: GroupId::FIRST, revision: Revision(floor.max(revoked)) }.to_string();
+        let answer = decision(client, "plan", &at(Some(v1::Position { token, ..<_>::default() }))).await;
+        Ok((!answer.as_ref().is_err_and(|error| error.reason() == "REVISION_NOT_RETAINED")).then_some(answer))
+    })
+    .await?;
+    assert_eq!(first, Ok(Deny));
     // All nodes retain the same history.
     cluster.agreed_hash().await?;
     cluster.finish()

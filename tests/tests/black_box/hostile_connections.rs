@@ -23,8 +23,8 @@ use crate::checks::{make_viewer, may_view, views};
 const HALF_OPEN: usize = 10_000;
 /// The per-address connection limit in the test of that limit.
 const OF_SOURCE: usize = 50;
-/// The file descriptors reserved for this process.
-const OWN_FILES: usize = 500;
+/// The file descriptors reserved for the other tests of this process.
+const OWN_FILES: usize = 2_000;
 /// The rounds of checks that must be answered while a flood of key updates lasts.
 const ROUNDS: usize = 20;
 
@@ -102,40 +102,6 @@ async fn stall(cluster: &Cluster) -> anyhow::Result<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unfinished_handshakes_do_not_delay_other_clients() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
-    let max = HALF_OPEN.min(usize::try_from(hard)?.saturating_sub(OWN_FILES));
-    if max < HALF_OPEN {
-        println!("this machine lets a process open {hard} files, so there are only {max} connections");
-    }
-    let cluster = node().await?;
-    let flood = async {
-        let mut open = Vec::new();
-        for nth in 0..max {
-            // Every second connection stays silent.
-            let address = &cluster.node(1).client_address;
-            open.push(if nth % 2 == 0 { stall(&cluster).await? } else { TcpStream::connect(address).await? });
-        }
-        // A node that made clients wait for stalled handshakes would close this one before it answered.
-        wait::until_true("a check to overtake a stalled handshake", WAIT_TIMEOUT, async || {
-            let stalled = stall(&cluster).await?.into_std()?;
-            ask(&cluster, cluster.client(1)).await?;
-            Ok(stalled.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
-        })
-        .await?;
-        // The connections stay open until the node closes them.
-        let first = open.first_mut().context("there is none")?;
-        let ended = tokio::time::timeout(WAIT_TIMEOUT, first.read_to_end(&mut Vec::new())).await;
-        let _ = ended.context("the node did not close a stalled handshake")?;
-        Ok(())
-    };
-    ask_beside(&cluster, &AtomicUsize::new(0), flood).await?;
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn one_address_cannot_exhaust_the_connections() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &["--source-connections", &OF_SOURCE.to_string()]).await?;
     make_viewer(cluster.client(1)).await?;
@@ -163,7 +129,7 @@ async fn one_address_cannot_exhaust_the_connections() -> anyhow::Result<()> {
 /// TLS 1.3 has no renegotiation, but either peer may request key updates without limit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_key_updates_does_not_delay_other_clients() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let cluster = node().await?;
     let answered = AtomicUsize::new(0);
     let updates = async {
@@ -199,4 +165,44 @@ async fn a_node_refuses_tls_1_2() -> anyhow::Result<()> {
     })
     .await?;
     cluster.finish()
+}
+
+/// The flood loads every core and takes most file descriptors.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn unfinished_handshakes_do_not_delay_other_clients() -> anyhow::Result<()> {
+        let _machine = schedule::busy().await;
+        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
+        let max = HALF_OPEN.min(usize::try_from(hard)?.saturating_sub(OWN_FILES));
+        if max < HALF_OPEN {
+            println!("this machine lets a process open {hard} files, so there are only {max} connections");
+        }
+        let cluster = node().await?;
+        let flood = async {
+            let mut open = Vec::new();
+            for nth in 0..max {
+                // Every second connection stays silent.
+                let address = &cluster.node(1).client_address;
+                open.push(if nth % 2 == 0 { stall(&cluster).await? } else { TcpStream::connect(address).await? });
+            }
+            // A node that made clients wait for stalled handshakes would close this one before it answered.
+            wait::until_true("a check to overtake a stalled handshake", WAIT_TIMEOUT, async || {
+                let stalled = stall(&cluster).await?.into_std()?;
+                ask(&cluster, cluster.client(1)).await?;
+                Ok(stalled.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
+            })
+            .await?;
+            // The connections stay open until the node closes them.
+            let first = open.first_mut().context("there is none")?;
+            let ended = tokio::time::timeout(WAIT_TIMEOUT, first.read_to_end(&mut Vec::new())).await;
+            let _ = ended.context("the node did not close a stalled handshake")?;
+            Ok(())
+        };
+        ask_beside(&cluster, &AtomicUsize::new(0), flood).await?;
+        cluster.finish()
+    }
 }

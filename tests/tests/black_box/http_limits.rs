@@ -69,7 +69,7 @@ async fn every_protocol_limits_size_nesting_and_rate() -> anyhow::Result<()> {
 /// The flood never pauses, so a probe that had to wait for it would time out.
 #[tokio::test(flavor = "multi_thread")]
 async fn probes_and_metrics_are_answered_during_a_flood_of_checks() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let cluster = Cluster::start(1).await?;
     let (node, [(path, body), ..]) = (cluster.node(1), requests());
     let body = body.to_string();

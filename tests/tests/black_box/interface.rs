@@ -5,7 +5,7 @@ use std::time::Duration;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::{GroupId, Revision, Token};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
@@ -17,7 +17,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ListServiceResponse, ServerReflectionRequest};
 use tonic_reflection::pb::v1alpha;
 
-use crate::checks::{make_viewer, may_view, views};
+use crate::checks::{make_viewer, may_view, refusal_within, views};
 
 /// A value that no enum defines.
 const NO_SUCH: i32 = 99;
@@ -158,19 +158,17 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unavailable_error_names_the_leader() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     for id in 1..=3 {
         let address = format!("http://{}", cluster.node(id).client_address);
-        let mut client = AuthorizationClient::new(Endpoint::from_shared(address)?.connect().await?);
+        let client = AuthorizationClient::new(Endpoint::from_shared(address)?.connect().await?);
         // A revision that no node has reached.
         let token = Token { group: GroupId::FIRST, revision: Revision(1_000_000) };
         let mode = Some(v1::consistency::Mode::AtLeastAsFresh(token.to_string()));
         let question = v1::CheckRequest { consistency: Some(v1::Consistency { mode }), ..views("alice", "plan") };
-        let mut request = tonic::Request::new(question);
-        request.set_timeout(Duration::from_millis(500));
-        let refused = client.check(request).await.unwrap_err();
+        let check = async |request| client.clone().check(request).await;
+        let refused = refusal_within(Duration::from_millis(500), question, check).await?;
         assert_eq!(refused.code(), tonic::Code::Unavailable, "node {id}: {refused}");
         assert!(refused.message().contains("entry 1000000 was not visible here by the deadline"), "{refused}");
         let named = refused.metadata().get(portcullis_wire::LEADER_HEADER).and_then(|leader| leader.to_str().ok());

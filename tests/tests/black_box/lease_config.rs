@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use portcullis_client::{Client, Kind, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
@@ -44,7 +44,6 @@ async fn lease(client: &Client, node: u64) -> anyhow::Result<v1::Lease> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shorter_lease_applies_to_new_leaders_once_it_is_settled() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let client = cluster.client_of_all()?;
     let first = config(&client).await?;
@@ -83,7 +82,6 @@ async fn a_shorter_lease_applies_to_new_leaders_once_it_is_settled() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_off_the_roster_answers_without_a_lease() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     let client = cluster.client_of_all()?;
     make_viewer(&client).await?;

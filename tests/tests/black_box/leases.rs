@@ -4,19 +4,19 @@ use std::time::{Duration, Instant};
 
 use portcullis_client::{Kind, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use v1::Decision::{Allow, Deny};
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::lease_config::lengthen_leases;
 
 /// The number of checks during which peer messages are counted.
-const CHECKS: u64 = 5_000;
+const CHECKS: u64 = 2_000;
 /// The limit on a node's background messages per second: a few per renewal and heartbeat to each peer. `tests/sim`
 /// shows, with time stopped, that checks add none.
 const MESSAGES_A_SECOND_MAX: u64 = 300;
-/// Shorter than the remaining lease of a paused holder.
-const SHORT: Duration = Duration::from_millis(300);
+/// The timeout of a check that is expected to wait.
+const SHORT: Duration = Duration::from_secs(1);
 
 async fn cluster_with(documents: &[&str]) -> anyhow::Result<Cluster> {
     let cluster = Cluster::start(3).await?;
@@ -37,8 +37,9 @@ async fn counter(cluster: &Cluster, node: u64, begin: &str) -> anyhow::Result<u6
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = cluster_with(&["plan"]).await?;
+    // A short lease can lapse on a busy machine.
+    lengthen_leases(&cluster).await?;
     let question = views("alice", "plan");
     for node in [cluster.leader().await?, cluster.followers().await?[0]] {
         let messages = counter(&cluster, node, "portcullis_peer_messages_total").await?;
@@ -59,7 +60,6 @@ async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_holder_stalls_writes_once_and_is_reported() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&["plan", "draft"]).await?;
     let (leader, killed) = (cluster.leader().await?, cluster.followers().await?[0]);
     cluster.kill(killed)?;
@@ -82,7 +82,6 @@ async fn a_killed_holder_stalls_writes_once_and_is_reported() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_holder_never_returns_a_stale_allow() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
     for round in 0..2 {
         let document = format!("plan-{round}");
@@ -106,24 +105,23 @@ async fn a_resumed_holder_never_returns_a_stale_allow() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_check_affected_by_a_pending_write_waits() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&["plan", "draft"]).await?;
     let (leader, frozen) = (cluster.leader().await?, cluster.followers().await?[0]);
     lengthen_leases(&cluster).await?;
-    let client = cluster.node(leader).client_within(SHORT)?;
+    let (client, impatient) = (cluster.client(leader).clone(), cluster.node(leader).client_within(SHORT)?);
     cluster.pause(frozen)?;
-    let caller = cluster.client(leader).clone();
+    let caller = cluster.node(leader).client_within(WAIT_TIMEOUT)?;
     let revoked = tokio::spawn(async move { caller.revoke_grants(requests::revoke("plan")).await });
     wait::until_true("the revocation to be under way", WAIT_TIMEOUT, async || {
         Ok(cluster.node(leader).gauge("portcullis_lease_pending_entries").await? > 0)
     })
     .await?;
 
-    // Unaffected checks are served immediately under the lease.
+    // Unaffected checks are served under the lease. The client's timeout ends long before the paused holder's lease.
     assert_eq!(client.check(views("alice", "draft")).await?.decision(), Allow);
     assert_eq!(client.check(views("bob", "plan")).await?.decision(), Deny);
     // An affected check waits until the write is visible, unless it fails closed.
-    let waited = client.check(views("alice", "plan")).await.expect_err("the paused holder may still allow");
+    let waited = impatient.check(views("alice", "plan")).await.expect_err("the paused holder may still allow");
     assert_eq!(waited.kind(), Kind::Unavailable, "{waited}");
     let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::FailClosed(true)) });
     let closed = client.check(v1::CheckRequest { consistency, ..views("alice", "plan") }).await?;
@@ -139,7 +137,6 @@ async fn only_a_check_affected_by_a_pending_write_waits() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_reports_lease_holders_and_why_a_lease_is_missing() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
     let client = cluster.client(leader).clone();

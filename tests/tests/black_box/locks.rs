@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
-use futures::TryStreamExt;
 use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Timestamp, limit};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::timestamp;
 use v1::Decision::{Allow, Deny};
 use v1::create_lock_request::Until;
@@ -90,10 +90,9 @@ async fn state(client: &Client, id: &str) -> anyhow::Result<State> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_ends_by_itself_although_the_leader_dies() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     prepare(cluster.client(1)).await?;
-    let until = Some(Until::Duration(Duration::from_secs(3).try_into()?));
+    let until = Some(Until::Duration(Duration::from_secs(5).try_into()?));
     let leader = cluster.leader().await?;
     let request = v1::CreateLockRequest { until, ..requests::lock("", "group:eng#member") };
     let lock = cluster.client(leader).create_lock(request).await?.lock.unwrap_or_default();
@@ -102,7 +101,7 @@ async fn a_lock_ends_by_itself_although_the_leader_dies() -> anyhow::Result<()> 
     let other = 1 + leader % 3;
     assert_eq!(state(cluster.client(other), "g1").await?, State::Suspended);
     cluster.kill(leader)?;
-    wait::until_true("every node to allow", WAIT_TIMEOUT, async || {
+    wait::closely_until_true("every node to allow", WAIT_TIMEOUT, async || {
         let answers = cluster.ask(&views("alice", "plan")).await;
         let allowed = answers.iter().filter(|(_, answer)| *answer == Ok(Allow)).count();
         let answered = now()?;
@@ -216,11 +215,11 @@ async fn the_cli_adds_shows_and_removes_locks() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_number_of_locks_per_tenant_is_limited() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    const AT_ONCE: usize = 100;
     let cluster = Cluster::start(1).await?;
-    let client = cluster.client(1);
+    let client = cluster.node(1).client_within(WAIT_TIMEOUT)?;
     let make = |nth: usize| client.create_lock(requests::lock("", &format!("user:u{nth}")));
-    try_join_all((0..limit::LOCKS_MAX).map(make)).await?;
+    stream::iter(0..limit::LOCKS_MAX).map(make).buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?;
     let refused = make(limit::LOCKS_MAX).await.unwrap_err();
     assert_eq!(refused.reason(), "TOO_MANY_LOCKS", "{refused}");
     assert!(refused.to_string().contains("1000"), "{refused}");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 
@@ -15,7 +15,6 @@ const QUESTIONS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_followers_fails_reads_as_not_fresh() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
@@ -35,7 +34,6 @@ async fn a_leader_without_followers_fails_reads_as_not_fresh() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_follower_fails_reads_as_not_fresh() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     cluster.client(1).create_grant(may_view("alice", "plan")).await?;
@@ -57,7 +55,6 @@ async fn an_isolated_follower_fails_reads_as_not_fresh() -> anyhow::Result<()> {
 /// A leader that was paused during an election is unaware of it, and must not serve its stale state.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_leader_never_returns_a_stale_allow() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     for round in 0..3 {

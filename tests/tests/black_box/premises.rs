@@ -48,24 +48,6 @@ async fn a_revocation_of_a_key_always_succeeds_and_ends_a_concurrent_rotation() 
     node.cluster.finish()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_revoked_after_more_rotations_than_one_revocation_can_name() -> anyhow::Result<()> {
-    let node = Secured::start(&[]).await?;
-    let root = node.cluster.client(1);
-    let first = key_of(root, "service:web").await?;
-    let id = first.api_key.unwrap_or_default().id;
-    let revoke = |secret| root.revoke_api_key(v1::RevokeApiKeyRequest { id: id.clone(), secret, options: None });
-    let rotate = || root.rotate_api_key(v1::RotateApiKeyRequest { id: id.clone(), options: None });
-    for secret in 2..=1_001 {
-        rotate().await?;
-        assert_eq!(revoke(secret).await?.secrets, [secret]);
-    }
-    let last = rotate().await?;
-    assert_eq!(revoke(0).await?.secrets, [1, 1_002]);
-    assert!(!is_valid(&node, &first.key).await? && !is_valid(&node, &last.key).await?);
-    node.cluster.finish()
-}
-
 /// Changes another subject's grant, and returns the revision.
 async fn change(client: &Client, how: &str, id: String) -> Result<u64, Error> {
     Ok(revision(match how {
@@ -161,4 +143,28 @@ async fn a_retry_with_a_newer_token_is_the_same_request() -> anyhow::Result<()> 
     ids.dedup();
     assert_eq!(ids.len(), 1);
     node.cluster.finish()
+}
+
+/// Reaching the limit takes 2,000 writes, one after another.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_key_is_revoked_after_more_rotations_than_one_revocation_can_name() -> anyhow::Result<()> {
+        let node = Secured::start(&[]).await?;
+        let root = node.cluster.client(1);
+        let first = key_of(root, "service:web").await?;
+        let id = first.api_key.unwrap_or_default().id;
+        let revoke = |secret| root.revoke_api_key(v1::RevokeApiKeyRequest { id: id.clone(), secret, options: None });
+        let rotate = || root.rotate_api_key(v1::RotateApiKeyRequest { id: id.clone(), options: None });
+        for secret in 2..=1_001 {
+            rotate().await?;
+            assert_eq!(revoke(secret).await?.secrets, [secret]);
+        }
+        let last = rotate().await?;
+        assert_eq!(revoke(0).await?.secrets, [1, 1_002]);
+        assert!(!is_valid(&node, &first.key).await? && !is_valid(&node, &last.key).await?);
+        node.cluster.finish()
+    }
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use nix::unistd::geteuid;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, binary, schedule, wait};
+use portcullis_tests::{Cluster, binary, wait};
 
 use crate::checks::{make_viewer, may_view};
 use crate::shell::run_in;
@@ -61,7 +61,6 @@ impl Drop for Alone {
 /// A process's `/proc` files belong to its user, or to root if the process is not dumpable.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("data");
     let user = if geteuid().is_root() { NOBODY } else { geteuid().as_raw() };
@@ -73,7 +72,8 @@ async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
     }
     // The binary under test may be in a folder that other users cannot read.
     let program = folder.path().join("portcullis");
-    fs::copy(binary::portcullis()?, &program)?;
+    // If this process wrote the copy, a child of another test could inherit the open file and prevent its execution.
+    assert!(Command::new("cp").arg(binary::portcullis()?).arg(&program).status()?.success());
     let mut command = Command::new(&program);
     command.args(["serve", "--tls", "--node-id", "1", "--data-dir"]).arg(&data);
     command.args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]);

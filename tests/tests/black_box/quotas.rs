@@ -211,7 +211,6 @@ async fn no_quota_refuses_a_relationship_that_extends_a_lock() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = make_tenant(&cluster, 1).await?;
     client.create_grant(may_view("alice", "plan")).await?;
@@ -304,40 +303,47 @@ async fn invalid_quotas_are_refused_and_change_nothing() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// While one tenant overloads the cluster, another is still served.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_flood_leaves_room_for_others() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
-    let cluster = Cluster::start(3).await?;
-    let loud = make_tenant(&cluster, 1).await?;
-    let quiet = cluster.client(1);
-    make_viewer(quiet).await?;
-    quiet.create_grant(may_view("alice", "plan")).await?;
-    let item = views("alice", "plan").item.unwrap_or_default();
-    let batch = v1::BatchCheckRequest { items: vec![item; 10_000], ..<_>::default() };
-    let flood = async {
-        let batches = join_all((0..100).map(|_| loud.batch_check(batch.clone())));
-        let users: Vec<String> = (0..400).map(|nth| format!("user:u{nth}")).collect();
-        let writes = users.iter().map(|user| loud.create_grant(requests::grant("", user, VIEWER, "document:plan")));
-        futures::join!(batches, join_all(writes))
-    };
-    let calls = async {
-        for nth in 0..50 {
-            quiet.check(views("alice", "plan")).await?;
-            quiet.create_grant(may_view("bob", &format!("d{nth}"))).await?;
-            let few = v1::BatchCheckRequest { items: batch.items[..100].to_vec(), ..<_>::default() };
-            quiet.batch_check(few).await?;
-        }
-        Ok::<(), Error>(())
-    };
-    let ((batches, writes), calls) = futures::join!(flood, calls);
-    calls?;
-    // The flood's own calls fail only by overload or timeout.
-    let is_told = |error: Option<Error>| {
-        error.is_none_or(|error| error.reason() == "TENANT_CROWDED" || error.kind() == Kind::Unavailable)
-    };
-    assert!(batches.into_iter().all(|result| is_told(result.err())));
-    assert!(writes.into_iter().all(|result| is_told(result.err())));
-    cluster.agreed_hash().await?;
-    cluster.finish()
+/// The flood loads every core.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    /// While one tenant overloads the cluster, another is still served.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_flood_leaves_room_for_others() -> anyhow::Result<()> {
+        let _machine = schedule::busy().await;
+        let cluster = Cluster::start(3).await?;
+        let loud = make_tenant(&cluster, 1).await?;
+        let quiet = cluster.node(1).client_within(WAIT_TIMEOUT)?;
+        make_viewer(&quiet).await?;
+        quiet.create_grant(may_view("alice", "plan")).await?;
+        let item = views("alice", "plan").item.unwrap_or_default();
+        let batch = v1::BatchCheckRequest { items: vec![item; 10_000], ..<_>::default() };
+        let few = v1::BatchCheckRequest { items: batch.items[..100].to_vec(), ..<_>::default() };
+        let flood = async move {
+            let batches = join_all((0..100).map(|_| loud.batch_check(batch.clone())));
+            let users: Vec<String> = (0..400).map(|nth| format!("user:u{nth}")).collect();
+            let writes = users.iter().map(|user| loud.create_grant(requests::grant("", user, VIEWER, "document:plan")));
+            futures::join!(batches, join_all(writes))
+        };
+        // In the task of the flood, these calls would also wait for the client to encode a million checks.
+        let calls = tokio::spawn(async move {
+            for nth in 0..50 {
+                quiet.check(views("alice", "plan")).await?;
+                quiet.create_grant(may_view("bob", &format!("d{nth}"))).await?;
+                quiet.batch_check(few.clone()).await?;
+            }
+            Ok::<(), Error>(())
+        });
+        let (batches, writes) = flood.await;
+        calls.await??;
+        // The flood's own calls fail only by overload or timeout.
+        let is_told = |error: Option<Error>| {
+            error.is_none_or(|error| error.reason() == "TENANT_CROWDED" || error.kind() == Kind::Unavailable)
+        };
+        assert!(batches.into_iter().all(|result| is_told(result.err())));
+        assert!(writes.into_iter().all(|result| is_told(result.err())));
+        cluster.agreed_hash().await?;
+        cluster.finish()
+    }
 }

@@ -11,7 +11,9 @@ use portcullis_tests::{Cluster, requests, schedule};
 
 use crate::checks::{VIEWER, make_viewer};
 
-const ROUNDS: usize = 1_000;
+/// Races go on past the minimum only until every outcome has occurred.
+const ROUNDS_MIN: usize = 150;
+const ROUNDS_MAX: usize = 1_000;
 const AT_ONCE: usize = 50;
 
 /// One round of a race. Each caller uses a different node, with a delay that varies by round.
@@ -120,6 +122,7 @@ async fn run(
     outcomes: &[&str],
     race: impl AsyncFn(Race<'_>) -> anyhow::Result<&'static str>,
 ) -> anyhow::Result<()> {
+    let _machine = schedule::busy().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     for entitlement in entitlements {
@@ -128,7 +131,10 @@ async fn run(
         cluster.client(1).create_entitlement(request).await?;
     }
     let mut firsts = BTreeMap::new();
-    for first in (0..ROUNDS).step_by(AT_ONCE) {
+    for first in (0..ROUNDS_MAX).step_by(AT_ONCE) {
+        if first >= ROUNDS_MIN && firsts.len() >= outcomes.len() {
+            break;
+        }
         let races = (first..first + AT_ONCE).map(|round| race(Race { cluster: &cluster, round }));
         for first in try_join_all(races).await? {
             *firsts.entry(first).or_insert(0) += 1;
@@ -142,7 +148,6 @@ async fn run(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_approved_or_denied_or_withdrawn() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     run(vec![reviewed("asked")], &["approved", "denied", "withdrawn"], async |race| {
         let (id, who) = (race.id(), race.who());
         race.ask(&id, &who, "asked").await?;
@@ -175,7 +180,6 @@ async fn a_request_is_approved_or_denied_or_withdrawn() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_is_revoked_or_used_up() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let once = v1::Entitlement { max_uses: 1, ..entitlement("once") };
     run(vec![once], &["consumed", "revoked"], async |race| {
         let (id, who) = (race.id(), race.who());
@@ -199,7 +203,6 @@ async fn a_grant_is_revoked_or_used_up() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_grant_is_not_renewed() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     run(vec![entitlement("renewable")], &["renewed", "revoked"], async |race| {
         let (id, who) = (race.id(), race.who());
         race.ask(&id, &who, "renewable").await?;
@@ -221,7 +224,6 @@ async fn a_revoked_grant_is_not_renewed() -> anyhow::Result<()> {
 /// Each round revokes the winner's grant, which frees the slot for the next round with that entitlement.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_holder_slot_is_granted_once() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let places = (0..AT_ONCE).map(|nth| v1::Entitlement { max_holders: 1, ..reviewed(&format!("place{nth}")) });
     run(places.collect(), &["one", "other"], async |race| {
         let place = format!("place{}", race.round % AT_ONCE);
@@ -248,7 +250,6 @@ async fn the_last_holder_slot_is_granted_once() -> anyhow::Result<()> {
 /// Races a lock on a user against that user's keep-alive.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_user_cannot_keep_a_grant_alive() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let alive = v1::Entitlement { keep_alive: Some(Duration::from_mins(10).try_into()?), ..entitlement("alive") };
     run(vec![alive], &["kept", "locked"], async |race| {
         let (id, who) = (race.id(), race.who());

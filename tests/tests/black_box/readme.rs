@@ -62,7 +62,7 @@ async fn the_commands_and_programs_of_the_quickstart_work() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_passes_outside_the_checkout_and_leaves_nothing_behind() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let folder = tempfile::tempdir()?;
     let mut demo = Command::new(binary::portcullis()?);
     demo.args(["demo", "--grants", "1000", "--revocations", "10"]).current_dir(folder.path()).stdin(Stdio::null());

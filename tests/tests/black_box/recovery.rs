@@ -10,6 +10,7 @@ use portcullis_tests::wait;
 use serde_json::Value;
 
 use crate::fleet::Fleet;
+use crate::shell::assert_refused_in_time;
 
 const FORMED: &str = "--tls --bootstrap-expect 3 --bootstrap-peers NET.1,NET.2,NET.3 --authority-file DIR/secrets/authority.pem \
      --bootstrap-secret-file DIR/secrets/secret --bootstrap-admin-key-file DIR/secrets/admin.key";
@@ -76,7 +77,10 @@ pub(crate) fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 async fn until_split(fleet: &Fleet, name: char, host: u8) -> anyhow::Result<()> {
     fleet.until_logged(name, "CLUSTER_SPLIT").await?;
     for line in ["check user:bob edit doc:plan --consistency minimize-latency", "revoke bob"] {
-        fleet.run(host, &format!("{line} --timeout 500ms")).await?.assert_refused(&["another cluster"]);
+        assert_refused_in_time(&["another cluster"], async || {
+            fleet.run(host, &format!("{line} --timeout 500ms")).await
+        })
+        .await?;
     }
     assert_eq!(fleet.run(host, &format!("health NET.{host}:8622")).await?.status, Some(1));
     let metrics = must(fleet, host, &format!("node metrics --data-dir DIR/{name}")).await?;

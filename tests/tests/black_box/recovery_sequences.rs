@@ -41,27 +41,6 @@ struct Sequence {
     taken: Vec<String>,
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_sequence_brings_an_archived_revocation_back_unnoticed() -> anyhow::Result<()> {
-    use Step::{BackUp, ChangeKey, Damage, ForceNew, Lose, Restore, RollBack};
-    for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(Ok(SEEDS), |count| count.parse())? {
-        let (fleet, rng) = (Fleet::new().await?, StdRng::seed_from_u64(seed));
-        let mut sequence =
-            Sequence { fleet, rng, flags: ARCHIVED.to_owned(), revoked: BTreeSet::new(), taken: Vec::new() };
-        sequence.new_key().await?;
-        found(&mut sequence.fleet, ARCHIVED, &USERS).await?;
-        for user in &USERS[1..] {
-            let step = *[BackUp, RollBack, Lose, Damage, Damage, ChangeKey, Restore, ForceNew]
-                .choose(&mut sequence.rng)
-                .unwrap();
-            sequence.taken.push(format!("{step:?}"));
-            let result = sequence.take(step, user).await;
-            result.with_context(|| format!("seed {seed}: {}", sequence.describe()))?;
-        }
-    }
-    Ok(())
-}
-
 impl Sequence {
     /// Revokes a user at the running cluster, stops it, takes the step, and runs a cluster again.
     async fn take(&mut self, step: Step, user: &'static str) -> anyhow::Result<()> {
@@ -179,5 +158,32 @@ impl Sequence {
         fs::write(self.fleet.expand("DIR/identities"), keys.concat())?;
         fs::remove_file(self.fleet.expand("DIR/key"))?;
         Ok(recipient)
+    }
+}
+
+/// Each step of a sequence restores a backup and starts a cluster.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_sequence_brings_an_archived_revocation_back_unnoticed() -> anyhow::Result<()> {
+        use Step::{BackUp, ChangeKey, Damage, ForceNew, Lose, Restore, RollBack};
+        for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(Ok(SEEDS), |count| count.parse())? {
+            let (fleet, rng) = (Fleet::new().await?, StdRng::seed_from_u64(seed));
+            let mut sequence =
+                Sequence { fleet, rng, flags: ARCHIVED.to_owned(), revoked: BTreeSet::new(), taken: Vec::new() };
+            sequence.new_key().await?;
+            found(&mut sequence.fleet, ARCHIVED, &USERS).await?;
+            for user in &USERS[1..] {
+                let step = *[BackUp, RollBack, Lose, Damage, Damage, ChangeKey, Restore, ForceNew]
+                    .choose(&mut sequence.rng)
+                    .unwrap();
+                sequence.taken.push(format!("{step:?}"));
+                let result = sequence.take(step, user).await;
+                result.with_context(|| format!("seed {seed}: {}", sequence.describe()))?;
+            }
+        }
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join_all;
 use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use ring::digest;
 use serde_json::Value;
 use v1::consistency::Mode;
@@ -70,7 +70,6 @@ async fn ask(client: &Client, changed: &tokio::sync::watch::Receiver<bool>) -> a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn decisions_made_during_concurrent_writes_replay_identically() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--decision-log", "*"]).await?;
     make_viewer(cluster.client(1)).await?;
     let (done, changed) = tokio::sync::watch::channel(false);

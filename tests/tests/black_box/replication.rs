@@ -46,7 +46,6 @@ fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_member_and_a_lost_majority_raise_alarms_once() -> anyhow::Result<()> {
-    let _machine = portcullis_tests::schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
     let (lost, other) = (followers[0], followers[1]);
@@ -88,7 +87,6 @@ async fn a_lost_member_and_a_lost_majority_raise_alarms_once() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_copy_of_a_data_folder_is_reported_and_revocations_go_on() -> anyhow::Result<()> {
-    let _machine = portcullis_tests::schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let (leader, restored) = (cluster.leader().await?, cluster.followers().await?[0]);
     let (folder, backup) = (cluster.node(restored).data_dir.clone(), tempfile::tempdir()?);

@@ -42,46 +42,6 @@ fn every_list_is_bounded_by_bytes() {
     assert_eq!(unbounded, ["ReadRelationships"], "add `=> FIELD` to the other rows in native.rs");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn many_large_grants_are_listed_checked_and_revoked() -> anyhow::Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let client = cluster.client(1);
-    client.create_role(requests::role("r", ["document#view"])).await?;
-    let create = |nth: usize| {
-        let options = Some(v1::WriteOptions { reason: format!("{nth:04000}"), ..<_>::default() });
-        let grant = requests::grant(&long_id(nth), "user:ann", "r", &format!("document:{}", long_id(nth)));
-        client.create_grant(v1::CreateGrantRequest { options, ..grant })
-    };
-    for first in (0..GRANTS).step_by(20) {
-        futures::future::try_join_all((first..first + 20).map(create)).await?;
-    }
-
-    let mut grants = GrantsClient::new(client.channel());
-    let (mut request, mut ids) = (v1::ListGrantsRequest::default(), Vec::new());
-    while ids.is_empty() || !request.page_token.is_empty() {
-        let page = grants.list_grants(unhurried(request.clone())).await?.into_inner();
-        ids.extend(page.grants.into_iter().map(|grant| grant.id));
-        request.page_token = page.next_page_token;
-    }
-    assert!(ids.into_iter().eq((0..GRANTS).map(long_id)));
-    let report = ReportsClient::new(client.channel()).report_grants(v1::ReportGrantsRequest::default()).await?;
-    assert_eq!(report.into_inner().map_ok(|part| part.grants).try_concat().await?.len(), GRANTS);
-
-    // Each result names a grant of 1,000 bytes.
-    client.create_grant(requests::grant(&long_id(GRANTS), "user:bob", "r", "document:plan")).await?;
-    let items = requests::question("user:bob", "view", "document:plan").item.into_iter().cycle().take(GRANTS).collect();
-    let batch = unhurried(v1::BatchCheckRequest { items, ..<_>::default() });
-    let results = AuthorizationClient::new(client.channel()).batch_check(batch).await?.into_inner().results;
-    assert_eq!(results.iter().filter(|result| result.decision() == v1::Decision::Allow).count(), GRANTS);
-
-    let filter = Some(v1::GrantFilter { subject: "user:ann".to_owned(), ..<_>::default() });
-    let revoke = unhurried(v1::RevokeGrantsByFilterRequest { filter, ..<_>::default() });
-    let revoked = grants.revoke_grants_by_filter(revoke).await?.into_inner();
-    assert!(revoked.ids_omitted > 0);
-    assert_eq!(revoked.ids.len() + usize::try_from(revoked.ids_omitted)?, GRANTS);
-    cluster.finish()
-}
-
 fn unhurried<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(std::time::Duration::from_mins(2));
@@ -276,4 +236,51 @@ async fn an_edit_cannot_grow_an_entitlement_beyond_a_message() -> anyhow::Result
     let edited = entitlements.edit_entitlement(edit(vec!["user:bob".to_owned()])).await?.into_inner();
     assert_eq!(edited.entitlement.unwrap_or_default().who, ["user:bob"]);
     cluster.finish()
+}
+
+/// Reaching the limits takes thousands of grants of 6 KB.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn many_large_grants_are_listed_checked_and_revoked() -> anyhow::Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let client = cluster.client(1);
+        client.create_role(requests::role("r", ["document#view"])).await?;
+        let create = |nth: usize| {
+            let options = Some(v1::WriteOptions { reason: format!("{nth:04000}"), ..<_>::default() });
+            let grant = requests::grant(&long_id(nth), "user:ann", "r", &format!("document:{}", long_id(nth)));
+            client.create_grant(v1::CreateGrantRequest { options, ..grant })
+        };
+        for first in (0..GRANTS).step_by(20) {
+            futures::future::try_join_all((first..first + 20).map(create)).await?;
+        }
+
+        let mut grants = GrantsClient::new(client.channel());
+        let (mut request, mut ids) = (v1::ListGrantsRequest::default(), Vec::new());
+        while ids.is_empty() || !request.page_token.is_empty() {
+            let page = grants.list_grants(unhurried(request.clone())).await?.into_inner();
+            ids.extend(page.grants.into_iter().map(|grant| grant.id));
+            request.page_token = page.next_page_token;
+        }
+        assert!(ids.into_iter().eq((0..GRANTS).map(long_id)));
+        let report = ReportsClient::new(client.channel()).report_grants(v1::ReportGrantsRequest::default()).await?;
+        assert_eq!(report.into_inner().map_ok(|part| part.grants).try_concat().await?.len(), GRANTS);
+
+        // Each result names a grant of 1,000 bytes.
+        client.create_grant(requests::grant(&long_id(GRANTS), "user:bob", "r", "document:plan")).await?;
+        let items =
+            requests::question("user:bob", "view", "document:plan").item.into_iter().cycle().take(GRANTS).collect();
+        let batch = unhurried(v1::BatchCheckRequest { items, ..<_>::default() });
+        let results = AuthorizationClient::new(client.channel()).batch_check(batch).await?.into_inner().results;
+        assert_eq!(results.iter().filter(|result| result.decision() == v1::Decision::Allow).count(), GRANTS);
+
+        let filter = Some(v1::GrantFilter { subject: "user:ann".to_owned(), ..<_>::default() });
+        let revoke = unhurried(v1::RevokeGrantsByFilterRequest { filter, ..<_>::default() });
+        let revoked = grants.revoke_grants_by_filter(revoke).await?.into_inner();
+        assert!(revoked.ids_omitted > 0);
+        assert_eq!(revoked.ids.len() + usize::try_from(revoked.ids_omitted)?, GRANTS);
+        cluster.finish()
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::{join_all, try_join_all};
 use portcullis_client::v1;
-use portcullis_tests::{Cluster, requests, schedule};
+use portcullis_tests::{Cluster, requests};
 
 use crate::checks::{VIEWER, grant_ids, make_viewer};
 
@@ -13,7 +13,6 @@ const WRITES: usize = 40;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_sent_to_every_node_under_one_key_happens_once() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let request = keyed("key-1");
@@ -43,7 +42,6 @@ async fn a_write_sent_to_every_node_under_one_key_happens_once() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_retried_across_a_leader_crash_are_applied_once() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     make_viewer(cluster.client(1)).await?;
     let leader = cluster.leader().await?;

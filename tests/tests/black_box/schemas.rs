@@ -133,7 +133,7 @@ async fn caveats_and_expirations_apply_on_every_node() -> anyhow::Result<()> {
     let end = now().plus_ms(2_000);
     touch(&cluster, 3, &[&format!("folder:q3#viewer@user:bob[expiration:{end}]")]).await?;
     let bob = requests::question("user:bob", "view", "folder:q3");
-    wait::until_true("every node to deny", WAIT_TIMEOUT, async || {
+    wait::closely_until_true("every node to deny", WAIT_TIMEOUT, async || {
         let sent = now();
         let answers = cluster.ask(&bob).await;
         let allowed = answers.iter().any(|(_, answer)| *answer == Ok(Allow));

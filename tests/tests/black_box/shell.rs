@@ -8,8 +8,8 @@ use portcullis_tests::{Cluster, binary};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-/// The timeout for a command to exit.
-const END_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout for a command to exit. It exceeds the 20 s for which a command retries a removal.
+const END_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The result of a command.
 #[derive(Debug)]
@@ -41,6 +41,25 @@ pub(crate) async fn run_by(cluster: &Cluster, credential: &str, args: &[&str]) -
     let environment =
         [("PORTCULLIS_API_KEY", credential), ("PORTCULLIS_CA_FILE", &authorities), ("PORTCULLIS_ENDPOINT", endpoint)];
     run_in(&environment, args).await
+}
+
+/// Asserts [`CommandOutput::assert_refused`] of a command that a node refuses just before its `--timeout`. On a busy machine the
+/// command may give up first, and is repeated.
+pub(crate) async fn assert_refused_in_time(
+    says: &[&str],
+    run: impl AsyncFn() -> anyhow::Result<CommandOutput>,
+) -> anyhow::Result<()> {
+    const ATTEMPTS_MAX: usize = 5;
+    let mut output = run().await?;
+    for _ in 1..ATTEMPTS_MAX {
+        let gave_up = ["did not answer within", "Timeout expired"].iter().any(|text| output.stderr.contains(text));
+        if !gave_up || says.iter().all(|part| output.stderr.contains(part)) {
+            break;
+        }
+        output = run().await?;
+    }
+    output.assert_refused(says);
+    Ok(())
 }
 
 /// Runs `portcullis`, reads `count` lines of output, and kills it.

@@ -2,7 +2,7 @@
 
 use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 
 use crate::checks::{VIEWER, make_viewer, views};
 use crate::endpoint::Endpoint;
@@ -36,7 +36,6 @@ async fn until_delivered(endpoint: &Endpoint, expected: &[&str]) -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_burst_of_denials_is_one_alert_wherever_it_is_seen() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(3, &["--webhook-allow", "127.0.0.0/8"]).await?;
     let (all, endpoint) = (cluster.client_of_all()?, Endpoint::open().await?);
     make_viewer(&all).await?;

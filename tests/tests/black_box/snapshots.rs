@@ -21,7 +21,7 @@ const UNDER_WAY: usize = 64;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_missed_much_catches_up_by_snapshot_under_writes() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
+    let _machine = schedule::busy().await;
     let mut cluster = Cluster::start_with(3, &["--snapshot-every", EVERY]).await?;
     make_viewer(cluster.client(1)).await?;
     let behind = cluster.followers().await?[0];

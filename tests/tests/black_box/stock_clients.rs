@@ -5,10 +5,11 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Error, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::v1::grants_client::GrantsClient;
 
-use crate::checks::{make_viewer, may_view};
+use crate::checks::{make_viewer, may_view, refusal_within};
+use crate::lease_config::lengthen_leases;
 use crate::shell::run_in;
 
 /// The ids of the grants in a session and with a tag, read in pages of two.
@@ -93,30 +94,32 @@ async fn a_repeated_import_with_the_longest_key_changes_nothing() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_outcome_without_a_key_forbids_automatic_retries() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     make_viewer(cluster.client(leader)).await?;
+    lengthen_leases(&cluster).await?;
     // Writes wait for the paused follower's lease to expire, which outlasts their deadline.
     cluster.pause(cluster.followers().await?[0])?;
-    let pushback = async |id: &str, options| {
-        let mut request = tonic::Request::new(v1::CreateGrantRequest { options, ..may_view("alice", id) });
-        request.set_timeout(Duration::from_millis(800));
-        let status = GrantsClient::new(cluster.client(leader).channel()).create_grant(request).await.unwrap_err();
+    let pushback = async |document: &str, options| {
+        let grant = v1::CreateGrantRequest { id: String::new(), options, ..may_view("alice", document) };
+        let status = refusal_within(Duration::from_millis(800), grant, async |request| {
+            GrantsClient::new(cluster.client(leader).channel()).create_grant(request).await
+        })
+        .await?;
         assert!(status.code() == tonic::Code::Unavailable && status.message().contains("unknown"), "{status}");
-        status.metadata().get("grpc-retry-pushback-ms").map(|value| value.to_str().unwrap().to_owned())
+        anyhow::Ok(status.metadata().get("grpc-retry-pushback-ms").map(|value| value.to_str().unwrap().to_owned()))
     };
-    let (without_key, with_key) = tokio::join!(pushback("a", None), pushback("b", requests::idempotency_key("b")));
+    let (without_key, with_key) = tokio::try_join!(pushback("a", None), pushback("b", requests::idempotency_key("b")))?;
     assert_eq!((without_key.as_deref(), with_key), (Some("-1"), None));
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_whose_first_attempt_was_cut_off_has_an_unknown_outcome() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;
     make_viewer(cluster.client(leader)).await?;
+    lengthen_leases(&cluster).await?;
     let client = cluster.node(leader).client_within(Duration::from_secs(3))?;
     let last_log = async |cluster: &Cluster| cluster.node(leader).gauge("portcullis_raft_last_log_index").await;
     cluster.pause(cluster.followers().await?[0])?;

@@ -22,7 +22,9 @@ use crate::shell::run_by;
 use messages::About;
 
 /// The number of calls per method, unless `PORTCULLIS_WALLS_ROUNDS` overrides it. A round's number is its seed.
-const ROUNDS: u64 = 40;
+const ROUNDS: u64 = 8;
+/// That number in the slow tier. Every method gets a valid request within so many rounds.
+const SLOW_ROUNDS: u64 = 40;
 const STRANGER: &str = "user:stranger";
 /// Names that do not exist, with the same lengths as those that do.
 const NOTHING: About<'static> = About { tenant: "never", word: "ghost", key: "aaaaaaaaaaaaaaaa" };
@@ -66,6 +68,10 @@ enum Learned {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outsider_cannot_detect_a_tenant_or_consume_its_quota() -> anyhow::Result<()> {
+    probe_as_outsider(rounds(ROUNDS)?).await
+}
+
+async fn probe_as_outsider(rounds: u64) -> anyhow::Result<()> {
     let world = Fixture::populated().await?;
     world.own("mine").await?;
     let usage = async || {
@@ -73,8 +79,8 @@ async fn an_outsider_cannot_detect_a_tenant_or_consume_its_quota() -> anyhow::Re
         anyhow::Ok(world.root().get_tenant(request).await?.tenant.and_then(|tenant| tenant.usage).expect("it is told"))
     };
     let before = usage().await?;
-    for round in 0..rounds()? {
-        world.compare(round, world.there("other"), NOTHING).await?;
+    for round in 0..rounds {
+        world.compare(round, world.there("other"), NOTHING, &BTreeSet::new()).await?;
     }
     assert_eq!(usage().await?, before);
     world.cluster.finish()
@@ -82,13 +88,19 @@ async fn an_outsider_cannot_detect_a_tenant_or_consume_its_quota() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_id_of_one_tenant_resolves_in_another() -> anyhow::Result<()> {
+    probe_with_foreign_ids(rounds(ROUNDS)?).await
+}
+
+async fn probe_with_foreign_ids(rounds: u64) -> anyhow::Result<()> {
     let world = Fixture::populated().await?;
     let mut understood = BTreeSet::new();
-    for round in 0..rounds()? {
+    for round in 0..rounds.max(SLOW_ROUNDS) {
+        // Further rounds call only the methods that have had no valid request yet.
+        let skipped = if round < rounds { BTreeSet::new() } else { understood.clone() };
         let (one, twin) = (format!("mine-{round}"), format!("twin-{round}"));
         world.own(&one).await?;
         world.own(&twin).await?;
-        understood.extend(world.compare(round, world.there(&one), About { tenant: &twin, ..NOTHING }).await?);
+        understood.extend(world.compare(round, world.there(&one), About { tenant: &twin, ..NOTHING }, &skipped).await?);
     }
     let methods = Method::all();
     let drawn = methods.iter().filter(|method| method.input.is_some()).map(Method::name);
@@ -131,8 +143,8 @@ async fn a_subject_needs_no_permission_for_its_own_requests_and_grants() -> anyh
     world.cluster.finish()
 }
 
-fn rounds() -> anyhow::Result<u64> {
-    Ok(std::env::var("PORTCULLIS_WALLS_ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse())?)
+fn rounds(default: u64) -> anyhow::Result<u64> {
+    Ok(std::env::var("PORTCULLIS_WALLS_ROUNDS").map_or(Ok(default), |rounds| rounds.parse())?)
 }
 
 impl Fixture {
@@ -170,12 +182,21 @@ impl Fixture {
         About { tenant, word: "vault", key: &self.other_key }
     }
 
-    /// Calls every method with both sets of names, and returns the methods whose request was valid.
-    async fn compare(&self, round: u64, one: About<'_>, other: About<'_>) -> anyhow::Result<Vec<String>> {
+    /// Calls every method that is not `skipped` with both sets of names, and returns the methods whose request was valid.
+    async fn compare(
+        &self,
+        round: u64,
+        one: About<'_>,
+        other: About<'_>,
+        skipped: &BTreeSet<String>,
+    ) -> anyhow::Result<Vec<String>> {
         let (mut methods, mut rng, mut understood) = (Method::all(), StdRng::seed_from_u64(round), Vec::new());
         methods.shuffle(&mut rng);
         for method in methods {
             let seed = rng.random();
+            if skipped.contains(method.name()) {
+                continue;
+            }
             let learned = self.ask(&method, one, seed).await?;
             let sent = || method.input.as_ref().map(|input| serde_json::to_string(&messages::draw(input, one, seed)));
             assert_eq!(
@@ -212,5 +233,17 @@ impl Fixture {
                 Learned::Refusal { code: status.code(), reason, words }
             }
         })
+    }
+}
+
+/// Each round is hundreds of calls.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn tenants_stay_isolated_over_many_rounds() -> anyhow::Result<()> {
+        probe_as_outsider(rounds(SLOW_ROUNDS)?).await?;
+        probe_with_foreign_ids(rounds(SLOW_ROUNDS)?).await
     }
 }

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use portcullis_client::{Client, Options, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::dev::Dev;
-use portcullis_tests::{Cluster, binary, ports, schedule, wait};
+use portcullis_tests::{Cluster, binary, ports, wait};
 use serde_json::Value;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -163,7 +163,6 @@ async fn bad_flags_are_refused_before_anything_is_called() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_node_gives_stale_answers_with_minimize_latency() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let dev = Dev::start(&["--nodes", "3", "--regions", "us-east"]).await?;
     let endpoints: Vec<&str> = dev.nodes.iter().map(|node| node.client.as_str()).collect();
     let client = Client::new(Options::new([endpoints[0]]))?;
@@ -179,7 +178,6 @@ async fn a_partitioned_node_gives_stale_answers_with_minimize_latency() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secured_node_that_ignores_the_expiry_of_its_lease_is_caught() -> anyhow::Result<()> {
     const CUTS_MAX: usize = 5;
-    let _machine = schedule::exclusive().await;
     let has_mutants = run_in(&[], &["version"]).await?.done().contains("planted faults");
     // If the cut leaves the revocations in flight pending at the node, it blocks their checks and gives no stale answer.
     for _ in 0..CUTS_MAX {

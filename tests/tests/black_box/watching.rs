@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use portcullis_client::{Client, Options, Watch, v1};
 use portcullis_model::{Revision, Timestamp, Token};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, requests, schedule, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::v1::watch_client::WatchClient;
 use tonic::transport::Endpoint;
 use v1::change::Change;
@@ -221,7 +221,6 @@ async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_fails_over_without_gaps_or_duplicates() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
     let all = cluster.client_of_all()?;
@@ -374,7 +373,6 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_receives_its_own_changes_while_others_write() -> anyhow::Result<()> {
     const TENANTS: u64 = 4;
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     let name = |nth: u64| format!("t{nth}");
@@ -418,7 +416,6 @@ async fn a_tenant_receives_its_own_changes_while_others_write() -> anyhow::Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let cluster = Cluster::start_with(1, &["--watcher-patience-s", "1"]).await?;
     let client = cluster.client(1);
     let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(1).client_address))?;
@@ -465,7 +462,6 @@ async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_node_ends_its_watches_as_not_fresh() -> anyhow::Result<()> {
-    let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_with_spilling_node(3).await?;
     make_viewer(cluster.client(1)).await?;
     let mut watch = cluster.node(1).client_within(Duration::from_secs(2))?.watch(v1::WatchRequest::default());

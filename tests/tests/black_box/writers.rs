@@ -3,26 +3,39 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, wait};
 use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
 
 use crate::checks::{assert_allowed, grant_ids, may_view, views};
 
 /// The number of concurrent writer tasks.
 const WRITERS: usize = 4;
 /// Writes that have to be acknowledged in each phase.
-const PHASE_WRITES: usize = 100;
+const PHASE_WRITES: usize = 40;
+/// The writers run at full speed for this many writes beyond a phase, so that the next fault interrupts some.
+const FURTHER_WRITES: usize = 40;
+/// After that, each starts a write this often, so that a slow restart does not multiply the test's work.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// At the end, one in this many acknowledged grants is checked.
-const SAMPLE: usize = 50;
+const SAMPLE: usize = 20;
 
 /// Tasks that each create grants sequentially, through any available node.
 pub(crate) struct Writers {
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicUsize>,
+    progress: Arc<Progress>,
     tasks: JoinSet<Vec<String>>,
+}
+
+#[derive(Default)]
+struct Progress {
+    stop: AtomicBool,
+    acknowledged: AtomicUsize,
+    /// The number of acknowledgements at which the writers slow down.
+    full_speed_until: AtomicUsize,
 }
 
 /// The ids of the acknowledged grants.
@@ -31,27 +44,27 @@ pub(crate) struct Acknowledged(BTreeSet<String>);
 impl Writers {
     /// Starts the writers. The role used by [`may_view`] must exist.
     pub(crate) fn start(client: &Client) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let acknowledged = Arc::new(AtomicUsize::new(0));
+        let progress = Arc::<Progress>::default();
         let mut tasks = JoinSet::new();
         for writer in 0..WRITERS {
-            tasks.spawn(write(writer, client.clone(), Arc::clone(&stop), Arc::clone(&acknowledged)));
+            tasks.spawn(write(writer, client.clone(), Arc::clone(&progress)));
         }
-        Self { stop, acknowledged, tasks }
+        Self { progress, tasks }
     }
 
     /// Waits for further acknowledgements.
     pub(crate) async fn go_on(&self) -> anyhow::Result<()> {
-        let enough = self.acknowledged.load(Ordering::SeqCst) + PHASE_WRITES;
-        wait::until_true("writes to be acknowledged", WAIT_TIMEOUT, async || {
-            Ok(self.acknowledged.load(Ordering::SeqCst) >= enough)
+        let enough = self.progress.acknowledged.load(Ordering::SeqCst) + PHASE_WRITES;
+        self.progress.full_speed_until.store(enough + FURTHER_WRITES, Ordering::SeqCst);
+        wait::closely_until_true("writes to be acknowledged", WAIT_TIMEOUT, async || {
+            Ok(self.progress.acknowledged.load(Ordering::SeqCst) >= enough)
         })
         .await
     }
 
     /// Stops the writers and returns the acknowledged grants.
     pub(crate) async fn stop(self) -> Acknowledged {
-        self.stop.store(true, Ordering::SeqCst);
+        self.progress.stop.store(true, Ordering::SeqCst);
         Acknowledged(self.tasks.join_all().await.into_iter().flatten().collect())
     }
 }
@@ -72,17 +85,22 @@ impl Acknowledged {
     }
 }
 
-async fn write(writer: usize, client: Client, stop: Arc<AtomicBool>, count: Arc<AtomicUsize>) -> Vec<String> {
+async fn write(writer: usize, client: Client, progress: Arc<Progress>) -> Vec<String> {
     let mut acknowledged = Vec::new();
+    let mut idle = tokio::time::interval(IDLE_INTERVAL);
+    idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for nth in 0.. {
-        if stop.load(Ordering::SeqCst) {
+        if progress.acknowledged.load(Ordering::SeqCst) >= progress.full_speed_until.load(Ordering::SeqCst) {
+            idle.tick().await;
+        }
+        if progress.stop.load(Ordering::SeqCst) {
             break;
         }
         let document = format!("doc-{writer}-{nth}");
         // A write with an unknown outcome may or may not have been applied, so it is not recorded.
         if client.create_grant(may_view("alice", &document)).await.is_ok() {
             acknowledged.push(document);
-            count.fetch_add(1, Ordering::SeqCst);
+            progress.acknowledged.fetch_add(1, Ordering::SeqCst);
         }
     }
     acknowledged

@@ -8,6 +8,7 @@ use portcullis_tests::{requests, wait};
 
 use super::{HOST, ROOT, Sharded, id_of};
 use crate::callers::{assert_not_on_disks, right};
+use crate::shell::assert_refused_in_time;
 
 const HOSTS: [u64; 3] = [2, 3, 4];
 
@@ -66,7 +67,10 @@ async fn a_shard_works_without_the_root_and_across_its_own_restart() -> anyhow::
         assert!(sharded.may_view(&leaked.key, node, "bob").await??);
         assert!(!sharded.may_view(&leaked.key, node, "alice").await??);
     }
-    sharded.run(HOST, "tenant list --timeout 1s").await?.assert_refused(&["shard `root` cannot be reached"]);
+    assert_refused_in_time(&["shard `root` cannot be reached"], async || {
+        sharded.run(HOST, "tenant list --timeout 1s").await
+    })
+    .await?;
 
     sharded.run(HOST, "shard block eu 0123456789ab").await?.assert_refused(&["key list"]);
     sharded.must(HOST, &format!("shard block eu {} --reason leaked", id_of(&leaked))).await?;
@@ -83,8 +87,8 @@ async fn a_shard_works_without_the_root_and_across_its_own_restart() -> anyhow::
     .await?;
 
     // The step in the tenant does not wait for the root.
-    let offboarded = sharded.run(HOST, "--tenant acme offboard user:bob --reason left --timeout 2s").await?;
-    offboarded.assert_refused(&["`root`"]);
+    let offboard = "--tenant acme offboard user:bob --reason left --timeout 2s";
+    assert_refused_in_time(&["`root`"], async || sharded.run(HOST, offboard).await).await?;
     assert!(!sharded.may_view(&sharded.admin, 3, "bob").await??);
 
     sharded.cluster.restart(ROOT).await?;

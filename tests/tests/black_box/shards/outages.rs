@@ -8,6 +8,7 @@ use super::{HOST, ROOT, Sharded};
 use crate::callers::assert_not_on_disks;
 use crate::console::browser::Browser;
 use crate::scim::Provider;
+use crate::shell::assert_refused_in_time;
 
 /// The only node of the shard `other`.
 const OTHER: u64 = 3;
@@ -34,7 +35,7 @@ async fn a_shard_that_is_down_keeps_no_access_alive_in_the_others() -> anyhow::R
     sharded.must(ROOT, "tenant create gone --shard eu").await?;
     sharded.cluster.pause(OTHER)?;
 
-    sharded.run(ROOT, "offboard user:eve --timeout 3s").await?.assert_refused(&["other"]);
+    assert_refused_in_time(&["other"], async || sharded.run(ROOT, "offboard user:eve --timeout 3s").await).await?;
     assert_eq!(sharded.refusal(&eve.key, HOST).await?, "UNAUTHENTICATED");
     sharded.provider().delete(&user).await?;
     assert!(!sharded.may_view(&sharded.admin, HOST, "alice").await??);
@@ -91,7 +92,8 @@ async fn the_end_of_rights_over_a_parent_tenant_waits_for_the_shards_of_its_chil
     sharded.cluster.pause(OTHER)?;
     // The second call finds no right to revoke.
     for _ in 0..2 {
-        sharded.run(HOST, &format!("{offboard} --timeout 4s")).await?.assert_refused(&["other"]);
+        assert_refused_in_time(&["other"], async || sharded.run(HOST, &format!("{offboard} --timeout 4s")).await)
+            .await?;
     }
     assert_eq!(sharded.provider().at(HOST, &delete, &Value::Null).await?.status, 503);
     assert!(!sharded.may_view(&sharded.admin, HOST, "alice").await??);

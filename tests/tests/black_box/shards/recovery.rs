@@ -10,7 +10,7 @@ use portcullis_tests::wait;
 use tempfile::TempDir;
 
 use super::{HOST, ROOT, Sharded, id_of};
-use crate::shell::{CommandOutput, run_in};
+use crate::shell::{CommandOutput, assert_refused_in_time, run_in};
 
 /// A cluster with the shards `eu` and `us`, each on one node, whose lost nodes are replaced under new ids.
 struct Drill {
@@ -145,7 +145,10 @@ async fn a_lost_shard_is_restored_from_its_own_location_while_the_others_serve()
     drill.must("backup verify DIR/main --identity-file DIR/key").await?;
 
     let old = drill.lose("eu")?;
-    drill.run(&format!("key revoke {} --timeout 2s", id_of(&leaked))).await?.assert_refused(&["not yet in force"]);
+    assert_refused_in_time(&["not yet in force"], async || {
+        drill.run(&format!("key revoke {} --timeout 2s", id_of(&leaked))).await
+    })
+    .await?;
     let status = drill.run("backup status --timeout 2s").await?;
     assert!(status.status == Some(2) && status.stderr.contains("shard `eu`"), "{status:?}");
     let restore = format!("backup restore --identity-file DIR/key --data-dir {}", drill.data_dir(3));

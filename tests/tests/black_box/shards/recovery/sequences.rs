@@ -24,17 +24,6 @@ enum Step {
     Whole,
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_sequence_of_recoveries_loses_a_revocation_or_a_tenant() -> anyhow::Result<()> {
-    for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(Ok(1), |count| count.parse())? {
-        let (mut drill, mut taken) = (Drill::start(ARCHIVED).await?, Vec::new());
-        let result = run(&mut drill, &mut StdRng::seed_from_u64(seed), &mut taken).await;
-        result.with_context(|| format!("seed {seed}: {taken:?}"))?;
-        drill.sharded.cluster.finish()?;
-    }
-    Ok(())
-}
-
 async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyhow::Result<()> {
     let mut keys = Vec::new();
     for index in 0..STEPS {
@@ -118,4 +107,21 @@ async fn take(drill: &mut Drill, step: Step, root_backup: &str) -> anyhow::Resul
         }
     }
     Ok(())
+}
+
+/// Each step of a sequence restores a shard or the root.
+#[cfg(test)]
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_sequence_of_recoveries_loses_a_revocation_or_a_tenant() -> anyhow::Result<()> {
+        for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(Ok(1), |count| count.parse())? {
+            let (mut drill, mut taken) = (Drill::start(ARCHIVED).await?, Vec::new());
+            let result = run(&mut drill, &mut StdRng::seed_from_u64(seed), &mut taken).await;
+            result.with_context(|| format!("seed {seed}: {taken:?}"))?;
+            drill.sharded.cluster.finish()?;
+        }
+        Ok(())
+    }
 }
