@@ -9,7 +9,6 @@ pub mod agreement;
 pub mod append;
 pub mod audit;
 pub mod by_revision;
-pub mod elevation;
 pub mod exact;
 pub mod expiry;
 pub mod keys;
@@ -109,10 +108,6 @@ pub enum Rule {
     RestrictionEndedEarly,
     /// Once an expiry has been observed, it holds on every node.
     CameBack,
-    /// An access request is decided once.
-    DecidedTwice,
-    /// No access without the required approvals.
-    NotAgreed,
     /// No call is accepted with a revoked API key or permission.
     LetInAfterRevoke,
     /// A caller with a valid API key and permission is accepted.
@@ -141,7 +136,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 30] = [
         Self::AllowAfterRevoke,
         Self::AllowAfterDeny,
         Self::AllowBeforeGrant,
@@ -160,8 +155,6 @@ impl Rule {
         Self::AfterEnd,
         Self::RestrictionEndedEarly,
         Self::CameBack,
-        Self::DecidedTwice,
-        Self::NotAgreed,
         Self::LetInAfterRevoke,
         Self::KeptOut,
         Self::ExactDiffers,
@@ -198,8 +191,6 @@ impl fmt::Display for Rule {
             Self::AfterEnd => "an allow at or after the end time",
             Self::RestrictionEndedEarly => "a restriction that ended early",
             Self::CameBack => "a response that contradicts an observed expiry",
-            Self::DecidedTwice => "an access request with two different decisions",
-            Self::NotAgreed => "access granted without the required approvals",
             Self::LetInAfterRevoke => "a call accepted after its API key or permission was revoked",
             Self::KeptOut => "a call rejected despite a valid API key and permission",
             Self::ExactDiffers => "different responses at the same revision",

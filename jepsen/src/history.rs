@@ -7,7 +7,6 @@
 //! INVARIANT: an operation with an unknown outcome stays open forever. It may take effect at any time after its
 //! invocation, or never, so [`Operation::until_us`] is `u64::MAX` regardless of when the client gave up.
 
-mod edn;
 mod event;
 mod lines;
 
@@ -15,7 +14,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use edn::write as write_edn;
 pub(crate) use event::parts;
 pub use event::{Event, EventOutcome, ParseEventError, Request, TypedEvent};
 pub use lines::{ReadError, read, write_line};

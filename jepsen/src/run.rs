@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Write};
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use crate::cluster::facility::Facility;
 use crate::cluster::mark::Mark;
 use crate::cluster::network::Network;
 use crate::cluster::rig::Rig;
+use crate::hashes;
 use crate::history::{self, FORMAT, History, Phase, Record, Run};
 use crate::injector::Injector;
 use crate::mutants;
@@ -27,12 +28,9 @@ use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, SHORT_TIMEOUT, S
 use crate::verdict::{Assessment, Verdict, analyse};
 use crate::workload::backup::{self, Backups};
 use crate::workload::{Kind, Workload};
-use crate::{hashes, workload};
 
 /// The file name of the history in a run's directory.
 pub const HISTORY: &str = "history.jsonl";
-/// The file name of the history in Jepsen's EDN format.
-pub const HISTORY_EDN: &str = "history.edn";
 /// The file name of the fault schedule.
 pub const SCHEDULE: &str = "schedule.json";
 /// The file name of the verdict and its evidence.
@@ -198,15 +196,11 @@ async fn described(plan: &Plan, cluster: &Cluster) -> anyhow::Result<Run> {
     })
 }
 
-/// Checks the history in a directory and writes the verdict, the report and the EDN export next to it.
+/// Checks the history in a directory and writes the verdict and the report next to it.
 pub fn conclude(folder: &Path) -> anyhow::Result<Assessment> {
     let history = read(&folder.join(HISTORY))?;
     let assessment = analyse(&history);
     write_json(&folder.join(VERDICT), &assessment)?;
-    let mut edn = BufWriter::new(File::create(folder.join(HISTORY_EDN))?);
-    let events = workload::find(&history.run.workload).map(|kind| (kind.for_elle)(&history)).unwrap_or_default();
-    history::write_edn(&mut edn, &History { events, ..history.clone() })?;
-    edn.flush()?;
     std::fs::write(folder.join(REPORT), report::page(&history, &assessment))?;
     Ok(assessment)
 }

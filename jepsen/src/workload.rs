@@ -8,7 +8,6 @@ pub mod append;
 pub mod audit;
 pub mod backup;
 pub mod bulk;
-pub mod elevation;
 pub mod exact;
 pub mod expiry;
 pub mod keys;
@@ -23,7 +22,6 @@ use futures::future::BoxFuture;
 
 use crate::checker::Checker;
 use crate::cluster::identities::AuthMode;
-use crate::history::{Event, History};
 use crate::nemesis::Nemesis;
 use crate::traffic::{Connections, SharedState, Worker};
 
@@ -36,8 +34,6 @@ pub struct Kind {
     pub what: &'static str,
     /// Its checkers. Agreement between nodes is always checked as well.
     pub checkers: &'static [Checker],
-    /// Converts the events to the form that external tools expect.
-    pub for_elle: fn(&History) -> Vec<Event>,
     /// Instantiates the workload for one run.
     pub make: fn(Arc<SharedState>) -> Arc<dyn Workload>,
 }
@@ -45,8 +41,7 @@ pub struct Kind {
 impl Kind {
     /// Returns the reason why a nemesis is incompatible with this workload, if it is.
     pub fn obstacle(&self, nemesis: Nemesis) -> Option<&'static str> {
-        let has_windows = [expiry::KIND.name, elevation::KIND.name].contains(&self.name);
-        if has_windows && nemesis == Nemesis::ClockRate {
+        if self.name == expiry::KIND.name && nemesis == Nemesis::ClockRate {
             return Some(
                 "its probe shifts the clocks into the future, where all of this workload's time windows have \
                  already ended",
@@ -98,7 +93,6 @@ pub const ALL: &[Kind] = &[
     exact::KIND,
     watch::KIND,
     retry::KIND,
-    elevation::KIND,
     keys::KIND,
     audit::KIND,
     bulk::KIND,
@@ -124,12 +118,27 @@ pub trait Workload: Send + Sync {
     fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()>;
 }
 
-/// Returns the events unchanged, which suits most workloads.
-pub fn as_recorded(history: &History) -> Vec<Event> {
-    history.events.clone()
-}
-
 /// Returns the workload with this name.
 pub fn find(name: &str) -> Option<&'static Kind> {
     ALL.iter().find(|kind| kind.name == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_workload_and_nemesis_is_in_a_plan() {
+        let lines = include_str!("../plans.txt").lines().filter(|line| !line.starts_with('#'));
+        let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
+        let is_planned = |flag: &str, name: &str| {
+            words.windows(2).any(|pair| pair[0] == flag && pair[1].split(',').any(|given| given == name))
+        };
+        for kind in ALL {
+            assert!(is_planned("--workload", kind.name), "add the workload `{}` to plans.txt", kind.name);
+        }
+        for nemesis in Nemesis::ALL {
+            assert!(is_planned("--nemesis", nemesis.name()), "add the nemesis `{}` to plans.txt", nemesis.name());
+        }
+    }
 }

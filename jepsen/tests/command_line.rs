@@ -102,7 +102,7 @@ fn a_report_is_written_beside_the_history() {
     write(folder.path(), &records(Answer::Deny));
     let output = jepsen(&["report", folder.path().to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(0), "{}", printed(&output));
-    for file in ["report.html", "history.edn", "verdict.json"] {
+    for file in ["report.html", "verdict.json"] {
         assert!(folder.path().join(file).is_file(), "{file}");
     }
 }

@@ -56,15 +56,16 @@ pub(crate) fn ensure_tools() -> Result<()> {
     Ok(())
 }
 
-/// Installs the programs with which the harness partitions nodes and changes their clocks, if that needs no password.
+/// Installs the programs with which the harness partitions nodes, cuts their power and changes their clocks, if that needs no password.
 /// Without them, the harness reports the faults that it skips.
 pub(crate) fn try_install_fault_tools() -> Result<()> {
     try_install("nftables", &["nft", "iptables"], "partitions")?;
+    try_install("xfsprogs", &["xfs_io"], "power failures")?;
     try_install("faketime", &["faketime"], "clock faults")
 }
 
 fn try_install(package: &str, programs: &[&str], faults: &str) -> Result<()> {
-    if programs.iter().any(|program| runs(Command::new(program).arg("--version"))) {
+    if programs.iter().any(|program| Command::new(program).arg("--version").output().is_ok()) {
         return Ok(());
     }
     let Some(prefix) = root_prefix()?.filter(|_| runs(Command::new("apt-get").arg("--version"))) else {

@@ -14,7 +14,7 @@ mod graph;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Event, EventOutcome, History, TypedEvent};
+use crate::history::{Event, History, TypedEvent};
 use crate::workload::append::{ClientAction, Content, Step, Verb};
 
 use super::{Checker, Findings, Rule, Violation, about, presence, unreadable};
@@ -64,26 +64,6 @@ fn analyse(history: &History) -> Findings {
     }
     findings.facts.push(format!("{} transactions ordered, {seen} non-empty lists read", txns.len()));
     findings
-}
-
-/// Returns the events with each read list sorted in append order, as Elle requires.
-pub fn in_order(history: &History) -> Vec<Event> {
-    let Ok(events) = history.told::<ClientAction>() else { return history.events.clone() };
-    let txns: Vec<Txn<'_>> = events.iter().map(Txn::of).collect();
-    let written = Written::of(&txns);
-    let ordered = events.iter().map(|events| {
-        let mut event = events.event.clone();
-        if let (Some(mut steps), EventOutcome::Ok { answer, .. }) = (events.answer.clone(), &mut event.came) {
-            for Step(_, list, content) in &mut steps {
-                if let Content::List(elements) = content {
-                    elements.sort_by_key(|element| (written.place((*list, *element)), *element));
-                }
-            }
-            *answer = serde_json::to_value(steps).expect("INVARIANT: steps are a value");
-        }
-        event
-    });
-    ordered.collect()
 }
 
 impl<'a> Txn<'a> {

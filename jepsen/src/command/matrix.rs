@@ -153,7 +153,6 @@ mod tests {
         let only = |names: &[&str]| pairs(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         let mut impossible = vec![
             ("expiry", Nemesis::ClockRate),
-            ("elevation", Nemesis::ClockRate),
             ("keys", Nemesis::Membership),
             ("keys", Nemesis::Corrupt),
             ("keys-shard", Nemesis::Membership),

@@ -27,7 +27,6 @@ pub const KIND: Kind = Kind {
     name: "append",
     what: "atomically adds members to several groups, and reads several groups at once",
     checkers: &[checker::append::CHECKER],
-    for_elle: checker::append::in_order,
     make: |desk| Arc::new(Append { desk, blocks: AtomicU64::new(0), open: Mutex::default() }),
 };
 

@@ -23,7 +23,6 @@ pub const KIND: Kind = Kind {
     name: "audit",
     what: "creates and revokes grants, and looks for each change in the audit log of a random node",
     checkers: &[checker::audit::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| Arc::new(Audit { desk, next_key: AtomicU64::new(1), newest: AtomicU64::new(0) }),
 };
 

@@ -28,7 +28,6 @@ pub const KIND: Kind = Kind {
     name: "backup",
     what: "like `revocation`, while backups are taken; then the cluster is destroyed, restored and compared",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER, checker::by_revision::CHECKER, COVERAGE],
-    for_elle: |_| Vec::new(),
     make: revocation::KIND.make,
 };
 

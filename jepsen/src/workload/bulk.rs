@@ -20,7 +20,6 @@ pub const KIND: Kind = Kind {
     name: "bulk",
     what: "like `revocation`, while one client writes entries of 500 kB and another imports",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER, checker::by_revision::CHECKER, COVERAGE],
-    for_elle: |_| Vec::new(),
     make: |desk| {
         Arc::new(Bulk { revocation: (revocation::KIND.make)(Arc::clone(&desk)), desk, next: AtomicU64::new(0) })
     },

@@ -28,7 +28,6 @@ pub const KIND: Kind = Kind {
     name: "exact",
     what: "grants and revokes accesses, and repeats reads at exact revisions on all nodes",
     checkers: &[checker::exact::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| Arc::new(Exact { desk, next_key: AtomicU64::new(1), past: Mutex::default(), asked: Mutex::default() }),
 };
 

@@ -28,7 +28,6 @@ pub const KIND: Kind = Kind {
     name: "expiry",
     what: "grants, relationships and bans start and expire on schedule, with checks on every node",
     checkers: &[checker::expiry::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| Arc::new(Expiry { desk, next_key: AtomicU64::new(1), current: Mutex::default() }),
 };
 

@@ -35,7 +35,6 @@ pub const KIND: Kind = Kind {
     what: "callers authenticate on every node with API keys that are created, rotated and revoked, while their \
      permissions are granted and revoked",
     checkers: &[checker::keys::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| Arc::new(Keys { desk, tenant: "default", next_key: AtomicU64::new(1), recent: Mutex::default() }),
 };
 /// The workload with its callers in a shard, which authorizes them from its copy of `system`.

@@ -27,7 +27,6 @@ pub const KIND: Kind = Kind {
     name: "new-enemy",
     what: "removes a user from a policy, then adds content under it, with checks on every node",
     checkers: &[checker::new_enemy::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| Arc::new(NewEnemy { desk, next_key: AtomicU64::new(1), newest: Mutex::default() }),
 };
 

@@ -27,7 +27,6 @@ pub const KIND: Kind = Kind {
     name: "retry",
     what: "sends one request with one idempotency key to several nodes, concurrently and again much later",
     checkers: &[checker::retry::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| Arc::new(Retry { desk, next_key: AtomicU64::new(1), used: Mutex::default() }),
 };
 

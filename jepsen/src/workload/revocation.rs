@@ -43,7 +43,6 @@ pub const KIND: Kind = Kind {
     what: "creates grants, checks them on every node and revokes them: directly, by nested group, by scope, by a \
      role change, by filter",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER, checker::by_revision::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| over_grpc(portcullis::unary, desk),
 };
 /// The workload through the JSON API.

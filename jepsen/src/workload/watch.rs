@@ -27,7 +27,6 @@ pub const KIND: Kind = Kind {
     name: "watch",
     what: "changes relationships, grants and roles, while watchers move from node to node",
     checkers: &[checker::watch::CHECKER],
-    for_elle: super::as_recorded,
     make: |desk| {
         Arc::new(Watching { desk, next_key: AtomicU64::new(1), reached: AtomicU64::new(0), tokens: Mutex::default() })
     },

@@ -91,18 +91,6 @@ fn acknowledged_writes_must_be_in_the_final_reads() {
     assert!(rules.contains(&Rule::Lost), "{rules:?}");
 }
 
-#[test]
-fn elle_gets_lists_in_append_order() {
-    let history = of_events([
-        append(&[1], 20, 0, 9, 1),
-        append(&[1], 10, 10, 19, 2),
-        event(&ClientAction::Txn(appended(&[1], 15)), 0, 3, lost()),
-        read(&[(1, &[10, 15, 20])], 20, 29, 3),
-    ]);
-    let text = serde_json::to_string(&in_order(&history)[3].came).unwrap();
-    assert!(text.contains("[20,10,15]"), "{text}");
-}
-
 /// A planned transaction: the lists that it appends to or reads, and its timing.
 #[derive(Clone, Debug)]
 struct Planned {
