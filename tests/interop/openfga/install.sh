@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 
 # One module graph and one set of flags, so that each package is compiled once.
 export CGO_ENABLED=0
-go -C go build -buildvcs=false -o "$folder/" tool ./bench ./sdk
+go -C go build -buildvcs=false -o "$folder/" tool ./sdk
 go -C go test -c -vet=off -o "$folder/suites" ./suites
 
 python3 -m venv "$folder/python"

@@ -21,7 +21,6 @@ PARTS = {
     "clients": "clients",
     "import": "store_import",
     "guide": "guide",
-    "bench": "bench",
 }
 
 
@@ -34,7 +33,7 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("portcullis", type=Path, help="the binary")
     parser.add_argument("tools", type=Path, help="the tools folder")
-    parser.add_argument("parts", nargs="*", metavar="part", help=f"{', '.join(PARTS)}; by default all but bench")
+    parser.add_argument("parts", nargs="*", metavar="part", help=f"{', '.join(PARTS)}; by default all")
     parser.add_argument("--self-test", action="store_true", help="test another OpenFGA in place of Portcullis")
     parser.add_argument("--run", default="", metavar="PATTERN", help="suites: Go's filter of test names")
     parser.add_argument("--verbose", action="store_true", help="suites: print the whole output of every failure")
@@ -53,7 +52,7 @@ def main() -> None:
     sys.stdout.reconfigure(line_buffering=True)
     # Unwinding stops the servers.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    for part in options.parts or [part for part in PARTS if part != "bench"]:
+    for part in options.parts or PARTS:
         print(f"-- {part}")
         with tempfile.TemporaryDirectory() as folder:
             try:

@@ -10,17 +10,8 @@ use crate::{files, subprocess, tools};
 
 const SUITE: &str = "tests/interop/openfga";
 /// The files that determine what is installed. The Go programs are compiled during the installation.
-const INPUTS: &[&str] = &[
-    "install.sh",
-    "requirements.txt",
-    "package-lock.json",
-    "go/go.mod",
-    "go/bench/connection.go",
-    "go/bench/dataset.go",
-    "go/bench/main.go",
-    "go/sdk/main.go",
-    "go/suites/suites_test.go",
-];
+const INPUTS: &[&str] =
+    &["install.sh", "requirements.txt", "package-lock.json", "go/go.mod", "go/sdk/main.go", "go/suites/suites_test.go"];
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let folder = installed(cargo)?;
