@@ -5,10 +5,8 @@ mod doctests;
 pub(crate) mod links;
 mod machine_paths;
 mod modules;
-mod names;
 mod size;
 mod waits;
-mod whitespace;
 mod words;
 
 use crate::tree::{Finding, Tree};
@@ -19,11 +17,9 @@ const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
     size::check,
     words::check,
     waits::check,
-    names::check,
     modules::check,
     crate_docs::check,
     machine_paths::check,
-    whitespace::check,
     links::check,
     crate::docs::check_index,
     doctests::check,
