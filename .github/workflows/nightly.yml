@@ -1,0 +1,34 @@
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        command: ["test --full", "interop"]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The rolling upgrade builds the last release from history.
+          fetch-depth: 0
+      - uses: ./.github/actions/prepare
+      - if: matrix.command == 'interop'
+        uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
+      - if: matrix.command == 'interop'
+        run: sudo apt-get update && sudo apt-get install -y buildah pgbouncer postgresql
+      # Network namespaces, mounts and control groups need root.
+      - run: sudo --preserve-env env PATH="$PATH" HOME="$HOME" cargo --locked xtask ${{ matrix.command }}
