@@ -18,7 +18,7 @@ pub(super) const BLACK_BOX: &str = "black_box";
 pub(super) const BINARY_VARIABLE: &str = "PORTCULLIS_BIN";
 
 /// Black-box tests mostly wait, and their harness limits how many clusters run at once.
-const BLACK_BOX_THREADS_PER_CORE: usize = 2;
+const BLACK_BOX_THREADS_PER_CORE: usize = 6;
 /// Names the folder of validation files that are not in the tree. Tests that need it report when it is not set.
 const CONFORMANCE_VARIABLE: &str = "PORTCULLIS_CONFORMANCE";
 /// The default for that folder, relative to the checkout.
