@@ -116,17 +116,15 @@ async fn dev_warns_of_each_setting_that_it_overrides() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folder_without_write_access_is_refused_with_the_user_the_owner_and_the_remedy() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let (program, volume) = (folder.path().join("portcullis"), folder.path().join("volume"));
+    let (program, volume) = (binary::copy_to(folder.path())?, folder.path().join("volume"));
     fs::set_permissions(folder.path(), Permissions::from_mode(0o755))?;
-    // The binary under test may be in a folder that other users cannot read.
-    assert!(Command::new("cp").arg(binary::portcullis()?).arg(&program).status().await?.success());
     fs::create_dir(&volume)?;
     fs::set_permissions(&volume, Permissions::from_mode(0o555))?;
     let (user, owner) = (if geteuid().is_root() { NOBODY } else { geteuid().as_raw() }, fs::metadata(&volume)?.uid());
     for arguments in [["serve", "--node-id", "1"], ["dev", "--base-port", "0"]] {
         let mut command = Command::new(&program);
         command.args(arguments).arg("--data-dir").arg(volume.join("data"));
-        command.env_clear().current_dir("/").uid(user).kill_on_drop(true);
+        command.env_clear().env("LD_LIBRARY_PATH", folder.path()).current_dir("/").uid(user).kill_on_drop(true);
         let output = tokio::time::timeout(WAIT_TIMEOUT, command.output()).await??;
         let error = String::from_utf8(output.stderr)?;
         assert_eq!(output.status.code(), Some(2), "{error}");

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt, stream};
 use portcullis_client::{Kind, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
@@ -12,6 +13,8 @@ use crate::lease_config::lengthen_leases;
 
 /// The number of checks during which peer messages are counted.
 const CHECKS: u64 = 2_000;
+const AT_ONCE: usize = 16;
+const BY_LEASE: &str = "portcullis_decisions_total{group=\"1\",by=\"lease\"}";
 /// The limit on a node's background messages per second: a few per renewal and heartbeat to each peer. `tests/sim`
 /// shows, with time stopped, that checks add none.
 const MESSAGES_A_SECOND_MAX: u64 = 300;
@@ -42,17 +45,23 @@ async fn a_check_sends_no_message_to_another_node() -> anyhow::Result<()> {
     lengthen_leases(&cluster).await?;
     let question = views("alice", "plan");
     for node in [cluster.leader().await?, cluster.followers().await?[0]] {
-        let messages = counter(&cluster, node, "portcullis_peer_messages_total").await?;
-        let leased = counter(&cluster, node, "portcullis_decisions_total{group=\"1\",by=\"lease\"}").await?;
-        let began = Instant::now();
-        for _ in 0..CHECKS {
-            assert_eq!(cluster.client(node).check(question.clone()).await?.decision(), Allow);
-        }
-        let leased = counter(&cluster, node, "portcullis_decisions_total{group=\"1\",by=\"lease\"}").await? - leased;
-        let messages = counter(&cluster, node, "portcullis_peer_messages_total").await? - messages;
-        println!("node {node}: {leased} checks by its lease, {messages} messages sent meanwhile");
-        assert_eq!(leased, CHECKS, "node {node} did not serve every check from its lease");
-        let by_itself = MESSAGES_A_SECOND_MAX * (began.elapsed().as_secs() + 1);
+        // If the checks are slow, the limit on background messages would also cover one message for each check.
+        let (messages, by_itself) =
+            wait::until("checks that outnumber background messages", WAIT_TIMEOUT, async || {
+                let began = Instant::now();
+                let messages = counter(&cluster, node, "portcullis_peer_messages_total").await?;
+                let leased = counter(&cluster, node, BY_LEASE).await?;
+                let checks = stream::iter(0..CHECKS).map(|_| cluster.client(node).check(question.clone()));
+                for response in checks.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
+                    assert_eq!(response.expect("the node holds a lease").decision(), Allow);
+                }
+                let leased = counter(&cluster, node, BY_LEASE).await? - leased;
+                let messages = counter(&cluster, node, "portcullis_peer_messages_total").await? - messages;
+                assert_eq!(leased, CHECKS, "node {node} did not serve every check from its lease");
+                let by_itself = MESSAGES_A_SECOND_MAX * (began.elapsed().as_secs() + 1);
+                Ok((by_itself < CHECKS).then_some((messages, by_itself)))
+            })
+            .await?;
         assert!(messages < by_itself, "node {node} sent {messages} messages during {CHECKS} checks");
     }
     cluster.finish()

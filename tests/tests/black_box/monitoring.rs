@@ -158,8 +158,8 @@ fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::
     // An alarm is a message that starts with its name or, in replication, the name alone.
     let is_alarm =
         |text: &&str| text.contains('_') && text.bytes().all(|byte| byte == b'_' || byte.is_ascii_uppercase());
-    let replication =
-        sources(&root.join("crates/cluster/node/src/tasks/replication"))? + &read("crates/cluster/node/src/tasks/replication.rs")?;
+    let replication = sources(&root.join("crates/cluster/node/src/tasks/replication"))?
+        + &read("crates/cluster/node/src/tasks/replication.rs")?;
     let named = code.split('"').filter_map(|text| Some(text.split_once(": ")?.0));
     let alarms = named.chain(replication.split('"')).filter(is_alarm);
     let (rules, runbook) = (read("deploy/monitoring/alerts.yml")?, read("docs/runbook.md")?);

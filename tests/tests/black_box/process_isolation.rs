@@ -70,11 +70,8 @@ async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
         fs::set_permissions(&data, Permissions::from_mode(0o700))?;
         chown(&data, Some(NOBODY), None)?;
     }
-    // The binary under test may be in a folder that other users cannot read.
-    let program = folder.path().join("portcullis");
-    // If this process wrote the copy, a child of another test could inherit the open file and prevent its execution.
-    assert!(Command::new("cp").arg(binary::portcullis()?).arg(&program).status()?.success());
-    let mut command = Command::new(&program);
+    let mut command = Command::new(binary::copy_to(folder.path())?);
+    command.env("LD_LIBRARY_PATH", folder.path());
     command.args(["serve", "--tls", "--node-id", "1", "--data-dir"]).arg(&data);
     command.args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]);
     command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).uid(user);

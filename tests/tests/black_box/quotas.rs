@@ -314,7 +314,8 @@ mod slow {
         let _machine = schedule::busy().await;
         let cluster = Cluster::start(3).await?;
         let loud = make_tenant(&cluster, 1).await?;
-        let quiet = cluster.node(1).client_within(WAIT_TIMEOUT)?;
+        // Shorter than the timeout of the flood's calls, so that a call that waits for the whole flood fails.
+        let quiet = cluster.node(1).client_within(Duration::from_secs(10))?;
         make_viewer(&quiet).await?;
         quiet.create_grant(may_view("alice", "plan")).await?;
         let item = views("alice", "plan").item.unwrap_or_default();

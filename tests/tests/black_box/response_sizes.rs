@@ -26,8 +26,13 @@ fn long_id(nth: usize) -> String {
 #[test]
 fn every_list_is_bounded_by_bytes() {
     let adapter = include_str!("../../../crates/api/api-grpc/src/native.rs");
+    let all = portcullis_wire::method_names(portcullis_wire::DESCRIPTORS).unwrap();
+    let short_name =
+        |name: &portcullis_wire::MethodName| format!("{}/{}", name.service.replace("portcullis.v1.", ""), name.method);
+    let streams: Vec<String> = all.iter().filter(|name| name.streams).map(short_name).collect();
     let is_list = |method: &&crate::methods::Method| {
-        method.input.as_ref().is_some_and(|input| input.get_field_by_name("page_size").is_some())
+        !streams.contains(&method.name().to_owned())
+            && method.input.as_ref().is_some_and(|input| input.get_field_by_name("page_size").is_some())
     };
     let methods = crate::methods::Method::native();
     // A row names its method in snake case, and ends there unless it names the field that holds the page.
