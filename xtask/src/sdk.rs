@@ -32,7 +32,7 @@ const PYTHON: Package = Package {
 const GO: Package = Package {
     name: "go",
     folder: "sdk/go",
-    inputs: &["proto/", "examples/go/", "tests/interop/sdk/"],
+    inputs: &["proto/", "examples/go/", "examples/service-config.json", "tests/interop/sdk/"],
     probe: &["go", "version"],
     needs: "Go",
 };

@@ -26,9 +26,10 @@ use options::{Options, Tier};
 const SIMULATIONS: &[(&str, &str, &str)] = &[
     // From 50 seeds on, the simulation also requires that every failpoint was reached.
     ("sim", "--seeds 6", "--seeds 100"),
-    ("topologies", "--topologies --seeds 6", "--topologies --seeds 100"),
+    ("topologies", "--topologies --seeds 6", "--topologies --seeds 300"),
     ("shards", "--shards --seeds 2", "--shards --seeds 30"),
-    ("histories", "--histories --seeds 24", "--histories --seeds 24 --budget 300"),
+    // From 250 seeds on, the histories must also reach what is listed as rare.
+    ("histories", "--histories --seeds 24", "--histories --seeds 250"),
 ];
 /// Part of the path of the black-box tests that only the full tier runs.
 const SLOW: &str = "::slow::";
@@ -94,8 +95,13 @@ impl<'a> Step<'a> {
 }
 
 /// Returns every step, in the order in which they run.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path to a method is not generic over the lifetime of `Run`"
+)]
 fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
     let is_full = options.tier == Tier::Full;
+    let ignores_passes = is_full || !options.steps.is_empty();
     let mut steps = vec![
         Step::check("unit", Tier::Default, |run| run.built.run_unit_tests(&run.options.filters)),
         Step::check("doctests", Tier::Default, |run| run.doctests()),
@@ -106,7 +112,7 @@ fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
     }
     for package in &sdk::PACKAGES {
         steps.push(Step::new(package.name, Tier::Changed, move |run| {
-            if is_full {
+            if ignores_passes {
                 package.check(run.cargo, run.checkout, "test")
             } else {
                 package.check_if_changed(run.cargo, run.checkout, "test")
@@ -115,7 +121,7 @@ fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
     }
     steps.push(Step::new("model", Tier::Changed, move |run| {
         let check = || model::run(run.cargo, &[]).map(|()| Outcome::Passed);
-        if is_full { check() } else { Passes::of(run.checkout, model::INPUTS, "")?.run("model", check) }
+        if ignores_passes { check() } else { Passes::of(run.checkout, model::INPUTS, "")?.run("model", check) }
     }));
     for (position, plan) in plans.iter().enumerate() {
         let tier = if position == 0 { Tier::Default } else { Tier::Full };

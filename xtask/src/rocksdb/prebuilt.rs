@@ -19,12 +19,14 @@ pub(super) fn find(crate_version: &str) -> Result<Option<PathBuf>> {
     if let Some(folder) = folders.find(|folder| has_library(folder, version)) {
         return Ok(Some(folder));
     }
+    // The last release may bundle another version.
+    let name = format!("rocksdb-prebuilt/{version}");
     let has_micromamba = toolchain::output(Command::new("micromamba").arg("--version")).is_ok();
-    if !has_micromamba && !tools::is_installed(FOLDER, version.as_bytes())? {
+    if !has_micromamba && !tools::is_installed(&name, version.as_bytes())? {
         return Ok(None);
     }
     let fetch = |folder: &Path| tools::install_conda(&folder.join("conda"), &[&format!("rocksdb={version}")]);
-    match tools::installed(FOLDER, version.as_bytes(), fetch) {
+    match tools::installed(&name, version.as_bytes(), fetch) {
         Ok(folder) => Ok(Some(folder.join("conda/lib")).filter(|folder| has_library(folder, version))),
         Err(error) => {
             eprintln!("xtask: cannot fetch RocksDB {version} from conda-forge: {error:#}");
@@ -32,9 +34,6 @@ pub(super) fn find(crate_version: &str) -> Result<Option<PathBuf>> {
         }
     }
 }
-
-/// The folder in the cache.
-const FOLDER: &str = "rocksdb-prebuilt";
 
 /// Returns the version of RocksDB, which librocksdb-sys appends to its own.
 pub(super) fn bundled_version(crate_version: &str) -> Result<&str> {
