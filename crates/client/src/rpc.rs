@@ -33,7 +33,7 @@ pub(crate) type Header = (&'static str, AsciiMetadataValue);
 impl Client {
     pub(crate) fn unary<M: Message, R: Message + Default + 'static>(
         self,
-        method: &Method<One<M>, One<R>>,
+        method: Method<One<M>, One<R>>,
         message: M,
         retry: Retry,
     ) -> BoxFuture<'static, Result<R, Error>> {
@@ -45,7 +45,7 @@ impl Client {
     pub(crate) fn unary_with<M: Message, R: Message + Default + 'static>(
         self,
         header: Option<Header>,
-        method: &Method<One<M>, One<R>>,
+        method: Method<One<M>, One<R>>,
         message: M,
         retry: Retry,
     ) -> BoxFuture<'static, Result<R, Error>> {

@@ -21,14 +21,14 @@ impl Client {
     /// Like [`Client::stream`], but also resumes after the last message that was received.
     pub(crate) async fn lookup<M: ResumableLookup + Message>(
         self,
-        method: fn() -> Method<One<M>, Many<M::Response>>,
+        method: Method<One<M>, Many<M::Response>>,
         request: M,
     ) -> Result<Messages<M::Response>, Error>
     where
         M::Response: Message + Default,
     {
         let deadline = Instant::now() + STREAM_TIMEOUT;
-        let messages = self.clone().stream(&method(), request.clone()).await?;
+        let messages = self.clone().stream(method, request.clone()).await?;
         let next = move |(client, mut messages, mut request, has_more): (Self, Messages<M::Response>, M, bool)| async move {
             let mut resumptions = 0;
             loop {
@@ -47,7 +47,7 @@ impl Client {
                 }
                 resumptions += 1;
                 // A node of an earlier release calls the request invalid, because it cannot resume safely.
-                let resumed = client.clone().stream(&method(), request.clone()).await;
+                let resumed = client.clone().stream(method, request.clone()).await;
                 messages = resumed.map_err(|later| if later.kind() == Kind::Invalid { error } else { later })?;
             }
         };
@@ -58,7 +58,7 @@ impl Client {
     #[expect(clippy::needless_pass_by_value, reason = "the API methods own their messages")]
     pub(crate) fn stream<M: Message, R: Message + Default + 'static>(
         self,
-        method: &Method<One<M>, Many<R>>,
+        method: Method<One<M>, Many<R>>,
         message: M,
     ) -> BoxFuture<'static, Result<Messages<R>, Error>> {
         let messages = self.stream_encoded(method.path, rpc::encode(&message));

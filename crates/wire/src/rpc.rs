@@ -29,6 +29,15 @@ impl<Request, Response> Method<Request, Response> {
     }
 }
 
+// A derive would require the messages to be `Copy`.
+impl<Request, Response> Clone for Method<Request, Response> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Request, Response> Copy for Method<Request, Response> {}
+
 /// A request or response that is a single message.
 pub struct One<T>(PhantomData<T>);
 

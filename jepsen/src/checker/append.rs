@@ -103,11 +103,6 @@ impl Written {
         written
     }
 
-    /// Returns an element's log position. Elements with an unknown position sort last.
-    fn place(&self, place: Place) -> u64 {
-        self.by.get(&place).and_then(|number| self.at.get(number)).copied().unwrap_or(u64::MAX)
-    }
-
     /// Returns each list's writers in log order.
     fn writers(&self) -> BTreeMap<u64, Vec<(u64, usize)>> {
         let mut writers: BTreeMap<u64, Vec<(u64, usize)>> = BTreeMap::new();

@@ -58,7 +58,6 @@ pub const AUTHZEN: Kind = Kind {
     what: "`revocation` with checks through AuthZEN, and writes through the JSON API",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER],
     make: |desk| over_http(|pool, grpc| http::client(Protocol::Authzen, pool, grpc), desk),
-    ..KIND
 };
 /// The workload through OpenFGA's API, which has no revisions.
 pub const OPENFGA: Kind = Kind {

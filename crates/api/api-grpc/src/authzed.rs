@@ -46,11 +46,11 @@ pub(crate) struct Front {
 
 /// Adds the SpiceDB-compatible services to `routes`.
 pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Routes {
-    let mut router = Router::new(Front::new(service, key));
-    permissions::add_to(&mut router);
-    schema::add_to(&mut router);
-    watching::add_to(&mut router);
-    version::add_to(router.add_to(routes, rpc::AUTHZED_API_V1))
+    let mut methods = Router::new(Front::new(service, key));
+    permissions::add_to(&mut methods);
+    schema::add_to(&mut methods);
+    watching::add_to(&mut methods);
+    version::add_to(methods.add_to(routes, rpc::AUTHZED_API_V1))
 }
 
 /// `CheckPermission`.

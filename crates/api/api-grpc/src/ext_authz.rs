@@ -33,11 +33,11 @@ pub fn ext_authz_method() -> MethodName {
 }
 
 pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
-    let mut router = Router::new(service.clone());
-    add_method!(router, Method::<One<CheckRequest>, One<CheckResponse>>::new(PATH), |service, request| {
+    let mut methods = Router::new(service.clone());
+    add_method!(methods, Method::<One<CheckRequest>, One<CheckResponse>>::new(PATH), |service, request| {
         respond(service, request).await.map(grpc_response)
     });
-    router.add_to(routes, &[PATH])
+    methods.add_to(routes, &[PATH])
 }
 
 impl InlineMethod for ExtAuthz {

@@ -38,11 +38,11 @@ macro_rules! services {
     ($($api:ident { $($method:ident $(($stream:ident))? $(=> $items:ident)?;)+ })+) => {
         /// Adds the services to `routes`.
         pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
-            let mut router = Router::new(service.clone());
-            $($(add_method!(router, rpc::$api::$method(), |service, $($stream)? request| {
+            let mut methods = Router::new(service.clone());
+            $($(add_method!(methods, rpc::$api::$method(), |service, $($stream)? request| {
                 reply(call!(service, $method, request $(, $items)?))
             });)+)+
-            router.add_to(routes, rpc::PORTCULLIS_V1)
+            methods.add_to(routes, rpc::PORTCULLIS_V1)
         }
     };
 }

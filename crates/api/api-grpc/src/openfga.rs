@@ -48,10 +48,10 @@ struct Model {
 struct Under<R>(Ulid, R);
 
 pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
-    let mut router = Router::new(service.clone());
+    let mut methods = Router::new(service.clone());
     macro_rules! methods {
         ($($method:ident: $reply:ident($function:path);)+) => {$(
-            add_method!(router, Api::$method(), |service, request| $reply($function(service, request).await));
+            add_method!(methods, Api::$method(), |service, request| $reply($function(service, request).await));
         )+};
     }
     methods! {
@@ -74,8 +74,8 @@ pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
         streamed_list_objects: reply_under(lists::streamed_objects);
         list_users: reply_under(lists::users);
     }
-    add_method!(router, Api::update_store(), |_, request| update_store(&request.message));
-    router.add_to(routes, rpc::OPENFGA_V1)
+    add_method!(methods, Api::update_store(), |_, request| update_store(&request.message));
+    methods.add_to(routes, rpc::OPENFGA_V1)
 }
 
 /// `Check`. An inline response has no metadata, so it does not name its model.

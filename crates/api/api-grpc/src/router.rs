@@ -27,19 +27,19 @@ pub(crate) type Pending<'a> = BoxFuture<'a, Reply<Messages<Bytes>>>;
 
 /// Adds a method to a [`Router`]. The body is asynchronous, and evaluates to the method's [`Reply`].
 macro_rules! add_method {
-    ($router:expr, $method:expr, |$state:pat_param, $request:ident| $body:expr) => {
-        $router.unary($method.path, |$state, request| {
+    ($methods:expr, $method:expr, |$state:pat_param, $request:ident| $body:expr) => {
+        $methods.unary($method.path, |$state, request| {
             Box::pin(async move {
-                let $request = $crate::router::decoded(&$method, request)?;
-                $crate::router::encoded(&$method, $body)
+                let $request = $crate::router::decoded($method, request)?;
+                $crate::router::encoded($method, $body)
             })
         })
     };
-    ($router:expr, $method:expr, |$state:pat_param, stream $request:ident| $body:expr) => {
-        $router.streaming($method.path, |$state, request| {
+    ($methods:expr, $method:expr, |$state:pat_param, stream $request:ident| $body:expr) => {
+        $methods.streaming($method.path, |$state, request| {
             Box::pin(async move {
-                let $request = $crate::router::decoded_stream(&$method, request);
-                $crate::router::encoded(&$method, $body)
+                let $request = $crate::router::decoded_stream($method, request);
+                $crate::router::encoded($method, $body)
             })
         })
     };
@@ -82,10 +82,10 @@ impl<S: Send + Sync + 'static> Router<S> {
             assert!(self.handlers.contains_key(path), "INVARIANT: every RPC has a handler, but `{path}` has none");
         }
         let services: BTreeSet<&str> = declared.iter().filter_map(|path| Some(path.rsplit_once('/')?.0)).collect();
-        let router = Arc::new(self);
+        let methods = Arc::new(self);
         let serve = tower::service_fn(move |request: axum::extract::Request| {
-            let router = Arc::clone(&router);
-            async move { Ok::<_, Infallible>(router.serve(request.map(Body::new)).await) }
+            let methods = Arc::clone(&methods);
+            async move { Ok::<_, Infallible>(methods.serve(request.map(Body::new)).await) }
         });
         let mut routes = routes.into_axum_router();
         for service in services {
@@ -118,14 +118,14 @@ fn converted<T>(request: tonic::Request<T>) -> Request<T> {
 }
 
 pub(crate) fn decoded<T: Message + Default, R>(
-    _: &Method<One<T>, R>,
+    _: Method<One<T>, R>,
     Request { headers, connection, message }: Request<Bytes>,
 ) -> Result<Request<T>, Status> {
     Ok(Request { headers, connection, message: rpc::decode(message)? })
 }
 
 pub(crate) fn decoded_stream<T: Message + Default + 'static, R>(
-    _: &Method<Many<T>, R>,
+    _: Method<Many<T>, R>,
     Request { headers, connection, message }: Request<Streaming<Bytes>>,
 ) -> Request<Streamed<T>> {
     let messages = message.map_err(status::not_received).boxed();
@@ -133,7 +133,7 @@ pub(crate) fn decoded_stream<T: Message + Default + 'static, R>(
 }
 
 /// Encodes a response. Its extensions, which hold its guards, stay with it.
-pub(crate) fn encoded<Q, R: Output>(_: &Method<Q, R>, reply: Reply<R::Body>) -> Reply<Messages<Bytes>> {
+pub(crate) fn encoded<Q, R: Output>(_: Method<Q, R>, reply: Reply<R::Body>) -> Reply<Messages<Bytes>> {
     let (metadata, body, extensions) = reply?.into_parts();
     Ok(Response::from_parts(metadata, R::encode(body), extensions))
 }

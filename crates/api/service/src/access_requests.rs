@@ -252,7 +252,7 @@ async fn create(
     };
     let command = step.proposal().generating_id(!is_named);
     let written = call.write(tenant.clone(), message.options.as_ref(), command).await?;
-    let usable_for = usable_for(&call, tenant, &written).await;
+    let usable_for = usable_for(call, tenant, &written).await;
     let (request, position) = decided(call, &written);
     Ok(v1::CreateAccessRequestResponse { request, position, usable_for, ..v1::CreateAccessRequestResponse::default() })
 }

@@ -127,7 +127,7 @@ impl CallContext {
         Ok(self.record_and_guard_all(response, tenant, queries, answers, served))
     }
 
-    /// Like [`Call::decide_all`], with the trace of each check. `respond` returns `None` if the traces are too large.
+    /// Like [`CallContext::decide_all`], with the trace of each check. `respond` returns `None` if the traces are too large.
     pub async fn decide_all_traced<R>(
         &self,
         (tenant, queries, freshness): (TenantId, Vec<CheckQuery>, Freshness),

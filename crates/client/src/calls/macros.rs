@@ -40,7 +40,7 @@ macro_rules! method {
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident) => {
         $(#[$doc])*
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
-            self.clone().unary(&portcullis_wire::rpc::$service::$name(), message, retry!($call, message))
+            self.clone().unary(portcullis_wire::rpc::$service::$name(), message, retry!($call, message))
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident, tenant $(, $key:ident)?) => {
@@ -49,34 +49,34 @@ macro_rules! method {
             tenant!(self, message);
             $($key!(message);)?
             let retry = retry!($call, message);
-            self.about(&message.tenant).unary(&portcullis_wire::rpc::$service::$name(), message, retry)
+            self.about(&message.tenant).unary(portcullis_wire::rpc::$service::$name(), message, retry)
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident, key) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
             key!(message);
-            self.clone().unary(&portcullis_wire::rpc::$service::$name(), message, retry!($call, message))
+            self.clone().unary(portcullis_wire::rpc::$service::$name(), message, retry!($call, message))
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident) => {
         $(#[$doc])*
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
-            self.clone().stream(&portcullis_wire::rpc::$service::$name(), message)
+            self.clone().stream(portcullis_wire::rpc::$service::$name(), message)
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident, tenant) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
             tenant!(self, message);
-            self.about(&message.tenant).stream(&portcullis_wire::rpc::$service::$name(), message)
+            self.about(&message.tenant).stream(portcullis_wire::rpc::$service::$name(), message)
         }
     };
     ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => lookup $response:ident) => {
         $(#[$doc])*
         pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
             tenant!(self, message);
-            Box::pin(self.about(&message.tenant).lookup(portcullis_wire::rpc::$service::$name, message))
+            Box::pin(self.about(&message.tenant).lookup(portcullis_wire::rpc::$service::$name(), message))
         }
     };
 }

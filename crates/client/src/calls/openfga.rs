@@ -33,7 +33,7 @@ macro_rules! methods {
         /// OpenFGA's, and the [common errors](Error#common-errors).
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'a, Result<v1::$response, Error>> {
             let header = self.id.as_ref().and_then(|id| Some((ID_HEADER, id.as_str().parse().ok()?)));
-            self.client.clone().unary_with(header, &OpenFGAService::$name(), message, Retry::Plain)
+            self.client.clone().unary_with(header, OpenFGAService::$name(), message, Retry::Plain)
         }
     )+};
 }

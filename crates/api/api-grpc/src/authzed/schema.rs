@@ -11,10 +11,10 @@ use portcullis_wire::rpc::SchemaService;
 use super::{Front, error, freshness, reflect, reply, token};
 use crate::router::{Router, add_method};
 
-pub(super) fn add_to(router: &mut Router<Front>) {
+pub(super) fn add_to(methods: &mut Router<Front>) {
     macro_rules! methods {
         ($($method:ident),+) => {$(
-            add_method!(router, SchemaService::$method(), |front, request| {
+            add_method!(methods, SchemaService::$method(), |front, request| {
                 let (call, tenant) = front.admit(request).await?;
                 reply($method(call, tenant).await)
             });

@@ -18,8 +18,8 @@ use v1::relationship_update::Operation;
 use super::{Front, reply};
 use crate::router::{Router, add_method};
 
-pub(super) fn add_to(router: &mut Router<Front>) {
-    add_method!(router, WatchService::watch(), |front, request| {
+pub(super) fn add_to(methods: &mut Router<Front>) {
+    add_method!(methods, WatchService::watch(), |front, request| {
         let (call, tenant) = front.admit(request).await?;
         reply(watch(&front.service, call, tenant).await)
     });

@@ -1,8 +1,8 @@
 //! What a call relies on: its caller's rights, and the facts that its handler read in order to decide.
 //!
-//! INVARIANT: every write of a call carries all of the call's premises as preconditions. [`Call::has`] is the only way to test a
+//! INVARIANT: every write of a call carries all of the call's premises as preconditions. [`CallContext::has`] is the only way to test a
 //! right, and makes it a premise. A handler that decides on stored data either copies it into its command, which compares it, or
-//! names it with [`Call::rely_on`].
+//! names it with [`CallContext::rely_on`].
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -61,7 +61,7 @@ impl CallContext {
     }
 
     /// Makes the call's writes depend on a fact that it read. If that changes first, they fail with `RIGHTS_CHANGING`: see
-    /// [`Call::replanning`].
+    /// [`CallContext::replanning`].
     pub(crate) fn rely_on(&self, tenant: &TenantId, fact: Fact) {
         self.assume(Premise::Observed(Observed { tenant: tenant.clone(), fact }));
     }
