@@ -43,7 +43,7 @@ pub use fetch::JwksRefresher;
 pub use issuers::{Issuer, Issuers};
 pub use issuers_error::IssuersError;
 pub use json::JsonError;
-pub use jwks::{KEYS_MAX, KeyName, KeySet, RSA_BITS_MAX, RSA_BITS_MIN, SET_BYTES_MAX, SetError};
+pub use jwks::{FETCHED_BYTES_MAX, KEYS_MAX, KeyName, KeySet, RSA_BITS_MAX, RSA_BITS_MIN, SET_BYTES_MAX, SetError};
 pub use key_source::{KeySource, ProxyUrl, Remote};
 pub use keys::{Keys, Refetch};
 pub use security_event::{EventVerifier, SecurityEvent, TransmitterError, TransmitterKeys};

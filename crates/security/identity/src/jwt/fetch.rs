@@ -2,7 +2,8 @@
 //!
 //! Keys come only from the configured location or the one that the issuer's discovery document names: redirects are not
 //! followed, only a configured proxy is used, and tokens have no influence on the request. Responses are limited in time and size. After a failed fetch the last good keys stay in
-//! use until they are older than the issuer's `jwks-max-age`.
+//! use until they are older than the issuer's `jwks-max-age`. A set that is too large is no failed fetch: the issuer has replaced
+//! its keys, so the old ones are withdrawn.
 //!
 //! Calls block, so they must run on a thread that is allowed to block.
 
@@ -15,7 +16,7 @@ use portcullis_model::Timestamp;
 
 use super::agent::{FetchError, TIME_LIMIT, agent, read};
 use super::discovery;
-use super::jwks::{KeySet, SET_BYTES_MAX, SetError};
+use super::jwks::{FETCHED_BYTES_MAX, KeySet, SET_BYTES_MAX, SetError};
 use super::key_source::{KeySource, Remote, is_same_origin};
 use super::schedule::Schedule;
 use super::verifier::Trusted;
@@ -123,31 +124,42 @@ impl Source {
 
     fn fetch(&mut self, issuer: &str) -> Result<(KeySet, Vec<SetError>), FetchError> {
         let (location, bytes) = match self {
-            Self::Url { agent, remote } => download(agent, remote, issuer)?,
+            Self::Url { agent, remote } => {
+                let (url, bearer) = locate(agent, remote, issuer)?;
+                let bytes = get(agent, &url, bearer.as_deref(), FETCHED_BYTES_MAX);
+                (url, bytes)
+            }
             Self::File { path, seen } => {
                 // Record the version before reading, so that a concurrent change is detected next time.
                 *seen = Version::of(path).ok();
-                (path.display().to_string(), read(path, SET_BYTES_MAX)?)
+                (path.display().to_string(), read(path, FETCHED_BYTES_MAX))
             }
         };
-        KeySet::parse_usable(&bytes).map_err(|source| FetchError::Set { location, source })
+        if bytes.as_ref().is_err_and(is_too_large) {
+            return Ok((KeySet::default(), vec![SetError::TooLong(FETCHED_BYTES_MAX)]));
+        }
+        KeySet::parse_usable(&bytes?).map_err(|source| FetchError::Set { location, source })
     }
 }
 
-/// Returns the URL of the keys and its content. Discovery is repeated every time, because an issuer may move its keys.
-fn download(agent: &ureq::Agent, remote: &Remote, issuer: &str) -> Result<(String, Vec<u8>), FetchError> {
+fn is_too_large(error: &FetchError) -> bool {
+    matches!(error, FetchError::Url { source, .. } if matches!(**source, ureq::Error::BodyExceedsLimit(_)))
+        || matches!(error, FetchError::File { source, .. } if source.kind() == io::ErrorKind::FileTooLarge)
+}
+
+/// Returns the URL of the keys and the bearer token for it. Discovery is repeated every time, because an issuer may move its keys.
+fn locate(agent: &ureq::Agent, remote: &Remote, issuer: &str) -> Result<(String, Option<String>), FetchError> {
     let mut bearer = remote.bearer_file.as_deref().map(bearer).transpose()?;
     let mut url = remote.url.to_string();
     if remote.is_discovery {
-        let document = get(agent, &url, bearer.as_deref())?;
+        let document = get(agent, &url, bearer.as_deref(), SET_BYTES_MAX)?;
         let found = discovery::jwks_url(&document, issuer, &remote.url);
         let found = found.map_err(|source| FetchError::Discovery { url, source })?;
         // The keys may be hosted by a third party, which must not learn the token.
         bearer = bearer.filter(|_| is_same_origin(&found, &remote.url));
         url = found.to_string();
     }
-    let keys = get(agent, &url, bearer.as_deref())?;
-    Ok((url, keys))
+    Ok((url, bearer))
 }
 
 /// Reads a bearer token. It is read for every fetch, because Kubernetes replaces the file as the token expires.
@@ -161,7 +173,7 @@ fn bearer(path: &Path) -> Result<String, FetchError> {
     Ok(token.to_owned())
 }
 
-fn get(agent: &ureq::Agent, url: &str, bearer: Option<&str>) -> Result<Vec<u8>, FetchError> {
+fn get(agent: &ureq::Agent, url: &str, bearer: Option<&str>, bytes_max: usize) -> Result<Vec<u8>, FetchError> {
     let failed = |source| FetchError::Url { url: url.to_owned(), source: Box::new(source) };
     let mut request = agent.get(url).header("accept", "application/jwk-set+json, application/json");
     if let Some(token) = bearer {
@@ -172,7 +184,7 @@ fn get(agent: &ureq::Agent, url: &str, bearer: Option<&str>) -> Result<Vec<u8>, 
     if status != 200 {
         return Err(FetchError::Status { url: url.to_owned(), status });
     }
-    answer.body_mut().with_config().limit(SET_BYTES_MAX as u64).read_to_vec().map_err(failed)
+    answer.body_mut().with_config().limit(bytes_max as u64).read_to_vec().map_err(failed)
 }
 
 impl Version {
@@ -248,7 +260,7 @@ mod tests {
                 bearer_file: None,
             };
             let agent = agent(&remote, Duration::from_millis(200)).unwrap();
-            match get(&agent, &url, None) {
+            match get(&agent, &url, None, SET_BYTES_MAX) {
                 Err(FetchError::Url { source, .. }) => assert!(matches!(*source, ureq::Error::Timeout(_)), "{source}"),
                 other => panic!("{other:?}"),
             }

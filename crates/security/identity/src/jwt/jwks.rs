@@ -17,7 +17,10 @@ use super::algorithm::Algorithm;
 use super::json::{self, JsonError, Members};
 use crate::Sanitized;
 
+/// The maximum size of a set that is stored in the cluster, and of a discovery document.
 pub const SET_BYTES_MAX: usize = 256 * 1_024;
+/// The maximum size of a set that is fetched. Its keys may carry certificate chains.
+pub const FETCHED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// The maximum number of keys in a set, including unsupported ones.
 pub const KEYS_MAX: usize = 64;
 pub const RSA_BITS_MIN: usize = 2_048;
@@ -54,8 +57,8 @@ enum Material {
 /// A defect in a key set or in one of its keys, which the issuer must correct.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    #[error("the key set is longer than {SET_BYTES_MAX} bytes: give the location of a JWK set")]
-    TooLong,
+    #[error("the key set is longer than {0} bytes: give the location of a JWK set")]
+    TooLong(usize),
     /// The set is not a JSON object.
     #[error("the key set cannot be read: {0}; give the location of a JWK set")]
     Json(JsonError),
@@ -90,15 +93,15 @@ pub enum KeyName {
 impl KeySet {
     /// Parses a set, failing on the first defect.
     pub fn parse(bytes: &[u8]) -> Result<Self, SetError> {
+        if bytes.len() > SET_BYTES_MAX {
+            return Err(SetError::TooLong(SET_BYTES_MAX));
+        }
         let (set, defects) = Self::parse_usable(bytes)?;
         defects.into_iter().next().map_or(Ok(set), Err)
     }
 
     /// Parses a set and returns its usable keys, which may be none, with the defects of the others.
     pub fn parse_usable(bytes: &[u8]) -> Result<(Self, Vec<SetError>), SetError> {
-        if bytes.len() > SET_BYTES_MAX {
-            return Err(SetError::TooLong);
-        }
         let (set, duplicate) = json::object_with_gaps(bytes).map_err(SetError::Json)?;
         let items: &[Value] = match set.get("keys") {
             Some(Value::List(items)) => items,

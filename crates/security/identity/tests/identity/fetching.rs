@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use portcullis_identity::jwt::{JwksRefresher, SET_BYTES_MAX, Verifier};
+use portcullis_identity::jwt::{FETCHED_BYTES_MAX, JwksRefresher, SET_BYTES_MAX, Verifier};
 use portcullis_model::Timestamp;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -88,7 +88,7 @@ fn the_last_good_keys_stay_while_none_can_be_fetched() {
             answer("503 Service Unavailable", "", ""),
             answer("200 OK", "", &good),
             answer("302 Found", &redirect, &good),
-            answer("200 OK", "", &format!("{good}{}", " ".repeat(SET_BYTES_MAX))),
+            answer("500 Internal Server Error", "", &good),
             answer("200 OK", "", "<html>"),
             "HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".to_owned(),
             answer("200 OK", "", &good),
@@ -117,6 +117,28 @@ fn the_last_good_keys_stay_while_none_can_be_fetched() {
     assert_eq!(server.join().unwrap(), vec!["/keys"; 8]);
     // The server has stopped listening.
     assert!(step(&mut refresher, 916).contains("cannot be fetched"));
+}
+
+#[test]
+fn a_large_set_is_used_and_one_that_is_too_large_withdraws_the_keys() {
+    let padded = |bytes| format!("{}{}", keys::set(&[("ed", &ED25519[0])]), " ".repeat(bytes));
+    let sets = [(padded(SET_BYTES_MAX), true), (padded(FETCHED_BYTES_MAX), false), (padded(0), true)];
+    let (listener, port) = listener();
+    let server = serve(listener, None, sets.iter().map(|(set, _)| answer("200 OK", "", set)).collect());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for source in
+        [format!("jwks-url = \"http://127.0.0.1:{port}/\""), format!("jwks-file = {:?}", file.path().to_str().unwrap())]
+    {
+        let verifier = verifier(&source);
+        let (mut refresher, token) = (refresher(&verifier), TokenBuilder::good().token());
+        for (seconds, (set, is_trusted)) in [0, 400, 800].into_iter().zip(&sets) {
+            fs::write(file.path(), set).unwrap();
+            step(&mut refresher, seconds);
+            assert_eq!(verified(&verifier, &token, &NOW).is_ok(), *is_trusted, "{source} at {seconds}");
+            assert_eq!(refresher.defects().is_empty(), *is_trusted);
+        }
+    }
+    server.join().unwrap();
 }
 
 #[test]
@@ -154,8 +176,6 @@ fn a_file_is_read_again_when_it_has_changed() {
     write("{}");
     assert!(step(&mut refresher, 3).contains("has no list of objects `keys`"));
     assert_eq!(step(&mut refresher, 3), "nothing");
-    write(&" ".repeat(SET_BYTES_MAX + 1));
-    assert!(step(&mut refresher, 4).contains("is longer than 262144 bytes"));
     fs::remove_file(&file).unwrap();
     assert_eq!(step(&mut refresher, 5), "nothing");
     assert_eq!(refresher.trusted().keys.fetched(), Some(Timestamp(2)));
