@@ -100,8 +100,7 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
         tracing::debug!(%tenant, transmitter = %id, "no rule applies to a security event");
         return Ok(());
     };
-    let hash: [u8; 32] =
-        Sha256::new().chain_update(issuer).chain_update([0]).chain_update(&*event.id).finalize().into();
+    let hash = Sha256::new().chain_update(issuer).chain_update([0]).chain_update(&*event.id);
     let mapping = receiver.mapping.clone();
     let mut identifiers = subject::identifiers(event);
     // Before that version no other issuer can be listed, so its events would be lost.
@@ -111,7 +110,7 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
     let with_aliases = call.supports(since::SCIM_ALIASES);
     let (subjects, pending) = read(&call, &tenant, move |rows, tenant| {
         let subjects = mapping.subjects(&identifiers, rows, tenant)?;
-        let pending = pending(rows, tenant, &subjects, hash, reaction, with_aliases)?;
+        let pending = pending(rows, tenant, &subjects, &hash, reaction, with_aliases)?;
         Ok((subjects, pending))
     })
     .await?;
@@ -158,10 +157,11 @@ fn pending(
     rows: &LatestReader,
     tenant: &TenantId,
     Subjects { names, is_ambiguous }: &Subjects,
-    event: [u8; 32],
+    event_hasher: &Sha256,
     reaction: Reaction,
     with_aliases: bool,
 ) -> Result<Vec<Pending>, Error> {
+    let event: [u8; 32] = event_hasher.clone().finalize().into();
     let mut pending = Vec::new();
     if rows.is_received(tenant, &event)? {
         return Ok(pending);
@@ -180,7 +180,8 @@ fn pending(
         let hash: [u8; 32] = if all.last() == Some(subject) {
             event
         } else {
-            Sha256::new().chain_update(event).chain_update(subject.to_string()).finalize().into()
+            // This becomes the id of a lock. Its salt is the event's id, which is not stored, unlike the event's hash.
+            event_hasher.clone().chain_update([0]).chain_update(subject.to_string()).finalize().into()
         };
         // An event that may be about another user must not lower this one's score.
         let has_floor = *is_ambiguous && reaction.risk.is_some();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use portcullis_detection::Rules;
 use portcullis_node::Node;
+use portcullis_pki::tls::Credentials;
 use portcullis_service::Denials;
 
 /// A node's detection rules and queued denials. The default has no rules and no overhead.
@@ -40,9 +41,10 @@ impl Detection {
     }
 
     /// Starts the scanning task, which runs until the node is dropped.
-    pub(crate) fn run_scanner(&self, node: &Arc<Node>) {
+    pub(crate) fn run_scanner(&self, node: &Arc<Node>, credentials: Option<Credentials>) {
         if let Some(shared) = &self.0 {
-            node.spawn_essential("signals", Box::pin(scan::run_scanner(Arc::downgrade(node), Arc::clone(shared))));
+            let scanner = scan::run_scanner(Arc::downgrade(node), Arc::clone(shared), credentials);
+            node.spawn_essential("signals", Box::pin(scanner));
         }
     }
 }

@@ -134,7 +134,7 @@ impl Hosted {
         archive::start(node, serving);
         backup_schedule::start(node, serving, watched.stopping.clone());
         webhook_delivery::start_delivery(node, &post(node, serving));
-        serving.signals.run_scanner(node);
+        serving.signals.run_scanner(node, serving.credentials.clone());
         let service = service.with_router(self.this.clone());
         let key = serving.authzed_key.as_deref();
         let console = crate::console::router(&service, watched.clone(), hosts.clone());

@@ -33,18 +33,19 @@ impl Events<'_> {
     }
 
     /// Raises an alert in the tenant that was created at `created`, and returns whether it is new. Duplicates are suppressed for a
-    /// day.
+    /// day, if every node passes the same `secret`.
     pub async fn raise(
         self,
         tenant: &TenantId,
         created: Revision,
         alert: Alert,
+        secret: &[u8; 32],
         deadline: Instant,
     ) -> Result<bool, WriteError> {
-        if self.node.reads().tenant_created(tenant) != Some(created) || self.was_raised(tenant, &alert)? {
+        if self.node.reads().tenant_created(tenant) != Some(created) || self.was_raised(tenant, &alert, secret)? {
             return Ok(false);
         }
-        let IdempotencyRecordKey { caller, key, .. } = record_key(tenant, &alert);
+        let IdempotencyRecordKey { caller, key, .. } = record_key(tenant, &alert, secret);
         let write_request = WriteRequest {
             tenant: tenant.clone(),
             actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
@@ -71,11 +72,11 @@ impl Events<'_> {
 
     /// Returns whether the local state shows the same alert within the last day. A node that does not know yet proposes
     /// it again. The state machine then detects the duplicate, but each attempt adds an audit leaf.
-    pub fn was_raised(self, tenant: &TenantId, alert: &Alert) -> Result<bool, WriteError> {
+    pub fn was_raised(self, tenant: &TenantId, alert: &Alert, secret: &[u8; 32]) -> Result<bool, WriteError> {
         let known = self
             .node
             .reader
-            .idempotency_record(&record_key(tenant, alert))
+            .idempotency_record(&record_key(tenant, alert, secret))
             .map_err(|error| WriteError::Failed(error.to_string()))?;
         let now = self.node.wall().reading.0;
         let is_recent = |known: &IdempotencyRecord| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
@@ -83,15 +84,17 @@ impl Events<'_> {
     }
 }
 
-fn record_key(tenant: &TenantId, alert: &Alert) -> IdempotencyRecordKey {
+fn record_key(tenant: &TenantId, alert: &Alert, secret: &[u8; 32]) -> IdempotencyRecordKey {
     let caller: Subject = CALLER.parse().expect("INVARIANT: the name matches the grammar");
-    IdempotencyRecordKey { tenant: tenant.clone(), caller, key: key(alert) }
+    IdempotencyRecordKey { tenant: tenant.clone(), caller, key: key(alert, secret) }
 }
 
-/// Derives an alert's idempotency key from its rule, subject and object. The count is excluded.
-fn key(alert: &Alert) -> IdempotencyKey {
+/// Derives an alert's idempotency key from its rule, subject and object. The count is excluded. The key outlives an erasure, so
+/// the secret keeps a guessed name from being confirmed.
+fn key(alert: &Alert, secret: &[u8; 32]) -> IdempotencyKey {
     let with = alert.with.as_ref().map(ToString::to_string).unwrap_or_default();
-    let digest = Sha256::digest(format!("{} {} {with}", alert.rule, alert.subject));
+    let digest =
+        Sha256::new_with_prefix(format!("{} {} {with}", alert.rule, alert.subject)).chain_update(secret).finalize();
     let key = format!("alert-{digest:x}");
     key.parse().expect("INVARIANT: the key matches the grammar")
 }

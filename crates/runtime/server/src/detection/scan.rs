@@ -8,6 +8,8 @@ use portcullis_detection::{Denial, Detector, Raised};
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{Alert, AlertRule, Revision, Subject, TenantId, Timestamp};
 use portcullis_node::{Erased, ErasureSubscription, Node, ViewError, WriteError};
+use portcullis_pki::ClusterKey;
+use portcullis_pki::tls::Credentials;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Shared;
@@ -37,7 +39,7 @@ struct Scanner {
 }
 
 /// Scans periodically until the node is dropped.
-pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
+pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>, credentials: Option<Credentials>) {
     let mut ticks = tokio::time::interval(POLL_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let detector = Detector::new(&shared.rules);
@@ -47,6 +49,8 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
     loop {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
+        let Some(cluster) = node.cluster() else { continue };
+        let secret = ClusterKey::of(credentials.as_ref(), cluster).derive(cluster, "alert keys");
         let at = node.wall().reading;
         for (tenant, revision, subject, resource) in shared.denials.take() {
             let Some(created) = looking.creation(&node, &tenant, revision) else { continue };
@@ -57,7 +61,7 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
                         == (&denial.tenant, alert.rule, &alert.subject)
                 };
                 !looking.waiting.iter().any(is_same)
-                    && !node.events().was_raised(&denial.tenant, alert).unwrap_or(false)
+                    && !node.events().was_raised(&denial.tenant, alert, &secret).unwrap_or(false)
             };
             let raised = looking.detector.denied(&denial, &is_new);
             looking.waiting.extend(raised.into_iter().map(|raised| (raised, created)));
@@ -67,7 +71,7 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
         {
             tracing::warn!(%error, "failed to scan changes for alerts, will retry");
         }
-        looking.raise_queued(&node).await;
+        looking.raise_queued(&node, &secret).await;
     }
 }
 
@@ -116,7 +120,7 @@ impl Scanner {
     }
 
     /// Raises the queued alerts. Those that cannot be raised yet stay queued.
-    async fn raise_queued(&mut self, node: &Node) {
+    async fn raise_queued(&mut self, node: &Node, secret: &[u8; 32]) {
         while self.waiting.len() > WAITING_MAX {
             self.waiting.pop_front();
         }
@@ -124,7 +128,7 @@ impl Scanner {
         while let Some((Raised { tenant, alert }, created)) = self.waiting.front().filter(|_| node.events().can_alert())
         {
             let rule = alert.rule;
-            match node.events().raise(tenant, *created, alert.clone(), Instant::now() + RAISE_TIMEOUT).await {
+            match node.events().raise(tenant, *created, alert.clone(), secret, Instant::now() + RAISE_TIMEOUT).await {
                 Ok(true) => {
                     meter::alert_raised(rule);
                     tracing::info!(%tenant, %rule, "an alert was raised");

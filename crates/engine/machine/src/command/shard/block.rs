@@ -1,7 +1,7 @@
 //! Blocks, which refuse a caller in one shard while the root may be unreachable.
 //!
-//! A block is a lock in the shard's copy of `system`, so that leases, caches and erasure treat it like any other. Its id
-//! follows from its subject, by which the copy recognizes it and leaves it alone.
+//! A block is a lock in the shard's copy of `system`, so that leases, caches and erasure treat it like any other. The copy
+//! recognizes it by its id, and leaves it alone.
 
 use portcullis_model::{Lock, LockId, LockTarget, Object, Subject, TenantId};
 use serde::{Deserialize, Serialize};
@@ -9,10 +9,12 @@ use sha2::{Digest, Sha256};
 
 use super::Refusal;
 use crate::command::{Context, CreateLock, Decided, End, Stop};
-use crate::{Effect, State, Touch, WriteSet};
+use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Begins the id of every block, and of no other lock of `system`.
 pub(super) const ID_PREFIX: &str = "shard-block-";
+/// Begins the id of a block, before its revision. Ids outlive an erasure, so they must not depend on the name.
+const REVISION_PREFIX: &str = "shard-block-at-";
 
 /// Blocks or unblocks a subject, or the object of an API key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,37 +25,53 @@ pub struct BlockCaller {
 
 /// Returns whether a lock of `system` in a shard is a block.
 pub fn is_block(lock: &Lock) -> bool {
-    matches!(lock.target.as_subject(), Subject::Object(caller) if lock.id == lock_id(caller))
+    let Subject::Object(caller) = lock.target.as_subject() else { return false };
+    lock.id.as_str().starts_with(REVISION_PREFIX) || lock.id == hashed_id(caller)
 }
 
 impl BlockCaller {
-    fn lock(&self) -> CreateLock {
-        let target = LockTarget::try_from(Subject::Object(self.caller.clone()));
-        CreateLock { id: lock_id(&self.caller), target: target.expect("INVARIANT: it is no wildcard"), end: End::Never }
-    }
-
+    /// The id of the lock is not known before the command is applied.
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        let touched = vec![Touch::Tenant(tenant.clone())];
         if self.is_blocked {
-            return self.lock().write_set(tenant);
+            WriteSet { may_add: Vec::new(), may_remove: touched }
+        } else {
+            WriteSet { may_add: touched, may_remove: Vec::new() }
         }
-        WriteSet { may_add: vec![Touch::Lock(tenant.clone(), lock_id(&self.caller))], may_remove: Vec::new() }
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let Context { state, tenant, .. } = *context;
+        let Context { state, tenant, version, revision, .. } = *context;
         if state.shard_progress()?.is_none() {
             return Err(Refusal::NotInRoot.into());
         }
-        let effects = match (state.lock(tenant, &lock_id(&self.caller))?, self.is_blocked) {
-            (None, true) => self.lock().decide(context)?.1,
-            (Some(Lock { id, target, .. }), false) => vec![Effect::DeleteLock { tenant: tenant.clone(), id, target }],
-            (Some(_), true) | (None, false) => Vec::new(),
+        let target = LockTarget::try_from(Subject::Object(self.caller.clone())).expect("INVARIANT: it is no wildcard");
+        let (id, existing) = if version < since::BLOCK_IDS {
+            let id = hashed_id(&self.caller);
+            let existing = Vec::from_iter(state.lock(tenant, &id)?);
+            (id, existing)
+        } else {
+            let mut existing = state.locks(tenant)?;
+            existing.retain(|lock| lock.target == target && is_block(lock));
+            (
+                format!("{REVISION_PREFIX}{}", revision.0).parse().expect("INVARIANT: the id matches the grammar"),
+                existing,
+            )
+        };
+        let effects = match (self.is_blocked, existing.is_empty()) {
+            (true, true) => CreateLock { id, target, end: End::Never }.decide(context)?.1,
+            (true, false) => Vec::new(),
+            (false, _) => {
+                let delete = |Lock { id, target, .. }| Effect::DeleteLock { tenant: tenant.clone(), id, target };
+                existing.into_iter().map(delete).collect()
+            }
         };
         Ok(((), effects))
     }
 }
 
-fn lock_id(caller: &Object) -> LockId {
+/// Returns the id that a block has before [`since::BLOCK_IDS`].
+fn hashed_id(caller: &Object) -> LockId {
     let digest = Sha256::digest(caller.to_string());
     let number = digest.iter().take(16).fold(0, |number: u128, byte| number << 8 | u128::from(*byte));
     format!("{ID_PREFIX}{number:032x}").parse().expect("INVARIANT: the id matches the grammar")
