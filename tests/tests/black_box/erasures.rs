@@ -1,11 +1,13 @@
 //! Erasure removes a subject from every node's responses and files.
 
+use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
 use memchr::memmem;
-use portcullis_client::v1;
+use portcullis_client::{Client, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
@@ -14,6 +16,8 @@ use crate::shell::run_in;
 
 /// A name that occurs nowhere else.
 const NAME: &str = "zebulon-quixote";
+/// How long a cluster may take to resume an erasure, in the root and then in another shard.
+pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Returns the files below a folder that contain the name.
 fn having_the_name(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
@@ -89,5 +93,76 @@ async fn erasure_removes_a_name_from_every_disk_and_the_audit_log_verifies() -> 
     cluster.kill(2)?;
     cluster.restart(2).await?;
     cluster.agreed_hash().await?;
+    cluster.finish()
+}
+
+/// Runs an erasure up to its first commit, and abandons it.
+pub(crate) async fn begin_erasure(client: &Client, subject: &str) -> anyhow::Result<()> {
+    let mut request =
+        v1::EraseSubjectRequest { subject: subject.to_owned(), forget_not_before: true, ..Default::default() };
+    loop {
+        let step = client.erase_subject(request.clone()).await?;
+        anyhow::ensure!(!step.next_cursor.is_empty(), "the erasure is complete");
+        if step.position.is_some() {
+            return Ok(());
+        }
+        request.cursor = step.next_cursor;
+    }
+}
+
+async fn deactivate(client: &Client, subject: &str) -> anyhow::Result<()> {
+    let request = v1::DeactivateSubjectRequest { subject: subject.to_owned(), ..Default::default() };
+    Ok(client.deactivate_subject(request).await.map(drop)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_resumes_an_erasure_and_lifts_no_later_deactivation() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let leader = cluster.leader().await?;
+    let subject = format!("user:{NAME}");
+    deactivate(cluster.client(leader), &subject).await?;
+    begin_erasure(cluster.client(leader), &subject).await?;
+    begin_erasure(cluster.client(leader), "user:returned").await?;
+    deactivate(cluster.client(leader), "user:returned").await?;
+    cluster.kill(leader)?;
+
+    let other = 1 + leader % 3;
+    let environment = [("PORTCULLIS_ENDPOINT", cluster.node(other).client_address.as_str())];
+    wait::until_true("the erasure to be complete", RESUME_TIMEOUT, async || {
+        let log = run_in(&environment, &["audit", "tail"]).await?;
+        Ok(log.status == Some(0) && !log.stdout.contains(NAME))
+    })
+    .await?;
+    let deactivated = run_in(&environment, &["deactivation", "list"]).await?.done();
+    assert!(deactivated.contains("user:returned") && !deactivated.contains(NAME), "{deactivated}");
+    cluster.restart(leader).await?;
+    cluster.agreed_hash().await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_event_during_an_erasure_has_the_name() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let (client, subject) = (cluster.client(1), format!("user:{NAME}"));
+    deactivate(client, &subject).await?;
+    let mut events = client.watch(v1::WatchRequest::default());
+    // The first event is a checkpoint.
+    events.message().await?;
+    let mut request = v1::EraseSubjectRequest { subject, ..Default::default() };
+    let mut seen = String::new();
+    for step in 0.. {
+        request.cursor = client.erase_subject(request.clone()).await?.next_cursor;
+        // The watcher receives the events of each step before the next can rename their records.
+        let marker = format!("marker-{step}");
+        client.create_lock(requests::lock(&marker, "user:other")).await?;
+        while !seen.contains(&marker) {
+            write!(seen, "{:?}", events.message().await?)?;
+        }
+        if request.cursor.is_empty() {
+            break;
+        }
+    }
+    assert!(seen.contains("deactivation:user:~") && !seen.contains(NAME), "{seen}");
+    drop(events);
     cluster.finish()
 }

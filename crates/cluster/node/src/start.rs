@@ -28,7 +28,7 @@ use crate::shards::{
     superseded_by,
 };
 use crate::tasks::compare::keep_comparing;
-use crate::tasks::erasure::purge_erased_subjects;
+use crate::tasks::erasure::{purge_erased_subjects, resume_erasures};
 use crate::tasks::health::{Health, monitor_health};
 use crate::tasks::placement::follow_leader_preference;
 use crate::tasks::replication::{RaisedAlarms, monitor_links, monitor_replication};
@@ -228,6 +228,7 @@ impl Node {
         self.spawn_essential("scheduler", run_scheduler(Arc::downgrade(self)).boxed());
         self.spawn_essential("history retention", keep_history_short(Arc::downgrade(self)).boxed());
         self.spawn_essential("erasure", purge_erased_subjects(Arc::downgrade(self)).boxed());
+        self.spawn_essential("erasure resumption", resume_erasures(Arc::downgrade(self)).boxed());
         self.spawn_essential("lookup expiry", expire_cached_lookups(Arc::downgrade(self)).boxed());
         self.spawn_essential("health", monitor_health(Arc::downgrade(self)).boxed());
         self.spawn_essential("leader preference", follow_leader_preference(Arc::downgrade(self)).boxed());

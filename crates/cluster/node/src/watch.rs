@@ -23,6 +23,7 @@ use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::{Change, Effect, Item};
 use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp, Token};
+use portcullis_storage::state::{ErasureCount, UnfinishedErasure};
 use tokio::time::Instant;
 
 use crate::facets::Watches;
@@ -164,6 +165,7 @@ impl Watches<'_> {
             position,
             read: VecDeque::new(),
             erasures: self.node.reader.erasure_count(),
+            unfinished: self.node.history().unfinished_erasures()?,
             reached: position,
             created,
             exists,
@@ -222,7 +224,9 @@ pub struct Watcher {
     /// Records that were read but not yet processed.
     read: VecDeque<Arc<Change>>,
     /// The erasures that they reflect.
-    erasures: portcullis_storage::state::ErasureCount,
+    erasures: ErasureCount,
+    /// The erasures that were unfinished at that count, whose names the records may still have.
+    unfinished: Vec<UnfinishedErasure>,
     /// The revision up to which records were read.
     reached: Revision,
     /// When the tenant that existed at the start of the watch was created. Earlier changes are another tenant's.
@@ -288,6 +292,9 @@ impl Watcher {
         if self.position < view.revision {
             let batch = watchers.tail.read(reader, self.position, view.revision).await?;
             self.permit.node.process.points.wait(Point::WatchRecordsRead).await;
+            if self.erasures != batch.erasures {
+                self.unfinished = self.permit.node.history().unfinished_erasures()?;
+            }
             self.read = batch.changes;
             self.reached = batch.reached;
             self.erasures = batch.erasures;
@@ -330,7 +337,8 @@ impl Watcher {
                 self.has_left = true;
                 return Ok(None);
             }
-            if let Some(commit) = self.watched.commit(&change) {
+            let masked = UnfinishedErasure::mask(&self.unfinished, &change);
+            if let Some(commit) = self.watched.commit(masked.as_ref().unwrap_or(&change)) {
                 return Ok(Some(commit));
             }
         }

@@ -182,7 +182,7 @@ async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectReq
     loop {
         let done = client.erase_subject(request.clone()).await.inspect_err(|_| {
             if records > 0 {
-                eprintln!("warning: the erasure stopped after {records} records: repeat the command to complete it");
+                eprintln!("warning: the erasure stopped after {records} records: repeat the command to be sure that it completes");
             }
         })?;
         records += done.records;

@@ -274,6 +274,8 @@ impl DeliveryWorker {
         let is_current = *erasures == self.node.history().erasure_count();
         let erased = if is_current { None } else { self.node.events().change(position.revision).await? };
         let change = erased.as_ref().unwrap_or(change);
+        let masked = self.node.history().masked(change)?;
+        let change = masked.as_ref().unwrap_or(change);
         let terms = match event(change, position.effect).map(|event| event.about) {
             Some(About::Grant(grant)) if source.deleted.is_none() => self.node.reads().terms_of(&self.tenant, grant)?,
             _ => None,

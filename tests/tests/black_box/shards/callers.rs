@@ -141,6 +141,31 @@ async fn a_lock_in_a_tenant_suspends_the_rights_that_the_root_stores() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_erasure_ends_in_every_shard_and_leaves_no_hash_of_the_name() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let subject = "user:alice";
+    sharded.must(ROOT, &format!("--tenant system grant {subject} reader tenant:acme")).await?;
+    let blocked = sharded.run(HOST, &format!("shard block eu {subject}")).await?;
+    let mistyped = sharded.run(HOST, "shard block eu user:ALICE2").await?;
+    sharded.must(HOST, &format!("shard unblock eu {subject}")).await?;
+    // It leaves deactivations and a not-before time.
+    sharded.must(ROOT, &format!("offboard {subject} --all-tenants")).await?;
+    crate::erasures::begin_erasure(sharded.cluster.client(ROOT), subject).await?;
+    let log = async |shard: &str| sharded.must(ROOT, &format!("audit tail --shard {shard} -n 1000")).await;
+    portcullis_tests::wait::until_true("the erasure to be complete", crate::erasures::RESUME_TIMEOUT, async || {
+        Ok(!log("eu").await?.contains(subject))
+    })
+    .await?;
+    assert!(!log("root").await?.contains(subject));
+    assert!(!sharded.must(ROOT, "--tenant acme grants get g1").await?.contains(subject));
+    // The start of the name's SHA-256.
+    assert!(!log("eu").await?.contains("dabd1db8d35ab131"));
+    assert!(blocked.stderr.starts_with("it covers `user:alice`"), "{blocked:?}");
+    assert!(mistyped.stderr.starts_with("warning: nothing in tenant `system`"), "{mistyped:?}");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_searches_every_shard_before_it_changes_any() -> anyhow::Result<()> {
     let sharded = Sharded::start(1, 0, &[]).await?;
     let subject = "user:zq-marker";

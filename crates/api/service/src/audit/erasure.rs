@@ -1,9 +1,9 @@
 //! `portcullis.v1.Audit/EraseSubject`.
 
 use portcullis_consensus::Ack;
+use portcullis_machine::Operation;
 use portcullis_machine::command::ReactivateSubject;
 use portcullis_machine::erasure::Erasure;
-use portcullis_machine::{Operation, Refusal, idp};
 use portcullis_model::{Object, TenantId};
 use portcullis_node::{Erasing, ErasureError, ErasureStep, WriteError, WriteRequest};
 use portcullis_wire::{self as wire, v1};
@@ -14,7 +14,7 @@ use crate::{Error, error, reason};
 
 mod stage;
 
-use stage::Stage;
+use stage::{Pass, Stage};
 
 /// Returns the shard in which an erasure goes on.
 pub(crate) fn home(message: &v1::EraseSubjectRequest) -> crate::Home<'_> {
@@ -33,7 +33,11 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
     let invalid = || error::invalid("cursor", "the cursor is invalid: use one returned by an erasure");
     let (stage, cursor) = Stage::of(&message.cursor).ok_or_else(invalid)?;
-    let erasing = Erasing::from_bytes(cursor).ok_or_else(invalid)?;
+    let pass = stage.map_or(Pass::Erase, |stage| stage.pass);
+    let erasing = match (pass, cursor) {
+        (Pass::Finish, []) => Erasing::after_search(),
+        _ => Erasing::from_bytes(cursor).ok_or_else(invalid)?,
+    };
     if message.cursor.is_empty() && call.node.process().is_sharded() {
         return Ok(v1::EraseSubjectResponse {
             next_cursor: Stage::first(&call).await?.cursor(&[]),
@@ -41,12 +45,13 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         });
     }
     let step = call.node.history().erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
+    let step = step.map(|step| if pass == Pass::Rename { step.unfinished() } else { step });
     let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => reason::SUBJECT_IN_USE.error(problem.to_string()),
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;
-    if let Some(stage) = stage.filter(|stage| !stage.erases) {
+    if let Some(stage) = stage.filter(|_| pass == Pass::Search) {
         // A cursor is the caller's input, and this stage must not write whatever it says.
         let next_cursor = match next.filter(|next| !next.erases()) {
             Some(next) => stage.cursor(&next.to_bytes()),
@@ -94,17 +99,13 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
 }
 
 /// Lifts the subject's deactivation. The record of this write names the subject, and a later scan erases it.
-/// The deactivation of an inactive SCIM user waits for the next scan, after this one has deleted the user.
 async fn reactivate(call: &Call<v1::EraseSubjectRequest>, tenant: TenantId, subject: Object) -> Result<(), Error> {
     let request = call.write_request(tenant, None, ReactivateSubject { subject }).await?;
     match call.execute(request).await {
-        Ok(_)
-        | Err(WriteError::Refused {
-            refusal:
-                Refusal::DeactivationMissing(_) | Refusal::TenantMissing(_) | Refusal::Idp(idp::Refusal::Inactive(_)),
-            ..
-        }) => Ok(()),
-        Err(problem) => Err(call.record_failure(error::write(&problem))),
+        Err(problem) if !ErasureStep::may_skip_reactivation(&problem) => {
+            Err(call.record_failure(error::write(&problem)))
+        }
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

@@ -17,6 +17,7 @@ use crate::shards::{
     Directory, Location, MoveReply, MoveRequest, MoveStatus, Reply, Request, ShardError, ShardHealth, Suspect,
     Unconfirmed,
 };
+use crate::tasks::erasure::{Erasing, RenameStep};
 use crate::write::propose::InForce;
 
 pub(super) fn check(frozen: &mut GoldenFile) {
@@ -96,7 +97,13 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         Some(Request::Reclaim(_)) => Request::Claim { incarnation: Revision(300), restored: [GroupId(2)].into() },
         Some(Request::Claim { .. }) => Request::Rights,
         Some(Request::Rights) => Request::Stores(vec![of().tenant]),
-        Some(Request::Stores(_)) => return None,
+        Some(Request::Stores(_)) => Request::Rename(Box::new(RenameStep {
+            subject: "user:a".parse().unwrap(),
+            erasing: Erasing::after_search(),
+            began_at: Timestamp(2_000),
+        })),
+        Some(Request::Rename(_)) => Request::IsErasing("user:a".parse().unwrap()),
+        Some(Request::IsErasing(_)) => return None,
     })
 }
 
@@ -129,7 +136,9 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
         Some(Reply::Rights(..)) => {
             Reply::Stores(vec![ListedStore { id: of().tenant, name: "n".to_owned(), created_at: Timestamp(2_000) }])
         }
-        Some(Reply::Stores(_)) => return None,
+        Some(Reply::Stores(_)) => Reply::Renamed(Some(Erasing::after_search())),
+        Some(Reply::Renamed(_)) => Reply::IsErasing(true),
+        Some(Reply::IsErasing(_)) => return None,
     })
 }
 

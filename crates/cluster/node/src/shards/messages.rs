@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::{Directory, Location, MoveReply, MoveRequest, ShardError, ShardHealth};
 use crate::facets::Shards;
 use crate::node::Node;
+use crate::tasks::erasure::{Erasing, RenameStep};
 use crate::write::propose::InForce;
 use crate::write::write_request::WriteRequest;
 
@@ -70,6 +71,10 @@ pub(crate) enum Request {
     Rights,
     /// Which of these tenants are OpenFGA stores.
     Stores(Vec<TenantId>),
+    /// Asks a shard to run a step of an erasure that the root resumes.
+    Rename(Box<RenameStep>),
+    /// Asks the root whether its erasure of a subject is unfinished.
+    IsErasing(Object),
 }
 
 /// A subject that uses rights over a tenant.
@@ -106,6 +111,9 @@ pub(crate) enum Reply {
     /// A copy of `system` and its position.
     Rights(Revision, Vec<Row>),
     Stores(Vec<crate::ListedStore>),
+    /// The progress of an erasure, unless nothing is left to rename.
+    Renamed(Option<Erasing>),
+    IsErasing(bool),
 }
 
 impl Request {
@@ -148,6 +156,8 @@ impl<'n> Shards<'n> {
                 | Request::Rights
                 | Request::Move(_)
                 | Request::Stores(_)
+                | Request::Rename(_)
+                | Request::IsErasing(_)
                 | Request::IsRecorded(..) => self.node.process.replica(group),
             };
             let Some(replica) = replica else {
@@ -231,6 +241,14 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::Stores(tenants) => {
             let stores = node.reads().stores(tenants, deadline).await;
             return Ok(Reply::Stores(stores.map_err(|error| shards.unreachable(node.group_id, &error))?));
+        }
+        Request::Rename(step) => {
+            let next = Box::pin(node.history().rename(*step, deadline)).await;
+            return next.map(Reply::Renamed).map_err(|error| ShardError::failed(&error));
+        }
+        Request::IsErasing(subject) => {
+            let found = node.history().unfinished(&subject).await.map_err(|error| ShardError::failed(&error))?;
+            return Ok(Reply::IsErasing(found.is_some()));
         }
         Request::IsRecorded(caller, key) => {
             node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;

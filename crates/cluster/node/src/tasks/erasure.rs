@@ -1,15 +1,17 @@
 //! Subject erasure: finds the rows that name a subject, in batches, and purges the old data from this node's disk.
 
 mod blockers;
+mod resume;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_machine::command::EraseSubject;
+use portcullis_machine::{Change, since};
 use portcullis_model::{Object, Revision, TenantId};
 use portcullis_storage::codec;
-use portcullis_storage::state::{ErasureCount, ErasureSubscription, InUse, SubjectRows};
+use portcullis_storage::state::{ErasureCount, ErasureSubscription, InUse, SubjectRows, UnfinishedErasure};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -18,6 +20,7 @@ use crate::node::Node;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, ViewError};
 pub use blockers::Blockers;
+pub(crate) use resume::{RenameStep, resume_erasures};
 
 /// How often a node checks for erased data that may remain in its files.
 const POLL_EVERY: Duration = Duration::from_secs(2);
@@ -65,6 +68,11 @@ impl Erasing {
         if bytes.is_empty() { Some(Self::default()) } else { codec::decode(bytes).ok() }
     }
 
+    /// Returns the progress of an erasure whose scan for live references is complete.
+    pub fn after_search() -> Self {
+        Self { erases: true, ..Self::default() }
+    }
+
     /// Returns whether the scan for live references is complete, so that the next step erases.
     pub fn erases(&self) -> bool {
         self.erases
@@ -91,6 +99,13 @@ impl Erasing {
         let command = (last || !rows.is_empty()).then_some(EraseSubject { subject, rows, last });
         let next = (!last).then_some(Self { erases: true, has_found: has_found && !is_over, after });
         ErasureStep { reactivate_in, command, next }
+    }
+}
+
+impl ErasureStep {
+    /// Leaves out the command that completes the erasure.
+    pub fn unfinished(self) -> Self {
+        Self { command: self.command.filter(|command| !command.last), ..self }
     }
 }
 
@@ -121,7 +136,14 @@ impl History<'_> {
                 }
             }
             if blockers.is_empty() {
-                return Ok(erasing.then(subject, found));
+                // A resumed erasure drops any older not-before time, and one may have been set behind the scan.
+                let begins = !erasing.erases
+                    && found.next.is_none()
+                    && self.resumes_erasures()
+                    && (forgets_not_before || self.node.auth().not_before(None, &subject).is_none());
+                let begin = begins.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
+                let step = erasing.then(subject, found);
+                return Ok(ErasureStep { command: step.command.or(begin), ..step });
             }
             after = found.next;
             if after.is_none() || Instant::now() + 2 * began.elapsed() >= deadline {
@@ -129,6 +151,20 @@ impl History<'_> {
                 return Err(ErasureError::InUse(subject, blockers));
             }
         }
+    }
+
+    /// Returns whether the cluster version lets a leader resume an erasure.
+    pub fn resumes_erasures(self) -> bool {
+        self.node.active_version().is_some_and(|version| version >= since::RESUMED_ERASURE)
+    }
+
+    /// Returns a record without the names that are being erased, or `None` if it has none.
+    pub fn masked(self, change: &Change) -> Result<Option<Change>, ViewError> {
+        Ok(UnfinishedErasure::mask(&self.unfinished_erasures()?, change))
+    }
+
+    pub(crate) fn unfinished_erasures(self) -> Result<Vec<UnfinishedErasure>, ViewError> {
+        self.node.reader.unfinished_erasures().map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns the count by which a cache recognizes records that an erasure may have rewritten since it read them.

@@ -14,7 +14,7 @@ use crate::state::source::Source;
 use crate::state::table::{Global, TableInfo};
 use crate::state::tables;
 use crate::state::tables::audit::{NAMED, SALT};
-use crate::state::tables::cluster::{ERASED, ERASING, NOT_BEFORE, VERSION};
+use crate::state::tables::cluster::{ERASED, ERASING, ERASURES_BEGUN, NOT_BEFORE, VERSION};
 use crate::state::tables::idempotency::IDEMPOTENCY_RECORDS;
 
 impl Batch<'_> {
@@ -22,10 +22,20 @@ impl Batch<'_> {
     /// contain the name either.
     pub(super) fn note_erasure(&mut self, change: &Change) -> Result<(), StoreError> {
         for effect in &change.effects {
-            if let Effect::EraseSubject { subject, .. } = effect {
-                let stand_in = self.stand_in(subject, change.salt)?;
-                self.erasure = Some(self.reads.erasure_with(subject, stand_in)?);
+            let Effect::EraseSubject { subject, rows, last } = effect else { continue };
+            let pseudonym = self.stand_in(subject, change.salt)?;
+            let erasure = self.reads.erasure_with(subject, pseudonym.clone())?;
+            // The step that begins an erasure has no rows.
+            if erasure.version() >= since::RESUMED_ERASURE && (*last || rows.is_empty()) {
+                let mut begun = self.reads.get(&ERASURES_BEGUN, Global, ())?.unwrap_or_default();
+                if *last {
+                    begun.remove(&pseudonym);
+                } else {
+                    begun.insert(pseudonym, (change.revision, change.at));
+                }
+                self.set(&ERASURES_BEGUN, &begun)?;
             }
+            self.erasure = Some(erasure);
         }
         Ok(())
     }

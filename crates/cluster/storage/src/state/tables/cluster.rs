@@ -1,6 +1,6 @@
 //! Cluster-wide state, change records, history, and this replica's own metadata.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_lease::Configuration;
 use portcullis_machine::{Change, Read, State};
@@ -59,6 +59,8 @@ pub(crate) static HOLDINGS_REDUCED: Table<TenantId, (), Revision> = CLUSTER.sing
 pub(crate) static ERASED: Single<Revision> = CLUSTER.single("erased");
 /// The pseudonyms of the subjects whose erasure has begun and is not complete.
 pub(crate) static ERASING: Single<BTreeSet<Object>> = CLUSTER.single("erasing");
+/// When each of those erasures last found its subject unused, by pseudonym. A leader resumes only these.
+pub(crate) static ERASURES_BEGUN: Single<BTreeMap<Object, (Revision, Timestamp)>> = CLUSTER.single("erasures-begun");
 
 impl Reader {
     /// Returns the nodes that have been admitted and not retired.
