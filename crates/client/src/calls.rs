@@ -632,6 +632,14 @@ impl Client {
         get_lock: Locks, GetLockRequest => GetLockResponse, call, tenant
     );
     method!(
+        /// Says what a lock, a deactivation or a block on a name covers, and which other names may have been meant.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
+        get_coverage: Locks, GetCoverageRequest => GetCoverageResponse, call, tenant
+    );
+    method!(
         /// Lists locks.
         ///
         /// # Errors

@@ -11,6 +11,7 @@ pub(crate) mod broker;
 pub(crate) mod check;
 pub(crate) mod cluster;
 mod configuration;
+mod coverage;
 pub(crate) mod deactivation;
 pub(crate) mod decisions;
 pub(crate) mod entitlement;

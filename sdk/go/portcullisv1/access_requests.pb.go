@@ -1987,6 +1987,70 @@ func (x *ApproveAccessRequestRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
+// The response of `AccessRequests.GetGainedPermissions`.
+type GetGainedPermissionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The permissions, including inherited ones, that the role has and did not have when the request was made.
+	Permissions []string `protobuf:"bytes,1,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	// Whether the role has changed and its earlier permissions cannot be read. `permissions` then lists all that it has.
+	HistoryMissing bool `protobuf:"varint,2,opt,name=history_missing,json=historyMissing,proto3" json:"history_missing,omitempty"`
+	// Stands for all of the role's permissions in `ApproveAccessRequest`.
+	PermissionsDigest string `protobuf:"bytes,3,opt,name=permissions_digest,json=permissionsDigest,proto3" json:"permissions_digest,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *GetGainedPermissionsResponse) Reset() {
+	*x = GetGainedPermissionsResponse{}
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetGainedPermissionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetGainedPermissionsResponse) ProtoMessage() {}
+
+func (x *GetGainedPermissionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_access_requests_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetGainedPermissionsResponse.ProtoReflect.Descriptor instead.
+func (*GetGainedPermissionsResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_access_requests_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GetGainedPermissionsResponse) GetPermissions() []string {
+	if x != nil {
+		return x.Permissions
+	}
+	return nil
+}
+
+func (x *GetGainedPermissionsResponse) GetHistoryMissing() bool {
+	if x != nil {
+		return x.HistoryMissing
+	}
+	return false
+}
+
+func (x *GetGainedPermissionsResponse) GetPermissionsDigest() string {
+	if x != nil {
+		return x.PermissionsDigest
+	}
+	return ""
+}
+
 var File_portcullis_v1_access_requests_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_access_requests_proto_rawDesc = "" +
@@ -2141,11 +2205,16 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12-\n" +
 	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest\x125\n" +
 	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration\x125\n" +
-	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions*I\n" +
+	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"\x98\x01\n" +
+	"\x1cGetGainedPermissionsResponse\x12 \n" +
+	"\vpermissions\x18\x01 \x03(\tR\vpermissions\x12'\n" +
+	"\x0fhistory_missing\x18\x02 \x01(\bR\x0ehistoryMissing\x12-\n" +
+	"\x12permissions_digest\x18\x03 \x01(\tR\x11permissionsDigest*I\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_APPROVE\x10\x01\x12\x10\n" +
-	"\fVERDICT_DENY\x10\x022\xc9\t\n" +
+	"\fVERDICT_DENY\x10\x022\xb6\n" +
+	"\n" +
 	"\x0eAccessRequests\x12l\n" +
 	"\x13CreateAccessRequest\x12).portcullis.v1.CreateAccessRequestRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12c\n" +
 	"\x10GetAccessRequest\x12&.portcullis.v1.GetAccessRequestRequest\x1a'.portcullis.v1.GetAccessRequestResponse\x12i\n" +
@@ -2155,7 +2224,8 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\x15WithdrawAccessRequest\x12+.portcullis.v1.WithdrawAccessRequestRequest\x1a,.portcullis.v1.WithdrawAccessRequestResponse\x12l\n" +
 	"\x13CancelAccessRequest\x12).portcullis.v1.CancelAccessRequestRequest\x1a*.portcullis.v1.CancelAccessRequestResponse\x12\x86\x01\n" +
 	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12e\n" +
-	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\x12m\n" +
+	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\x12k\n" +
+	"\x14GetGainedPermissions\x12&.portcullis.v1.GetAccessRequestRequest\x1a+.portcullis.v1.GetGainedPermissionsResponse\x12m\n" +
 	"\x14ListApprovalStatuses\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListApprovalStatusesResponse\x12n\n" +
 	"\x14ApproveAccessRequest\x12*.portcullis.v1.ApproveAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
@@ -2172,7 +2242,7 @@ func file_portcullis_v1_access_requests_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_access_requests_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_portcullis_v1_access_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_portcullis_v1_access_requests_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_portcullis_v1_access_requests_proto_goTypes = []any{
 	(Verdict)(0),                                    // 0: portcullis.v1.Verdict
 	(AccessRequest_State)(0),                        // 1: portcullis.v1.AccessRequest.State
@@ -2199,67 +2269,68 @@ var file_portcullis_v1_access_requests_proto_goTypes = []any{
 	(*GetApprovalStatusResponse)(nil),               // 22: portcullis.v1.GetApprovalStatusResponse
 	(*ListApprovalStatusesResponse)(nil),            // 23: portcullis.v1.ListApprovalStatusesResponse
 	(*ApproveAccessRequestRequest)(nil),             // 24: portcullis.v1.ApproveAccessRequestRequest
-	(*durationpb.Duration)(nil),                     // 25: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),                   // 26: google.protobuf.Timestamp
-	(*Actor)(nil),                                   // 27: portcullis.v1.Actor
-	(*WriteOptions)(nil),                            // 28: portcullis.v1.WriteOptions
-	(*Position)(nil),                                // 29: portcullis.v1.Position
-	(*Consistency)(nil),                             // 30: portcullis.v1.Consistency
+	(*GetGainedPermissionsResponse)(nil),            // 25: portcullis.v1.GetGainedPermissionsResponse
+	(*durationpb.Duration)(nil),                     // 26: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),                   // 27: google.protobuf.Timestamp
+	(*Actor)(nil),                                   // 28: portcullis.v1.Actor
+	(*WriteOptions)(nil),                            // 29: portcullis.v1.WriteOptions
+	(*Position)(nil),                                // 30: portcullis.v1.Position
+	(*Consistency)(nil),                             // 31: portcullis.v1.Consistency
 }
 var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
-	25, // 0: portcullis.v1.AccessRequest.duration:type_name -> google.protobuf.Duration
-	26, // 1: portcullis.v1.AccessRequest.start:type_name -> google.protobuf.Timestamp
-	27, // 2: portcullis.v1.AccessRequest.requested_by:type_name -> portcullis.v1.Actor
-	26, // 3: portcullis.v1.AccessRequest.requested_at:type_name -> google.protobuf.Timestamp
-	26, // 4: portcullis.v1.AccessRequest.expires:type_name -> google.protobuf.Timestamp
+	26, // 0: portcullis.v1.AccessRequest.duration:type_name -> google.protobuf.Duration
+	27, // 1: portcullis.v1.AccessRequest.start:type_name -> google.protobuf.Timestamp
+	28, // 2: portcullis.v1.AccessRequest.requested_by:type_name -> portcullis.v1.Actor
+	27, // 3: portcullis.v1.AccessRequest.requested_at:type_name -> google.protobuf.Timestamp
+	27, // 4: portcullis.v1.AccessRequest.expires:type_name -> google.protobuf.Timestamp
 	4,  // 5: portcullis.v1.AccessRequest.reviews:type_name -> portcullis.v1.Review
 	1,  // 6: portcullis.v1.AccessRequest.state:type_name -> portcullis.v1.AccessRequest.State
-	26, // 7: portcullis.v1.AccessRequest.closed_at:type_name -> google.protobuf.Timestamp
+	27, // 7: portcullis.v1.AccessRequest.closed_at:type_name -> google.protobuf.Timestamp
 	2,  // 8: portcullis.v1.AccessRequest.use:type_name -> portcullis.v1.AccessRequest.Use
-	25, // 9: portcullis.v1.AccessRequest.max_total:type_name -> google.protobuf.Duration
-	27, // 10: portcullis.v1.Review.by:type_name -> portcullis.v1.Actor
-	26, // 11: portcullis.v1.Review.at:type_name -> google.protobuf.Timestamp
+	26, // 9: portcullis.v1.AccessRequest.max_total:type_name -> google.protobuf.Duration
+	28, // 10: portcullis.v1.Review.by:type_name -> portcullis.v1.Actor
+	27, // 11: portcullis.v1.Review.at:type_name -> google.protobuf.Timestamp
 	0,  // 12: portcullis.v1.Review.verdict:type_name -> portcullis.v1.Verdict
-	25, // 13: portcullis.v1.CreateAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	26, // 14: portcullis.v1.CreateAccessRequestRequest.start:type_name -> google.protobuf.Timestamp
-	28, // 15: portcullis.v1.CreateAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
-	25, // 16: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.duration:type_name -> google.protobuf.Duration
-	25, // 17: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.keep_alive:type_name -> google.protobuf.Duration
-	28, // 18: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.options:type_name -> portcullis.v1.WriteOptions
+	26, // 13: portcullis.v1.CreateAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	27, // 14: portcullis.v1.CreateAccessRequestRequest.start:type_name -> google.protobuf.Timestamp
+	29, // 15: portcullis.v1.CreateAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	26, // 16: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.duration:type_name -> google.protobuf.Duration
+	26, // 17: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.keep_alive:type_name -> google.protobuf.Duration
+	29, // 18: portcullis.v1.CreateAccessRequestWithKeepAliveRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 19: portcullis.v1.CreateAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
 	8,  // 20: portcullis.v1.CreateAccessRequestResponse.objections:type_name -> portcullis.v1.Objection
-	29, // 21: portcullis.v1.CreateAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	25, // 22: portcullis.v1.CreateAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
-	30, // 23: portcullis.v1.GetAccessRequestRequest.consistency:type_name -> portcullis.v1.Consistency
+	30, // 21: portcullis.v1.CreateAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	26, // 22: portcullis.v1.CreateAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
+	31, // 23: portcullis.v1.GetAccessRequestRequest.consistency:type_name -> portcullis.v1.Consistency
 	3,  // 24: portcullis.v1.GetAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	29, // 25: portcullis.v1.GetAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	30, // 25: portcullis.v1.GetAccessRequestResponse.position:type_name -> portcullis.v1.Position
 	1,  // 26: portcullis.v1.ListAccessRequestsRequest.state:type_name -> portcullis.v1.AccessRequest.State
-	30, // 27: portcullis.v1.ListAccessRequestsRequest.consistency:type_name -> portcullis.v1.Consistency
+	31, // 27: portcullis.v1.ListAccessRequestsRequest.consistency:type_name -> portcullis.v1.Consistency
 	3,  // 28: portcullis.v1.ListAccessRequestsResponse.requests:type_name -> portcullis.v1.AccessRequest
-	29, // 29: portcullis.v1.ListAccessRequestsResponse.position:type_name -> portcullis.v1.Position
+	30, // 29: portcullis.v1.ListAccessRequestsResponse.position:type_name -> portcullis.v1.Position
 	0,  // 30: portcullis.v1.ReviewAccessRequestRequest.verdict:type_name -> portcullis.v1.Verdict
-	25, // 31: portcullis.v1.ReviewAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	28, // 32: portcullis.v1.ReviewAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	26, // 31: portcullis.v1.ReviewAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	29, // 32: portcullis.v1.ReviewAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 33: portcullis.v1.ReviewAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	29, // 34: portcullis.v1.ReviewAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	25, // 35: portcullis.v1.ReviewAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
-	28, // 36: portcullis.v1.RetractReviewRequest.options:type_name -> portcullis.v1.WriteOptions
+	30, // 34: portcullis.v1.ReviewAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	26, // 35: portcullis.v1.ReviewAccessRequestResponse.usable_for:type_name -> google.protobuf.Duration
+	29, // 36: portcullis.v1.RetractReviewRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 37: portcullis.v1.RetractReviewResponse.request:type_name -> portcullis.v1.AccessRequest
-	29, // 38: portcullis.v1.RetractReviewResponse.position:type_name -> portcullis.v1.Position
-	28, // 39: portcullis.v1.WithdrawAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	30, // 38: portcullis.v1.RetractReviewResponse.position:type_name -> portcullis.v1.Position
+	29, // 39: portcullis.v1.WithdrawAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 40: portcullis.v1.WithdrawAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	29, // 41: portcullis.v1.WithdrawAccessRequestResponse.position:type_name -> portcullis.v1.Position
-	28, // 42: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	30, // 41: portcullis.v1.WithdrawAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	29, // 42: portcullis.v1.CancelAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	3,  // 43: portcullis.v1.CancelAccessRequestResponse.request:type_name -> portcullis.v1.AccessRequest
-	29, // 44: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
+	30, // 44: portcullis.v1.CancelAccessRequestResponse.position:type_name -> portcullis.v1.Position
 	3,  // 45: portcullis.v1.ApprovalStatus.request:type_name -> portcullis.v1.AccessRequest
 	8,  // 46: portcullis.v1.ApprovalStatus.obstacle:type_name -> portcullis.v1.Objection
 	21, // 47: portcullis.v1.GetApprovalStatusResponse.status:type_name -> portcullis.v1.ApprovalStatus
-	29, // 48: portcullis.v1.GetApprovalStatusResponse.position:type_name -> portcullis.v1.Position
+	30, // 48: portcullis.v1.GetApprovalStatusResponse.position:type_name -> portcullis.v1.Position
 	21, // 49: portcullis.v1.ListApprovalStatusesResponse.statuses:type_name -> portcullis.v1.ApprovalStatus
-	29, // 50: portcullis.v1.ListApprovalStatusesResponse.position:type_name -> portcullis.v1.Position
-	25, // 51: portcullis.v1.ApproveAccessRequestRequest.duration:type_name -> google.protobuf.Duration
-	28, // 52: portcullis.v1.ApproveAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
+	30, // 50: portcullis.v1.ListApprovalStatusesResponse.position:type_name -> portcullis.v1.Position
+	26, // 51: portcullis.v1.ApproveAccessRequestRequest.duration:type_name -> google.protobuf.Duration
+	29, // 52: portcullis.v1.ApproveAccessRequestRequest.options:type_name -> portcullis.v1.WriteOptions
 	5,  // 53: portcullis.v1.AccessRequests.CreateAccessRequest:input_type -> portcullis.v1.CreateAccessRequestRequest
 	9,  // 54: portcullis.v1.AccessRequests.GetAccessRequest:input_type -> portcullis.v1.GetAccessRequestRequest
 	11, // 55: portcullis.v1.AccessRequests.ListAccessRequests:input_type -> portcullis.v1.ListAccessRequestsRequest
@@ -2269,21 +2340,23 @@ var file_portcullis_v1_access_requests_proto_depIdxs = []int32{
 	19, // 59: portcullis.v1.AccessRequests.CancelAccessRequest:input_type -> portcullis.v1.CancelAccessRequestRequest
 	6,  // 60: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:input_type -> portcullis.v1.CreateAccessRequestWithKeepAliveRequest
 	9,  // 61: portcullis.v1.AccessRequests.GetApprovalStatus:input_type -> portcullis.v1.GetAccessRequestRequest
-	11, // 62: portcullis.v1.AccessRequests.ListApprovalStatuses:input_type -> portcullis.v1.ListAccessRequestsRequest
-	24, // 63: portcullis.v1.AccessRequests.ApproveAccessRequest:input_type -> portcullis.v1.ApproveAccessRequestRequest
-	7,  // 64: portcullis.v1.AccessRequests.CreateAccessRequest:output_type -> portcullis.v1.CreateAccessRequestResponse
-	10, // 65: portcullis.v1.AccessRequests.GetAccessRequest:output_type -> portcullis.v1.GetAccessRequestResponse
-	12, // 66: portcullis.v1.AccessRequests.ListAccessRequests:output_type -> portcullis.v1.ListAccessRequestsResponse
-	14, // 67: portcullis.v1.AccessRequests.ReviewAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
-	16, // 68: portcullis.v1.AccessRequests.RetractReview:output_type -> portcullis.v1.RetractReviewResponse
-	18, // 69: portcullis.v1.AccessRequests.WithdrawAccessRequest:output_type -> portcullis.v1.WithdrawAccessRequestResponse
-	20, // 70: portcullis.v1.AccessRequests.CancelAccessRequest:output_type -> portcullis.v1.CancelAccessRequestResponse
-	7,  // 71: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:output_type -> portcullis.v1.CreateAccessRequestResponse
-	22, // 72: portcullis.v1.AccessRequests.GetApprovalStatus:output_type -> portcullis.v1.GetApprovalStatusResponse
-	23, // 73: portcullis.v1.AccessRequests.ListApprovalStatuses:output_type -> portcullis.v1.ListApprovalStatusesResponse
-	14, // 74: portcullis.v1.AccessRequests.ApproveAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
-	64, // [64:75] is the sub-list for method output_type
-	53, // [53:64] is the sub-list for method input_type
+	9,  // 62: portcullis.v1.AccessRequests.GetGainedPermissions:input_type -> portcullis.v1.GetAccessRequestRequest
+	11, // 63: portcullis.v1.AccessRequests.ListApprovalStatuses:input_type -> portcullis.v1.ListAccessRequestsRequest
+	24, // 64: portcullis.v1.AccessRequests.ApproveAccessRequest:input_type -> portcullis.v1.ApproveAccessRequestRequest
+	7,  // 65: portcullis.v1.AccessRequests.CreateAccessRequest:output_type -> portcullis.v1.CreateAccessRequestResponse
+	10, // 66: portcullis.v1.AccessRequests.GetAccessRequest:output_type -> portcullis.v1.GetAccessRequestResponse
+	12, // 67: portcullis.v1.AccessRequests.ListAccessRequests:output_type -> portcullis.v1.ListAccessRequestsResponse
+	14, // 68: portcullis.v1.AccessRequests.ReviewAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
+	16, // 69: portcullis.v1.AccessRequests.RetractReview:output_type -> portcullis.v1.RetractReviewResponse
+	18, // 70: portcullis.v1.AccessRequests.WithdrawAccessRequest:output_type -> portcullis.v1.WithdrawAccessRequestResponse
+	20, // 71: portcullis.v1.AccessRequests.CancelAccessRequest:output_type -> portcullis.v1.CancelAccessRequestResponse
+	7,  // 72: portcullis.v1.AccessRequests.CreateAccessRequestWithKeepAlive:output_type -> portcullis.v1.CreateAccessRequestResponse
+	22, // 73: portcullis.v1.AccessRequests.GetApprovalStatus:output_type -> portcullis.v1.GetApprovalStatusResponse
+	25, // 74: portcullis.v1.AccessRequests.GetGainedPermissions:output_type -> portcullis.v1.GetGainedPermissionsResponse
+	23, // 75: portcullis.v1.AccessRequests.ListApprovalStatuses:output_type -> portcullis.v1.ListApprovalStatusesResponse
+	14, // 76: portcullis.v1.AccessRequests.ApproveAccessRequest:output_type -> portcullis.v1.ReviewAccessRequestResponse
+	65, // [65:77] is the sub-list for method output_type
+	53, // [53:65] is the sub-list for method input_type
 	53, // [53:53] is the sub-list for extension type_name
 	53, // [53:53] is the sub-list for extension extendee
 	0,  // [0:53] is the sub-list for field type_name
@@ -2301,7 +2374,7 @@ func file_portcullis_v1_access_requests_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_access_requests_proto_rawDesc), len(file_portcullis_v1_access_requests_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

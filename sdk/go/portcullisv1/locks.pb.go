@@ -567,6 +567,152 @@ func (x *DeleteLockResponse) GetPosition() *Position {
 	return nil
 }
 
+// The request for `Locks.GetCoverage`.
+type GetCoverageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Defaults to `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The subject or object, such as `user:eve`, `group:eng#member` or `api_key:ID`.
+	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// Whether to count only access by the target, as for a deactivation or a block, and not access to it.
+	SubjectOnly bool `protobuf:"varint,3,opt,name=subject_only,json=subjectOnly,proto3" json:"subject_only,omitempty"`
+	// Whether to look for near misses only in this tenant.
+	SkipOtherTenants bool `protobuf:"varint,4,opt,name=skip_other_tenants,json=skipOtherTenants,proto3" json:"skip_other_tenants,omitempty"`
+	// For a block, the shard whose copy of `system` to read. The tenant must then be `system`.
+	Shard         string `protobuf:"bytes,5,opt,name=shard,proto3" json:"shard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCoverageRequest) Reset() {
+	*x = GetCoverageRequest{}
+	mi := &file_portcullis_v1_locks_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCoverageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCoverageRequest) ProtoMessage() {}
+
+func (x *GetCoverageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_locks_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCoverageRequest.ProtoReflect.Descriptor instead.
+func (*GetCoverageRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_locks_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *GetCoverageRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *GetCoverageRequest) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *GetCoverageRequest) GetSubjectOnly() bool {
+	if x != nil {
+		return x.SubjectOnly
+	}
+	return false
+}
+
+func (x *GetCoverageRequest) GetSkipOtherTenants() bool {
+	if x != nil {
+		return x.SkipOtherTenants
+	}
+	return false
+}
+
+func (x *GetCoverageRequest) GetShard() string {
+	if x != nil {
+		return x.Shard
+	}
+	return ""
+}
+
+// The response of `Locks.GetCoverage`.
+type GetCoverageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether no grant, relationship or API key is covered. Access through a wildcard or a group in a token is not counted.
+	CoversNothing bool `protobuf:"varint,1,opt,name=covers_nothing,json=coversNothing,proto3" json:"covers_nothing,omitempty"`
+	// What is covered. Each count stops at 100.
+	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
+	// Other names and tenants that may have been meant. The search is limited, and skips tenants that the caller cannot read.
+	NearMisses    []string `protobuf:"bytes,3,rep,name=near_misses,json=nearMisses,proto3" json:"near_misses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCoverageResponse) Reset() {
+	*x = GetCoverageResponse{}
+	mi := &file_portcullis_v1_locks_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCoverageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCoverageResponse) ProtoMessage() {}
+
+func (x *GetCoverageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_locks_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCoverageResponse.ProtoReflect.Descriptor instead.
+func (*GetCoverageResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_locks_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *GetCoverageResponse) GetCoversNothing() bool {
+	if x != nil {
+		return x.CoversNothing
+	}
+	return false
+}
+
+func (x *GetCoverageResponse) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *GetCoverageResponse) GetNearMisses() []string {
+	if x != nil {
+		return x.NearMisses
+	}
+	return nil
+}
+
 var File_portcullis_v1_locks_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_locks_proto_rawDesc = "" +
@@ -605,14 +751,26 @@ const file_portcullis_v1_locks_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"I\n" +
 	"\x12DeleteLockResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xc7\x02\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xab\x01\n" +
+	"\x12GetCoverageRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12!\n" +
+	"\fsubject_only\x18\x03 \x01(\bR\vsubjectOnly\x12,\n" +
+	"\x12skip_other_tenants\x18\x04 \x01(\bR\x10skipOtherTenants\x12\x14\n" +
+	"\x05shard\x18\x05 \x01(\tR\x05shard\"w\n" +
+	"\x13GetCoverageResponse\x12%\n" +
+	"\x0ecovers_nothing\x18\x01 \x01(\bR\rcoversNothing\x12\x18\n" +
+	"\asummary\x18\x02 \x01(\tR\asummary\x12\x1f\n" +
+	"\vnear_misses\x18\x03 \x03(\tR\n" +
+	"nearMisses2\x9d\x03\n" +
 	"\x05Locks\x12Q\n" +
 	"\n" +
 	"CreateLock\x12 .portcullis.v1.CreateLockRequest\x1a!.portcullis.v1.CreateLockResponse\x12H\n" +
 	"\aGetLock\x12\x1d.portcullis.v1.GetLockRequest\x1a\x1e.portcullis.v1.GetLockResponse\x12N\n" +
 	"\tListLocks\x12\x1f.portcullis.v1.ListLocksRequest\x1a .portcullis.v1.ListLocksResponse\x12Q\n" +
 	"\n" +
-	"DeleteLock\x12 .portcullis.v1.DeleteLockRequest\x1a!.portcullis.v1.DeleteLockResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"DeleteLock\x12 .portcullis.v1.DeleteLockRequest\x1a!.portcullis.v1.DeleteLockResponse\x12T\n" +
+	"\vGetCoverage\x12!.portcullis.v1.GetCoverageRequest\x1a\".portcullis.v1.GetCoverageResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_locks_proto_rawDescOnce sync.Once
@@ -626,7 +784,7 @@ func file_portcullis_v1_locks_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_locks_proto_rawDescData
 }
 
-var file_portcullis_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_portcullis_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_portcullis_v1_locks_proto_goTypes = []any{
 	(*CreateLockRequest)(nil),     // 0: portcullis.v1.CreateLockRequest
 	(*CreateLockResponse)(nil),    // 1: portcullis.v1.CreateLockResponse
@@ -636,37 +794,41 @@ var file_portcullis_v1_locks_proto_goTypes = []any{
 	(*ListLocksResponse)(nil),     // 5: portcullis.v1.ListLocksResponse
 	(*DeleteLockRequest)(nil),     // 6: portcullis.v1.DeleteLockRequest
 	(*DeleteLockResponse)(nil),    // 7: portcullis.v1.DeleteLockResponse
-	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
-	(*WriteOptions)(nil),          // 10: portcullis.v1.WriteOptions
-	(*Lock)(nil),                  // 11: portcullis.v1.Lock
-	(*Position)(nil),              // 12: portcullis.v1.Position
-	(*Consistency)(nil),           // 13: portcullis.v1.Consistency
+	(*GetCoverageRequest)(nil),    // 8: portcullis.v1.GetCoverageRequest
+	(*GetCoverageResponse)(nil),   // 9: portcullis.v1.GetCoverageResponse
+	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 11: google.protobuf.Duration
+	(*WriteOptions)(nil),          // 12: portcullis.v1.WriteOptions
+	(*Lock)(nil),                  // 13: portcullis.v1.Lock
+	(*Position)(nil),              // 14: portcullis.v1.Position
+	(*Consistency)(nil),           // 15: portcullis.v1.Consistency
 }
 var file_portcullis_v1_locks_proto_depIdxs = []int32{
-	8,  // 0: portcullis.v1.CreateLockRequest.end:type_name -> google.protobuf.Timestamp
-	9,  // 1: portcullis.v1.CreateLockRequest.duration:type_name -> google.protobuf.Duration
-	10, // 2: portcullis.v1.CreateLockRequest.options:type_name -> portcullis.v1.WriteOptions
-	11, // 3: portcullis.v1.CreateLockResponse.lock:type_name -> portcullis.v1.Lock
-	12, // 4: portcullis.v1.CreateLockResponse.position:type_name -> portcullis.v1.Position
-	13, // 5: portcullis.v1.GetLockRequest.consistency:type_name -> portcullis.v1.Consistency
-	11, // 6: portcullis.v1.GetLockResponse.lock:type_name -> portcullis.v1.Lock
-	12, // 7: portcullis.v1.GetLockResponse.position:type_name -> portcullis.v1.Position
-	13, // 8: portcullis.v1.ListLocksRequest.consistency:type_name -> portcullis.v1.Consistency
-	11, // 9: portcullis.v1.ListLocksResponse.locks:type_name -> portcullis.v1.Lock
-	12, // 10: portcullis.v1.ListLocksResponse.position:type_name -> portcullis.v1.Position
-	10, // 11: portcullis.v1.DeleteLockRequest.options:type_name -> portcullis.v1.WriteOptions
-	12, // 12: portcullis.v1.DeleteLockResponse.position:type_name -> portcullis.v1.Position
+	10, // 0: portcullis.v1.CreateLockRequest.end:type_name -> google.protobuf.Timestamp
+	11, // 1: portcullis.v1.CreateLockRequest.duration:type_name -> google.protobuf.Duration
+	12, // 2: portcullis.v1.CreateLockRequest.options:type_name -> portcullis.v1.WriteOptions
+	13, // 3: portcullis.v1.CreateLockResponse.lock:type_name -> portcullis.v1.Lock
+	14, // 4: portcullis.v1.CreateLockResponse.position:type_name -> portcullis.v1.Position
+	15, // 5: portcullis.v1.GetLockRequest.consistency:type_name -> portcullis.v1.Consistency
+	13, // 6: portcullis.v1.GetLockResponse.lock:type_name -> portcullis.v1.Lock
+	14, // 7: portcullis.v1.GetLockResponse.position:type_name -> portcullis.v1.Position
+	15, // 8: portcullis.v1.ListLocksRequest.consistency:type_name -> portcullis.v1.Consistency
+	13, // 9: portcullis.v1.ListLocksResponse.locks:type_name -> portcullis.v1.Lock
+	14, // 10: portcullis.v1.ListLocksResponse.position:type_name -> portcullis.v1.Position
+	12, // 11: portcullis.v1.DeleteLockRequest.options:type_name -> portcullis.v1.WriteOptions
+	14, // 12: portcullis.v1.DeleteLockResponse.position:type_name -> portcullis.v1.Position
 	0,  // 13: portcullis.v1.Locks.CreateLock:input_type -> portcullis.v1.CreateLockRequest
 	2,  // 14: portcullis.v1.Locks.GetLock:input_type -> portcullis.v1.GetLockRequest
 	4,  // 15: portcullis.v1.Locks.ListLocks:input_type -> portcullis.v1.ListLocksRequest
 	6,  // 16: portcullis.v1.Locks.DeleteLock:input_type -> portcullis.v1.DeleteLockRequest
-	1,  // 17: portcullis.v1.Locks.CreateLock:output_type -> portcullis.v1.CreateLockResponse
-	3,  // 18: portcullis.v1.Locks.GetLock:output_type -> portcullis.v1.GetLockResponse
-	5,  // 19: portcullis.v1.Locks.ListLocks:output_type -> portcullis.v1.ListLocksResponse
-	7,  // 20: portcullis.v1.Locks.DeleteLock:output_type -> portcullis.v1.DeleteLockResponse
-	17, // [17:21] is the sub-list for method output_type
-	13, // [13:17] is the sub-list for method input_type
+	8,  // 17: portcullis.v1.Locks.GetCoverage:input_type -> portcullis.v1.GetCoverageRequest
+	1,  // 18: portcullis.v1.Locks.CreateLock:output_type -> portcullis.v1.CreateLockResponse
+	3,  // 19: portcullis.v1.Locks.GetLock:output_type -> portcullis.v1.GetLockResponse
+	5,  // 20: portcullis.v1.Locks.ListLocks:output_type -> portcullis.v1.ListLocksResponse
+	7,  // 21: portcullis.v1.Locks.DeleteLock:output_type -> portcullis.v1.DeleteLockResponse
+	9,  // 22: portcullis.v1.Locks.GetCoverage:output_type -> portcullis.v1.GetCoverageResponse
+	18, // [18:23] is the sub-list for method output_type
+	13, // [13:18] is the sub-list for method input_type
 	13, // [13:13] is the sub-list for extension type_name
 	13, // [13:13] is the sub-list for extension extendee
 	0,  // [0:13] is the sub-list for field type_name
@@ -688,7 +850,7 @@ func file_portcullis_v1_locks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_locks_proto_rawDesc), len(file_portcullis_v1_locks_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,10 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Locks_CreateLock_FullMethodName = "/portcullis.v1.Locks/CreateLock"
-	Locks_GetLock_FullMethodName    = "/portcullis.v1.Locks/GetLock"
-	Locks_ListLocks_FullMethodName  = "/portcullis.v1.Locks/ListLocks"
-	Locks_DeleteLock_FullMethodName = "/portcullis.v1.Locks/DeleteLock"
+	Locks_CreateLock_FullMethodName  = "/portcullis.v1.Locks/CreateLock"
+	Locks_GetLock_FullMethodName     = "/portcullis.v1.Locks/GetLock"
+	Locks_ListLocks_FullMethodName   = "/portcullis.v1.Locks/ListLocks"
+	Locks_DeleteLock_FullMethodName  = "/portcullis.v1.Locks/DeleteLock"
+	Locks_GetCoverage_FullMethodName = "/portcullis.v1.Locks/GetCoverage"
 )
 
 // LocksClient is the client API for Locks service.
@@ -39,6 +40,9 @@ type LocksClient interface {
 	ListLocks(ctx context.Context, in *ListLocksRequest, opts ...grpc.CallOption) (*ListLocksResponse, error)
 	// Deletes a lock before it expires. Nothing else changes: checks are evaluated as if the lock had never existed.
 	DeleteLock(ctx context.Context, in *DeleteLockRequest, opts ...grpc.CallOption) (*DeleteLockResponse, error)
+	// Says what a lock, a deactivation or a block on a name covers, whether or not one exists, and which other names may have been
+	// meant. The texts are for people, and may change.
+	GetCoverage(ctx context.Context, in *GetCoverageRequest, opts ...grpc.CallOption) (*GetCoverageResponse, error)
 }
 
 type locksClient struct {
@@ -89,6 +93,16 @@ func (c *locksClient) DeleteLock(ctx context.Context, in *DeleteLockRequest, opt
 	return out, nil
 }
 
+func (c *locksClient) GetCoverage(ctx context.Context, in *GetCoverageRequest, opts ...grpc.CallOption) (*GetCoverageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetCoverageResponse)
+	err := c.cc.Invoke(ctx, Locks_GetCoverage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LocksServer is the server API for Locks service.
 // All implementations must embed UnimplementedLocksServer
 // for forward compatibility.
@@ -103,6 +117,9 @@ type LocksServer interface {
 	ListLocks(context.Context, *ListLocksRequest) (*ListLocksResponse, error)
 	// Deletes a lock before it expires. Nothing else changes: checks are evaluated as if the lock had never existed.
 	DeleteLock(context.Context, *DeleteLockRequest) (*DeleteLockResponse, error)
+	// Says what a lock, a deactivation or a block on a name covers, whether or not one exists, and which other names may have been
+	// meant. The texts are for people, and may change.
+	GetCoverage(context.Context, *GetCoverageRequest) (*GetCoverageResponse, error)
 	mustEmbedUnimplementedLocksServer()
 }
 
@@ -124,6 +141,9 @@ func (UnimplementedLocksServer) ListLocks(context.Context, *ListLocksRequest) (*
 }
 func (UnimplementedLocksServer) DeleteLock(context.Context, *DeleteLockRequest) (*DeleteLockResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteLock not implemented")
+}
+func (UnimplementedLocksServer) GetCoverage(context.Context, *GetCoverageRequest) (*GetCoverageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetCoverage not implemented")
 }
 func (UnimplementedLocksServer) mustEmbedUnimplementedLocksServer() {}
 func (UnimplementedLocksServer) testEmbeddedByValue()               {}
@@ -218,6 +238,24 @@ func _Locks_DeleteLock_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Locks_GetCoverage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetCoverageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LocksServer).GetCoverage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Locks_GetCoverage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LocksServer).GetCoverage(ctx, req.(*GetCoverageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Locks_ServiceDesc is the grpc.ServiceDesc for Locks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -240,6 +278,10 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteLock",
 			Handler:    _Locks_DeleteLock_Handler,
+		},
+		{
+			MethodName: "GetCoverage",
+			Handler:    _Locks_GetCoverage_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -40,6 +40,39 @@ impl Office {
     }
 }
 
+/// Approves `r` at a terminal with this answer, and returns what the terminal shows.
+async fn approve_at_terminal(node: &Secured, key: &str, answer: &str) -> anyhow::Result<String> {
+    let typed = tempfile::NamedTempFile::new()?;
+    std::fs::write(typed.path(), answer)?;
+    let line = format!("'{}' review approve r", portcullis_tests::binary::portcullis()?.display());
+    let output = tokio::process::Command::new("script")
+        .args(["--quiet", "--command", &line, "/dev/null"])
+        .env("PORTCULLIS_API_KEY", key)
+        .env("PORTCULLIS_CA_FILE", node.cluster.authorities(1))
+        .env("PORTCULLIS_ENDPOINT", &node.cluster.node(1).client_address)
+        .stdin(typed.reopen()?)
+        .output();
+    Ok(String::from_utf8(output.await?.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_approval_shows_what_the_role_has_gained() -> anyhow::Result<()> {
+    let Office { node, lena, leo, .. } = Office::start().await?;
+    node.set_up("role edit base --add-permission server#wipe").await?;
+    let scripted = node.run(&lena, "review approve r").await?;
+    assert!(scripted.stdout.contains("PENDING"), "{scripted:?}");
+    assert_eq!(scripted.stderr, "warning: the role has gained permissions since the request: server#wipe\n");
+    // The options are those of util-linux.
+    if cfg!(target_os = "linux") {
+        let declined = approve_at_terminal(&node, &leo, "\n").await?;
+        assert!(declined.contains("server#wipe") && declined.contains("nothing was approved"), "{declined}");
+        assert!(node.by(&node.root, "request get r").await?.contains("PENDING"));
+        let confirmed = approve_at_terminal(&node, &leo, "y\n").await?;
+        assert!(confirmed.contains("r APPROVED"), "{confirmed}");
+    }
+    node.cluster.finish()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_earlier_approval_does_not_cover_what_the_role_gains() -> anyhow::Result<()> {
     let Office { node, lena, leo, .. } = Office::start().await?;

@@ -94,7 +94,10 @@ impl CommandOutput {
     pub(crate) fn done(self) -> String {
         let notes = [
             "the grant ends ",
+            "it covers ",
             "it is usable ",
+            "warning: did you mean ",
+            "warning: nothing ",
             "warning: entitlement ",
             "warning: no live grant matches ",
             "warning: the approval ",

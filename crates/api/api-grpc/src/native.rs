@@ -58,6 +58,7 @@ services! {
         withdraw_access_request;
         cancel_access_request;
         get_approval_status;
+        get_gained_permissions;
         list_approval_statuses => statuses;
         approve_access_request;
     }
@@ -175,6 +176,7 @@ services! {
         get_lock;
         list_locks => locks;
         delete_lock;
+        get_coverage;
     }
     IdentityProviders {
         set_scim;

@@ -266,7 +266,7 @@ impl CallContext {
     }
 
     /// In a cluster without shards, a call reaches the root whichever shard it names.
-    fn require_named(&self, name: &str) -> Result<(), Error> {
+    pub(crate) fn require_named(&self, name: &str) -> Result<(), Error> {
         if self.node.is_root() && name != ROOT_NAME {
             return Err(error::refused(&Refusal::Missing(name.chars().take(100).collect()).into()));
         }

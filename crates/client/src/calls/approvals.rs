@@ -16,6 +16,14 @@ impl Client {
         get_approval_status: AccessRequests, GetAccessRequestRequest => GetApprovalStatusResponse, call, tenant
     );
     method!(
+        /// Returns the permissions that the role of a pending request has gained since the request was made.
+        ///
+        /// # Errors
+        ///
+        /// Those of [`Client::get_access_request`].
+        get_gained_permissions: AccessRequests, GetAccessRequestRequest => GetGainedPermissionsResponse, call, tenant
+    );
+    method!(
         /// Lists access requests, each as [`Client::get_approval_status`] returns it.
         ///
         /// # Errors

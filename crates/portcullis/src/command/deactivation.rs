@@ -5,10 +5,10 @@ use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 
-use super::all_tenants;
 use super::grants::time;
 use super::pages::all_pages;
 use super::write_options;
+use super::{all_tenants, coverage};
 use crate::args::{AsOf, Write};
 
 /// `portcullis deactivation`.
@@ -53,6 +53,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request = v1::DeactivateSubjectRequest { tenant, subject: subject.to_string(), options };
             let answer = client.deactivate_subject(request).await?;
             output::one(output, &answer.deactivation.unwrap_or_default(), |_| format!("{subject} is deactivated"));
+            coverage::report(client, coverage::of_subject(&subject)).await;
         }
         Command::List { as_of } => {
             let consistency = super::as_of(client, &as_of).await?;

@@ -11,10 +11,10 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{LockId, LockTarget, Timestamp};
 use portcullis_wire::wire_timestamp;
 
-use super::all_tenants;
 use super::grants::{time, wire_duration};
 use super::pages::all_pages;
 use super::write_options;
+use super::{all_tenants, coverage};
 use crate::args::{AsOf, Write};
 
 /// `portcullis lock`.
@@ -88,6 +88,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             }
             let answer = client.create_lock(request).await?;
             output::one(output, &answer.lock.unwrap_or_default(), |lock| lock.id.clone());
+            coverage::report(client, coverage::of_lock(&target)).await;
         }
         Command::List { as_of } => {
             let consistency = super::as_of(client, &as_of).await?;
@@ -142,6 +143,10 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
     let rows = rows.into_inner();
     if !(rows.is_empty() && failed.is_refused()) {
         output::rows(output, &["tenant", "id"], &rows);
+    }
+    if !rows.is_empty() {
+        let tenants: Vec<&str> = rows.iter().map(|row| row[0].as_str()).collect();
+        coverage::report_lock_in(client, &tenants, &request.target).await;
     }
     failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "no tenant defines `{}`", request.target);

@@ -11,7 +11,7 @@ use portcullis_client::{Client, Error, v1};
 use portcullis_model::Object;
 
 use super::all_tenants::{self, SYSTEM};
-use super::write_options;
+use super::{coverage, write_options};
 use crate::args::Write;
 
 /// `portcullis offboard`.
@@ -63,6 +63,9 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
     if result.is_ok() && ended.rows.iter().all(|row| ["deactivation", "tokens"].contains(&row[1].as_str())) {
         eprintln!("warning: `{}` had no grants, relationships, requests or keys: check its spelling", ended.rows[0][2]);
+        let request =
+            v1::GetCoverageRequest { skip_other_tenants: all_tenants, ..coverage::of_subject(&ended.rows[0][2]) };
+        coverage::report_near_misses(client, request).await;
     }
     if dry_run {
         eprintln!("dry run: nothing was changed");

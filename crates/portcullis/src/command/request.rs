@@ -122,7 +122,8 @@ pub(crate) enum State {
 /// `portcullis review`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Review {
-    /// Approve a request. The final approval creates the grant.
+    /// Approve a request. The final approval creates the grant. If the role has gained permissions since the request, it shows
+    /// them, and asks at a terminal.
     Approve {
         #[command(flatten)]
         review: ReviewArgs,
@@ -213,7 +214,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 pub(crate) async fn review(client: &Client, output: Output, review: Review) -> anyhow::Result<()> {
-    let (verdict, flags, digest) = match review {
+    let (verdict, flags, mut digest) = match review {
         Review::Approve { review, digest } => (v1::Verdict::Approve, review, digest),
         Review::Deny(flags) => (v1::Verdict::Deny, flags, None),
         Review::Retract { request, write } => {
@@ -229,7 +230,18 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
     let (tenant, id) = (String::new(), flags.request.to_string());
     let duration = flags.duration.map(wire_duration).transpose()?;
     let options = Some(write_options(flags.write));
-    let is_unbound = verdict == v1::Verdict::Approve && digest.is_none();
+    let mut is_unchecked = false;
+    if verdict == v1::Verdict::Approve && digest.is_none() {
+        let request = v1::GetAccessRequestRequest { id: id.clone(), ..Default::default() };
+        match client.get_gained_permissions(request).await {
+            Ok(gained) => digest = confirm_gained(gained)?,
+            // The review reports a request that is missing or hidden.
+            Err(error) if may_be_unknown_method(&error) || matches!(error.kind(), Kind::NotFound | Kind::Refused) => {
+                is_unchecked = true;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
     let answer = if let Some(permissions_digest) = digest {
         client.approve_access_request(v1::ApproveAccessRequestRequest {
             tenant,
@@ -252,13 +264,34 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
     print(output, &request);
     output::warnings(&answer.warnings);
     // Only a person has read the permissions, and emergency access has used them already.
-    if is_unbound && request.r#use() == v1::access_request::Use::Unspecified && std::io::stderr().is_terminal() {
+    if is_unchecked && request.r#use() == v1::access_request::Use::Unspecified && std::io::stderr().is_terminal() {
         eprintln!(
             "warning: this approved the permissions that the role has now: to approve only those that `request get` showed, add its `--digest`"
         );
     }
     report_usable(answer.usable_for);
     Ok(())
+}
+
+/// Shows what the role has gained since the request. At a terminal it asks, and returns the digest of what was confirmed.
+fn confirm_gained(gained: v1::GetGainedPermissionsResponse) -> anyhow::Result<Option<String>> {
+    if gained.permissions.is_empty() {
+        return Ok(None);
+    }
+    let what = if gained.history_missing {
+        "has changed since the request, and may have gained any of"
+    } else {
+        "has gained permissions since the request"
+    };
+    output::warnings(&[format!("the role {what}: {}", gained.permissions.join(" "))]);
+    if !(std::io::stdin().is_terminal() && std::io::stderr().is_terminal()) {
+        return Ok(None);
+    }
+    eprint!("approve these too? [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    anyhow::ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "nothing was approved");
+    Ok(Some(gained.permissions_digest))
 }
 
 async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::Result<ExitCode> {
@@ -306,8 +339,8 @@ fn print(output: Output, request: &v1::AccessRequest) {
     output::one(output, request, |request| format!("{} {}", request.id, request_state_text(request)));
 }
 
-/// Returns whether an error may come from a node of release 0.2.0, which lacks these RPCs. Any other cause repeats itself.
-fn may_be_unknown_method(error: &Error) -> bool {
+/// Returns whether an error may come from a node of an earlier release, which lacks an RPC. Any other cause repeats itself.
+pub(super) fn may_be_unknown_method(error: &Error) -> bool {
     error.kind() == Kind::Invalid && error.reason().is_empty()
 }
 

@@ -15,7 +15,7 @@ use portcullis_wire::json::to_json;
 pub(crate) use selection::{Selection, name};
 
 use super::grants::time;
-use super::{cluster, write_options};
+use super::{all_tenants, cluster, coverage, write_options};
 use crate::args::Write;
 
 /// The default timeout of a change that takes several commits in two Raft groups, which may span continents.
@@ -169,8 +169,17 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::Block(Block { name, caller, write }) => {
             let done = format!("{} is blocked in shard {name}", output::inline(&caller));
+            let target = if caller.contains(':') { caller.clone() } else { format!("api_key:{caller}") };
+            let covered = v1::GetCoverageRequest {
+                tenant: all_tenants::SYSTEM.to_owned(),
+                shard: name.clone(),
+                // A block is about the rights to call, which only `system` holds.
+                skip_other_tenants: true,
+                ..coverage::of_subject(&target)
+            };
             let request = v1::BlockCallerRequest { name, caller, options: Some(write_options(write)) };
             output::one(output, &client.block_caller(request).await?, |_| done);
+            coverage::report(client, covered).await;
         }
         Command::Unblock(Block { name, caller, write }) => {
             let done = format!("{} is no longer blocked in shard {name}", output::inline(&caller));

@@ -101,6 +101,8 @@ async fn grant_explain_and_revoke(dev: &Dev, admin: &Browser) -> anyhow::Result<
 
     assert_shows(&admin.get("/ui/access/offboard?subject=user:carol").await?, &["document:roadmap#owner@user:carol"]);
     assert!(cli(dev, "check user:carol edit document:roadmap").await?.starts_with("ALLOW"));
+    let missed = admin.submit("/ui/access/lock", &[("target", "user:Carol"), ("reason", "test")]).await?;
+    assert_shows(&missed, &["Nothing in tenant default names user:Carol", "Did you mean user:carol?"]);
     let offboarded = admin.submit("/ui/access/offboard", &[("subject", "user:carol"), ("reason", MARKUP)]).await?;
     assert_shows(&offboarded, &["Offboarded user:carol in", "No grants or relationships", ESCAPED]);
     assert_shows(&admin.submit("/ui/access/reactivate", &[("subject", "user:carol")]).await?, &["Reactivated"]);

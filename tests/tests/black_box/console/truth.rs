@@ -50,6 +50,22 @@ async fn renewals_and_approvals_state_their_result() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_approver_is_shown_what_the_role_has_gained() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    node.set_up(
+        "--tenant system role create approver --permission tenant#review
+         role create operator --permission server#restart
+         entitlement create prod --role operator --scope server:db --who user:olga --max 1h --approve 1~of~user:lena
+         --as user:olga request create prod --id r",
+    )
+    .await?;
+    let lena = Browser::with_key(&node.cluster, &node.holder("user:lena", "approver", "default").await?).await?;
+    node.set_up("role edit operator --add-permission server#wipe").await?;
+    assert_shows(&lena.get("/ui/approvals/request?id=r").await?, &["has gained these permissions", "server#wipe"]);
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_approver_without_read_is_told_the_end() -> anyhow::Result<()> {
     let node = Secured::start(&[]).await?;
     node.set_up(

@@ -1,5 +1,6 @@
 //! The Access page: grants, roles, entitlements and locks, and everything about one subject or resource.
 
+mod coverage;
 mod entitlement_form;
 mod entitlements;
 mod grants;

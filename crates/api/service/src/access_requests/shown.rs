@@ -3,13 +3,17 @@
 //! The beneficiary, role and scope of a request never change, its duration only shrinks, and a change of its entitlement ends it.
 //! Only the role's permissions can grow unseen.
 
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
 use portcullis_machine::elevation::effective_permissions;
 use portcullis_machine::{Fact, IdempotencyRecordKey};
-use portcullis_model::{RequestId, Verdict};
+use portcullis_model::{AccessRequest, PermissionPattern, RequestId, RequestState, Revision, TenantId, Verdict};
+use portcullis_node::{Freshness, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 use sha2::{Digest, Sha256};
 
-use super::{details, missing, review};
+use super::{details, missing, readable, review};
 use crate::{Call, CallContext, Error, Request, Service, error, reason};
 
 const DIGEST_BYTES: usize = 16;
@@ -20,6 +24,28 @@ pub fn permissions_digest(permissions: &[String]) -> String {
 }
 
 impl Service {
+    pub async fn get_gained_permissions(
+        &self,
+        request: Request<v1::GetAccessRequestRequest>,
+    ) -> Result<v1::GetGainedPermissionsResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let (source, request) = readable(&call, &tenant).await?;
+        let (present, modified) = role_permissions(&call, &source, &tenant, &request)?;
+        let earlier = if request.state == RequestState::Pending && modified > request.created {
+            let source = call.fresh_source(Freshness::Exactly(call.token(request.created))).await.ok();
+            source.and_then(|source| role_permissions(&call, &source, &tenant, &request).ok()).map(|found| found.0)
+        } else {
+            Some(present.clone())
+        };
+        let gained = present.iter().filter(|it| earlier.as_ref().is_none_or(|earlier| !earlier.contains(it)));
+        Ok(v1::GetGainedPermissionsResponse {
+            permissions: gained.map(ToString::to_string).collect(),
+            history_missing: earlier.is_none(),
+            permissions_digest: permissions_digest(&present.iter().map(ToString::to_string).collect::<Vec<_>>()),
+        })
+    }
+
     pub async fn approve_access_request(
         &self,
         request: Request<v1::ApproveAccessRequestRequest>,
@@ -44,6 +70,21 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         review_shown(call, &message, shown).await
     }
+}
+
+/// Returns the permissions of a request's role, and the last change of it or of a role that it inherits.
+fn role_permissions(
+    call: &CallContext,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+) -> Result<(BTreeSet<PermissionPattern>, Revision), ViewError> {
+    let modified = Cell::new(Revision::default());
+    let permissions = effective_permissions(&request.role, |role| {
+        let found = call.node.reads().role(source, tenant, role)?.found;
+        Ok::<_, ViewError>(found.inspect(|role| modified.set(modified.get().max(role.modified))))
+    })?;
+    Ok((permissions, modified.get()))
 }
 
 async fn review_shown(
@@ -72,8 +113,7 @@ async fn rely_on_shown(call: &CallContext, message: &v1::ReviewAccessRequestRequ
     if is_retry || !request.is_open() || wire::verdict(message.verdict)? == Verdict::Deny {
         return Ok(());
     }
-    let permissions =
-        effective_permissions(&request.role, |role| reads.role(&source, &tenant, role).map(|role| role.found))?;
+    let (permissions, _) = role_permissions(call, &source, &tenant, &request)?;
     if permissions_digest(&permissions.iter().map(ToString::to_string).collect::<Vec<_>>()) != shown {
         let problem = "the role's permissions have changed since they were shown, so nothing was approved: load the \
                        request again, and decide on its present permissions";

@@ -142,6 +142,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::DeleteLockRequest: [Grant];
     v1::GetLockRequest: [Read];
     v1::ListLocksRequest: [Read];
+    v1::GetCoverageRequest: [Read] in crate::coverage::home;
 
     v1::DeactivateSubjectRequest: [Revoke];
     v1::ReactivateSubjectRequest: [Grant];

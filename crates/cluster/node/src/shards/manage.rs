@@ -79,6 +79,11 @@ impl<'n> Shards<'n> {
         self.node.reader.view().resident.tenants().count()
     }
 
+    /// Returns up to `max` of the tenants that this replica stores.
+    pub fn stored_tenants(self, max: usize) -> Vec<TenantId> {
+        self.node.reader.view().resident.tenants().take(max).cloned().collect()
+    }
+
     pub fn copy_status(self, source: &Source) -> Result<CopyStatus, ViewError> {
         let Some(progress) = self.progress() else { return Ok(CopyStatus::default()) };
         let mut blocks = self.node.reads().locks(source, &TenantId::system(), None, usize::MAX)?.found.items;

@@ -7,7 +7,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 use v1::create_lock_request::Until;
 
-use super::{LOCKS, about, confirmation, listing, name_link, reason_field, related, took, written};
+use super::{LOCKS, about, confirmation, coverage, listing, name_link, reason_field, related, took, written};
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page};
 
@@ -103,6 +103,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
                 Ok(None) => {},
                 Ok(Some(subject)) => {
                     (ui::notice(Tone::Warn, &effect(&subject)))
+                    (coverage::near_misses(cx, target, false).await)
                     (related::cards(cx, &subject, false).await?.unwrap_or_else(related::nothing))
                     (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target)))
                 },
@@ -141,7 +142,8 @@ pub(super) async fn create(cx: &Context) -> Outcome {
     };
     let began = Instant::now();
     let created = cx.service.create_lock(cx.request(message)).await?;
-    Ok(written(about(cx, target), &format!("Locked {target} in {}.", took(began)), created.position.as_ref()))
+    let reply = written(about(cx, target), &format!("Locked {target} in {}.", took(began)), created.position.as_ref());
+    Ok(coverage::add_to(reply, coverage::read(cx, target, false).await))
 }
 
 pub(super) async fn delete(cx: &Context) -> Outcome {

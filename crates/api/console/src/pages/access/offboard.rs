@@ -5,7 +5,7 @@ use portcullis_service::{Code, Error, reason};
 use portcullis_wire::v1::{self, OffboardedKind};
 use tokio::time::Instant;
 
-use super::{about, confirmation, counted, listing, name_link, reason_field, record_link, took, written};
+use super::{about, confirmation, counted, coverage, listing, name_link, reason_field, record_link, took, written};
 use crate::pages::parameters::offset;
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page, Reply};
@@ -107,8 +107,9 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
     };
     let items = html! {
         p { (ui::id(subject)) " will be deactivated, and " (counted(plan.items.len(), "item")) @if plan.more { " or more" } " will end." }
-        @if plan.items.iter().all(|item| item.kind() == OffboardedKind::Tokens) {
+        @if ends_nothing(&plan) {
             (ui::notice(Tone::Warn, &html! { "It has no grants, relationships, requests or keys. Check its spelling." }))
+            (coverage::near_misses(cx, subject, true).await)
         }
         @if !plan.items.is_empty() { (ui::table("Items that end", &["Effect", "Item"], &rows)) }
         (ui::pager(cx, "skip", &next))
@@ -144,11 +145,13 @@ pub(super) async fn offboard(cx: &Context) -> Outcome {
             message,
         ));
     }
-    Ok(written(
-        about(cx, subject),
-        &format!("Offboarded {subject} in {}, and ended {ended}.", took(began)),
-        done.position.as_ref(),
-    ))
+    let message = format!("Offboarded {subject} in {}, and ended {ended}.", took(began));
+    let reply = written(about(cx, subject), &message, done.position.as_ref());
+    Ok(if ends_nothing(&done) { coverage::add_to(reply, coverage::read(cx, subject, true).await) } else { reply })
+}
+
+fn ends_nothing(offboarding: &v1::OffboardSubjectResponse) -> bool {
+    offboarding.items.iter().all(|item| item.kind() == OffboardedKind::Tokens)
 }
 
 /// Offboarding takes several commits, so an outage does not mean that nothing has changed.

@@ -48,6 +48,7 @@ pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Markup {
 pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Markup) -> Result<Markup, Error> {
     let request = &status.request;
     let risk = risk(cx, &request.beneficiary).await?;
+    let gained = gained(cx, request).await?;
     let present_end = my_access::present_end(cx, request).await;
     let is_pending = request.state() == State::Pending && !status.obstacle.is_some_and(Obstacle::is_final);
     let is_for_self =
@@ -85,11 +86,31 @@ pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Mar
                 span data-state { (state(status)) }
             }
             @if let Some(obstacle) = status.obstacle { (explain(cx, request, obstacle)) }
+            (gained)
             @if !request.reason.is_empty() { p.quote { (request.reason) } }
             (facts)
             (controls)
         }
     })
+}
+
+/// Points out the permissions that the requester did not ask for.
+async fn gained(cx: &Context, request: &AccessRequest) -> Result<Markup, Error> {
+    if request.state() != State::Pending {
+        return Ok(Markup::default());
+    }
+    let message = v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
+    let gained = match Box::pin(cx.service.get_gained_permissions(cx.request(message))).await {
+        // The user has just ceased to be its reviewer.
+        Err(error) if error.details().code == Code::NotFound => return Ok(Markup::default()),
+        found => found?,
+    };
+    let text = html! {
+        @if gained.history_missing { "The role has changed since this request was made, and may have gained any of these: " }
+        @else { "The role has gained these permissions since this request was made: " }
+        (ui::ids(&gained.permissions))
+    };
+    Ok(html! { @if !gained.permissions.is_empty() { (ui::notice(Tone::Warn, &text)) } })
 }
 
 fn explain(cx: &Context, request: &AccessRequest, obstacle: Obstacle) -> Markup {
