@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use portcullis_model::{CaveatName, PermissionName, TypeName, limit};
 
+use crate::memo::Extent;
+
 /// The number of visits between deadline checks.
 const VISITS_PER_POLL: u64 = 256;
 /// The maximum nesting of expressions on one path, which bounds stack usage.
@@ -69,6 +71,13 @@ pub enum Error {
     DeadlineExceeded,
 }
 
+impl Error {
+    /// Returns whether the data on the way to one answer causes the error, so that other answers are not affected.
+    pub(crate) fn is_local(&self) -> bool {
+        !matches!(self, Self::PermissionUnknown { .. } | Self::DeadlineExceeded)
+    }
+}
+
 /// Runs one of several alternatives, and returns whether it is usable.
 pub(crate) type Trial<'t> = dyn FnMut(usize, &mut Meter<'_>) -> Result<bool, Error> + 't;
 
@@ -82,7 +91,7 @@ pub(crate) struct Meter<'a> {
     /// The visits of attempts, which are not part of `visited`.
     attempted: u64,
     /// The number of expressions on the current path.
-    frames: u32,
+    pub(crate) frames: u32,
     /// The number of expressions entered. A schema can make it exponential without any tuple being visited.
     expressions: u64,
 }
@@ -225,6 +234,11 @@ impl<'a> Meter<'a> {
     #[inline]
     pub(crate) fn leave(&mut self) {
         self.frames -= 1;
+    }
+
+    /// Returns whether an evaluation may descend this far.
+    pub(crate) fn allows(&self, extent: Extent) -> bool {
+        extent.hops <= self.depth_max && extent.frames <= FRAMES_MAX
     }
 
     /// Checks the length of a chain.

@@ -3,6 +3,7 @@
 //! Every node gives the same explanation for the same data. Rows have no inherent order, so they are sorted by name
 //! here, which a check does not need to do.
 
+use std::collections::BTreeSet;
 use std::iter;
 
 use portcullis_model::{Permission, Subject};
@@ -19,9 +20,9 @@ use crate::path::{Path, allow_steps, describe, membership_steps, path_over};
 use crate::reasons::Reasons;
 use crate::scratch::Scratch;
 use crate::snapshot::{GrantRow, LockRow, Snapshot};
-use crate::statement::{ExplainedStep, Flaw, Statement, Truth};
+use crate::statement::{ExplainedStep, Flaw, Statement, Truth, contributing};
 use crate::subject::wildcard_of;
-use crate::value::Value;
+use crate::value::{self, Value};
 use crate::walk::Reached;
 
 /// The maximum number of steps in an explanation: enough for three chains at the default depth limit.
@@ -52,15 +53,32 @@ pub fn explain<'a, S: Snapshot>(
     budget: &Budget<'_>,
 ) -> Result<Explanation, Error> {
     let eval_context = eval_context.into();
-    match explain_every_path(snapshot, query, eval_context, budget) {
+    match explain_every_path(snapshot, query, eval_context, budget, false) {
         // The check may not need the path that failed.
         Err(error @ (Error::DepthExceeded { .. } | Error::NestingExceeded { .. } | Error::ExclusionCycle)) => {
-            let outcome = crate::check(snapshot, query, eval_context, budget)?;
-            let steps = vec![Statement::Omitted(error.to_string()).at(0)];
-            Ok(Explanation { outcome, path: None, steps, truncated: true })
+            Ok(unexplained(crate::check(snapshot, query, eval_context, budget)?, &error))
         }
         explained => explained,
     }
+}
+
+/// Like [`explain`], for reports: the steps name every grant that gives the permission, however many there are, and it fails only
+/// if the check does.
+pub fn explain_all<'a, S: Snapshot>(
+    snapshot: &'a S,
+    query: Query<'a>,
+    eval_context: impl Into<EvaluationContext<'a>>,
+    budget: &Budget<'_>,
+) -> Result<Explanation, Error> {
+    let eval_context = eval_context.into();
+    match explain_every_path(snapshot, query, eval_context, budget, true) {
+        Err(error) if error.is_local() => Ok(unexplained(crate::check(snapshot, query, eval_context, budget)?, &error)),
+        explained => explained,
+    }
+}
+
+fn unexplained(outcome: Outcome, error: &Error) -> Explanation {
+    Explanation { outcome, path: None, steps: vec![Statement::Omitted(error.to_string()).at(0)], truncated: true }
 }
 
 fn explain_every_path<'a, S: Snapshot>(
@@ -68,6 +86,7 @@ fn explain_every_path<'a, S: Snapshot>(
     query: Query<'a>,
     eval_context: EvaluationContext<'a>,
     budget: &Budget<'_>,
+    names_every_grant: bool,
 ) -> Result<Explanation, Error> {
     let mut scratch = Scratch::default();
     let mut joined = Evaluator::new(snapshot, query.subject, query.resource, eval_context, budget);
@@ -126,7 +145,42 @@ fn explain_every_path<'a, S: Snapshot>(
     let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()).or(outcome.grant), ..outcome };
     truncated |= steps.len() > STEPS_MAX;
     steps.truncate(STEPS_MAX);
+    if names_every_grant && !value.is_no() {
+        truncated |= add_other_grants(snapshot, query, &joined, &scratch, &rows, &mut steps);
+    }
     Ok(Explanation { outcome, path, steps, truncated })
+}
+
+/// Adds the paths through the grants that give the permission and are not among the steps. Beyond the limit on steps it adds only
+/// the grants themselves, and returns true.
+fn add_other_grants<S: Snapshot>(
+    snapshot: &S,
+    query: Query<'_>,
+    joined: &Evaluator<'_, '_, S>,
+    scratch: &Scratch,
+    rows: &[EvaluatedGrant],
+    steps: &mut Vec<ExplainedStep>,
+) -> bool {
+    let named: BTreeSet<_> = contributing(steps).filter_map(Statement::grant).cloned().collect();
+    let permission = Permission { object_type: query.resource.object_type.clone(), name: query.permission.clone() };
+    let mut truncated = false;
+    for evaluated in rows {
+        let value = evaluated.value();
+        let grant = describe(snapshot, &evaluated.row);
+        if value.lower == value::Truth::No || named.contains(&grant.id) {
+            continue;
+        }
+        if value.is_yes() && steps.len() < STEPS_MAX {
+            let subjects = joined.path_to(scratch, evaluated.row.subject);
+            let path = path_over(snapshot, &permission, &subjects, &scratch.scopes, &evaluated.row);
+            steps.extend(flat(allow_steps(&path, grant)));
+        } else {
+            truncated |= value.is_yes();
+            let flaw = (!value.is_yes()).then(|| Flaw::Uncertain(Truth::of(&value)));
+            steps.push(Statement::Grant { grant, flaw }.at(0));
+        }
+    }
+    truncated
 }
 
 fn flat(statements: impl IntoIterator<Item = Statement>) -> Vec<ExplainedStep> {

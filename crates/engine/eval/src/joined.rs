@@ -4,6 +4,7 @@
 //! ancestors. A lock on either overrides all access.
 
 mod locked;
+mod membership;
 
 use portcullis_model::{Object, PermissionName, Subject, TypeName};
 
@@ -22,7 +23,8 @@ use crate::subject::CheckedSubject;
 use crate::value::Value;
 use crate::walk::{Reached, Targets};
 
-pub use locked::{locked, subject_locked};
+pub use locked::{grant_locked, locked, subject_locked};
+pub use membership::{groups_in_use, is_member};
 
 /// The evaluator for one subject and one resource in one snapshot.
 pub(crate) struct Evaluator<'a, 'b, S> {
@@ -168,6 +170,11 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             Side::Plain(meter) => meter.reset(),
             Side::BySchema(members) => members.meter.reset(),
         }
+    }
+
+    /// Returns whether a result so far may be one that a check does not reach, because a check begins with an empty cache.
+    pub(crate) fn has_passed_limits(&self) -> bool {
+        matches!(&self.side, Side::BySchema(members) if members.has_passed_limits())
     }
 
     /// Returns whether the subject has `permission` on the resource.

@@ -59,14 +59,14 @@ pub use check::{Query, check, check_by_name, check_with};
 pub use conditions::EvaluationContext;
 pub use covers::{covers, covers_by};
 pub use expand::{Expanded, Parts, expand};
-pub use explain::{Explanation, explain};
-pub use joined::{locked, subject_locked};
+pub use explain::{Explanation, explain, explain_all};
+pub use joined::{grant_locked, groups_in_use, is_member, locked, subject_locked};
 pub use key::{RelationKey, TypeKey};
 pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
     DependencySet, Hint, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict,
-    check_anyone, check_resources, check_subjects, missing_on_the_way, resource_candidates, subject_candidates,
-    wildcard_exceptions,
+    check_anyone, check_resources, check_subjects, member_candidates, missing_on_the_way, resource_candidates,
+    subject_candidates, wildcard_exceptions,
 };
 pub use model_filter::{Allowed, ModelFilter, SubjectShape};
 pub use outcome::Outcome;
@@ -78,7 +78,7 @@ pub use snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
     Snapshot, UNKNOWN,
 };
-pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
+pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing};
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ use crate::subject::CheckedSubject;
 use crate::value::Value;
 
 pub use dependency_set::DependencySet;
-pub use descent::{missing_on_the_way, subject_candidates, wildcard_exceptions};
+pub use descent::{member_candidates, missing_on_the_way, subject_candidates, wildcard_exceptions};
 pub use id_list::IdList;
 
 /// On which resources of a type does `subject` have `permission`?
@@ -152,7 +152,7 @@ pub fn resource_candidates<S: Snapshot>(
 }
 
 /// Checks each candidate in turn, each with the full budget of a check. Cached results for the subject are shared
-/// between them. `hints` are empty, or those of [`ResourceCandidates`] for the same query and data.
+/// between them, but never take one deeper than its check goes. `hints` are empty, or those of [`ResourceCandidates`] for the same query and data.
 pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
@@ -195,8 +195,16 @@ fn check_each_resource<S: Snapshot>(
     let item = joined.item(query.permission);
     let mut verdicts = Vec::with_capacity(resources.len());
     for (index, resource) in resources.iter().enumerate() {
-        joined.switch_resource(resource, hints.get(index).copied().unwrap_or(Hint::NONE));
+        let hint = hints.get(index).copied().unwrap_or(Hint::NONE);
+        joined.switch_resource(resource, hint);
         let mut value = joined.value_of(&mut scratch, item, query.permission)?;
+        if joined.has_passed_limits() {
+            // Only a check decides what happens at a limit.
+            joined = Evaluator::new(snapshot, subject, resource, eval_context, budget);
+            joined.begin_list(1);
+            joined.switch_resource(resource, hint);
+            value = joined.value_of(&mut scratch, item, query.permission)?;
+        }
         if let Some(scope) = query.within.filter(|_| !value.is_no()) {
             value = value.and(joined.is_within(&mut scratch, scope, budget)?);
         }

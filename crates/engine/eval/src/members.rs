@@ -20,7 +20,7 @@ use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
 use crate::conditions::{Conditions, EdgeValidity};
 use crate::key::RelationKey;
-use crate::memo::Memo;
+use crate::memo::{Extent, Memo};
 use crate::program::{Arrow, Expr, ItemKey, Kind, Leads, Program};
 use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, Snapshot};
 use crate::subject::CheckedSubject;
@@ -47,6 +47,8 @@ pub(crate) struct Members<'a, 'b, S> {
     excluded_at: usize,
     /// The number of hops from object to object on the current path.
     depth: u32,
+    /// How far the current subproblem has descended, or would have without cached results.
+    extent: Extent,
 }
 
 /// Whether `Memory::reached` contains the subject's groups.
@@ -95,12 +97,18 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             depends_on: usize::MAX,
             excluded_at: 0,
             depth: 0,
+            extent: Extent::default(),
         }
     }
 
     /// Makes room to cache the results of `count` resources.
     pub(crate) fn reserve(&mut self, count: usize) {
         self.memory.known.reserve(count);
+    }
+
+    /// Returns whether an evaluation so far would have descended beyond a limit without cached results.
+    pub(crate) fn has_passed_limits(&self) -> bool {
+        !self.meter.allows(self.extent)
     }
 
     /// Switches to another subject, or to the same subject under another key.
@@ -141,7 +149,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             Kind::Group | Kind::Relation(Leads::ToUsersets) | Kind::Permission(_) => {}
         }
         let question = (object, key);
-        if let Some(value) = self.memory.known.get(question) {
+        let start = Extent { hops: self.depth, frames: self.meter.frames };
+        if let Some((value, height)) = self.memory.known.get(question) {
+            self.extent = self.extent.max(start.plus(*height));
             return Ok(value.clone());
         }
         if let Some(index) = self.memory.path.iter().position(|checked| *checked == question) {
@@ -154,6 +164,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         let index = self.memory.path.len();
         let others = std::mem::replace(&mut self.depends_on, usize::MAX);
+        let outer = std::mem::replace(&mut self.extent, start);
         self.memory.path.push(question);
         let value = match &item.kind {
             Kind::Permission(expr)
@@ -168,12 +179,13 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         self.memory.path.pop();
         if self.depends_on >= index {
             if !item.wavers {
-                self.memory.known.add(question, value.clone());
+                self.memory.known.add(question, value.clone(), self.extent.minus(start));
             }
             self.depends_on = others;
         } else {
             self.depends_on = self.depends_on.min(others);
         }
+        self.extent = self.extent.max(outer);
         Ok(value)
     }
 
@@ -260,6 +272,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     fn expr(&mut self, object: ObjectKey, expr: &Expr) -> Result<Value, Error> {
+        self.extent.frames = self.extent.frames.max(self.meter.frames + 1);
         self.meter.enter()?;
         let value = self.expr_within(object, expr)?;
         self.meter.leave();
@@ -373,6 +386,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
 
     fn deeper(&mut self, ask: impl FnOnce(&mut Self) -> Result<Value, Error>) -> Result<Value, Error> {
         self.depth += 1;
+        self.extent.hops = self.extent.hops.max(self.depth);
         self.meter.descend(self.depth)?;
         let value = ask(self)?;
         self.depth -= 1;

@@ -14,18 +14,42 @@ type Subproblem = (ObjectKey, ItemKey);
 /// Up to this many entries, a linear scan is faster than a map.
 const SCAN_MAX: usize = 32;
 
-/// Results by subproblem.
+/// How far an evaluation has descended, in the units of the two limits on that.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub(crate) hops: u32,
+    pub(crate) frames: u32,
+}
+
+/// Results by subproblem, each with how far its evaluation descended below the subproblem.
 #[derive(Debug, Default)]
 pub(crate) struct Memo {
     questions: Vec<Subproblem>,
-    answers: Vec<Value>,
+    answers: Vec<(Value, Extent)>,
     /// An index into `questions`, built once there are too many to scan.
     indexes: HashMap<Subproblem, usize, FixedState>,
 }
 
+impl Extent {
+    #[inline]
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self { hops: self.hops.max(other.hops), frames: self.frames.max(other.frames) }
+    }
+
+    #[inline]
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self { hops: self.hops.saturating_add(other.hops), frames: self.frames.saturating_add(other.frames) }
+    }
+
+    #[inline]
+    pub(crate) fn minus(self, other: Self) -> Self {
+        Self { hops: self.hops - other.hops, frames: self.frames - other.frames }
+    }
+}
+
 impl Memo {
     #[inline]
-    pub(crate) fn get(&self, question: Subproblem) -> Option<&Value> {
+    pub(crate) fn get(&self, question: Subproblem) -> Option<&(Value, Extent)> {
         let index = if self.questions.len() <= SCAN_MAX {
             self.questions.iter().position(|known| *known == question)
         } else {
@@ -35,9 +59,9 @@ impl Memo {
     }
 
     /// Adds the result of a subproblem that is not cached yet.
-    pub(crate) fn add(&mut self, question: Subproblem, answer: Value) {
+    pub(crate) fn add(&mut self, question: Subproblem, answer: Value, height: Extent) {
         self.questions.push(question);
-        self.answers.push(answer);
+        self.answers.push((answer, height));
         match self.questions.len() {
             few if few <= SCAN_MAX => {}
             few if few == SCAN_MAX + 1 => self.indexes.extend(self.questions.iter().copied().zip(0..)),
@@ -73,8 +97,10 @@ mod tests {
         for round in 0..2 {
             for n in 0..200 {
                 assert_eq!(known.get(question(n)), None, "{round}");
-                known.add(question(n), if n % 2 == 0 { Value::YES } else { Value::NO });
-                assert!((0..=n).all(|n| known.get(question(n)).is_some_and(|value| value.is_yes() == (n % 2 == 0))));
+                known.add(question(n), if n % 2 == 0 { Value::YES } else { Value::NO }, Extent::default());
+                assert!(
+                    (0..=n).all(|n| known.get(question(n)).is_some_and(|(value, _)| value.is_yes() == (n % 2 == 0)))
+                );
             }
             known.clear();
         }

@@ -61,6 +61,9 @@ pub fn permissions<'a, S: Snapshot>(
     names.extend(snapshot.program().into_iter().flat_map(|it| it.schema().reported_names(object_type)));
     for name in names {
         let mut value = joined.by_schema(&name)?;
+        if joined.has_passed_limits() {
+            value = Evaluator::new(snapshot, subject, resource, eval_context, budget).by_schema(&name)?;
+        }
         if joined.names_granted(&name) {
             // Even a role with every permission of the type gives this one only on the terms of the schema.
             all = all.and(value.clone());

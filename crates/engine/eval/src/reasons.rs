@@ -17,8 +17,8 @@ use crate::order::Order;
 use crate::path::{allow_steps, describe, membership_steps, path_over};
 use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot, UNKNOWN};
-use crate::statement::{ExplainedStep, Statement, Truth};
-use crate::value::Value;
+use crate::statement::{ExplainedStep, Flaw, Statement, Truth};
+use crate::value::{self, Value};
 use crate::walk::{Reached, Targets};
 
 /// An explanation being built.
@@ -130,9 +130,15 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let start = Some(NodeKey::object(object));
         let targets = Targets::GrantsOf(*checked);
         scopes.ancestors(snapshot, Order::ByName, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
-        for (row, _) in rows {
+        for (row, by_grant) in rows {
             if self.is_full() {
                 break;
+            }
+            if by_grant.lower == value::Truth::No {
+                let has_ended = !self.members.conditions.is_before(row.end).lower;
+                let flaw = if has_ended { Flaw::MayHaveEnded } else { Flaw::Uncertain(Truth::Pending) };
+                self.say(depth + 1, Statement::Grant { grant: describe(snapshot, &row), flaw: Some(flaw) });
+                continue;
             }
             let groups = self.members.path_to(row.subject);
             // Only plain groups have a chain. Any other userset is explained like a permission.

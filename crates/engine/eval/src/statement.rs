@@ -128,7 +128,34 @@ pub enum Flaw {
     Uncertain(Truth),
 }
 
+/// Returns the statements of an explanation without those about exclusions, and about branches and grants that give nothing.
+pub fn contributing(steps: &[ExplainedStep]) -> impl Iterator<Item = &Statement> {
+    let mut skipped_depth = usize::MAX;
+    steps.iter().filter_map(move |ExplainedStep { depth, statement }| {
+        if *depth > skipped_depth {
+            return None;
+        }
+        let gives_nothing = matches!(
+            statement,
+            Statement::Excluding
+                | Statement::Member { truth: Truth::Fails | Truth::Pending, .. }
+                | Statement::Granted(Truth::Fails | Truth::Pending)
+                | Statement::Grant {
+                    flaw: Some(Flaw::Lacks(_) | Flaw::MayHaveEnded | Flaw::Uncertain(Truth::Pending)),
+                    ..
+                }
+        );
+        skipped_depth = if gives_nothing { *depth } else { usize::MAX };
+        (!gives_nothing).then_some(statement)
+    })
+}
+
 impl Statement {
+    /// Returns the grant that the statement is about, if any.
+    pub fn grant(&self) -> Option<&GrantId> {
+        if let Self::Grant { grant, .. } = self { Some(&grant.id) } else { None }
+    }
+
     pub(crate) fn at(self, depth: usize) -> ExplainedStep {
         ExplainedStep { depth, statement: self }
     }

@@ -13,6 +13,7 @@ use crate::conditions::EvaluationContext;
 use crate::key::RelationKey;
 use crate::members::Members;
 use crate::order::Order;
+use crate::program::{Kind, Leads};
 use crate::scratch::Scratch;
 use crate::snapshot::{LockRow, NodeKey, Snapshot};
 use crate::value::Value;
@@ -30,6 +31,44 @@ pub fn locked<'a, S: Snapshot>(
     }
     let mut joined = Evaluator::new(snapshot, subject, resource, eval_context.into(), budget);
     Ok(joined.locked(&mut Scratch::default())?.bounds())
+}
+
+/// Returns whether locks deny everybody the access that a grant gives. Unlike [`locked`], it is about the members of a userset or
+/// a wildcard, not about the set as the subject of a check.
+pub fn grant_locked<S: Snapshot>(
+    snapshot: &S,
+    (holder, scope): (&Subject, &Object),
+    clock: portcullis_model::Clock,
+    budget: &Budget<'_>,
+) -> Result<Bounds, Error> {
+    if matches!(holder, Subject::Object(_)) {
+        return locked(snapshot, (holder, scope), Some(clock), budget);
+    }
+    let mut joined = Evaluator::new(snapshot, holder, scope, Some(clock).into(), budget);
+    let mut scratch = Scratch::default();
+    let own = joined.checked.subject;
+    let mut locked = Value::NO;
+    joined.subject_locks(&mut scratch, Order::AsStored, |row, covers| {
+        let covers_all = match row.target {
+            // A lock on a group as an object does not cover its members.
+            NodeKey { relation: RelationKey::NONE, .. } => Bounds::NO,
+            target if Some(target) != own && may_exclude(snapshot, target) => Bounds::MAYBE,
+            _ => Bounds::YES,
+        };
+        locked = std::mem::take(&mut locked).or(covers.and(covers_all.into()));
+        locked.is_yes()
+    })?;
+    if !locked.is_yes() {
+        locked = locked.or(joined.resource_locked(&mut scratch)?);
+    }
+    Ok(locked.bounds())
+}
+
+/// Returns whether a userset that contains a set may still lack some of its members.
+fn may_exclude<S: Snapshot>(snapshot: &S, userset: NodeKey) -> bool {
+    let Some(program) = snapshot.program().filter(|program| program.has_exclusions()) else { return false };
+    let item = program.item_of(snapshot.type_of(userset.object), userset.relation);
+    item.is_some_and(|item| matches!(program.item(item).kind, Kind::Permission(_) | Kind::Relation(Leads::ToUsersets)))
 }
 
 /// Returns whether a lock or a deactivation covers an object as a subject, whatever the resource.

@@ -5,10 +5,10 @@ mod undecided;
 use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::FixedState;
-use portcullis_model::{ObjectKey as ObjectId, Permission};
+use portcullis_model::{ObjectKey as ObjectId, Permission, Subject};
 
 use super::{IdList, SubjectCandidates, SubjectQuery, scored_subjects};
-use crate::budget::{Budget, Error, Meter};
+use crate::budget::{ATTEMPT_MIN, Budget, Error, GROWTH, Meter};
 use crate::conditions::EvaluationContext;
 use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
@@ -69,6 +69,44 @@ pub fn wildcard_exceptions<S: Snapshot>(
     Ok(excluded.with_locked(scored_subjects(snapshot, query, eval_context, budget)?, meter)?.to_vec())
 }
 
+/// Calls `visit` once with each object or wildcard that may be in `set`, in arbitrary order, until it returns true. The search has
+/// growing limits, so that the first members of a large group are cheap.
+pub fn member_candidates<S: Snapshot>(
+    snapshot: &S,
+    set: &Subject,
+    budget: &Budget<'_>,
+    visit: &mut dyn FnMut(Subject) -> bool,
+) -> Result<(), Error> {
+    let Subject::Userset { object, relation } = set else {
+        visit(set.clone());
+        return Ok(());
+    };
+    let (Some(start), Ok(permission)) = (snapshot.subject(set), relation.as_str().parse()) else { return Ok(()) };
+    let subject_type = &object.object_type;
+    let query = SubjectQuery { permission: &permission, resource: object, subject_type, subject_relation: None };
+    let mut seen = HashSet::<NodeKey, FixedState>::default();
+    let mut visited = ATTEMPT_MIN.min(budget.visited);
+    loop {
+        let mut descent = Descent { takes_every_type: true, ..Descent::new(snapshot, query, Follow::Everything) };
+        descent.arrive(start);
+        let ended = descent.all(&mut Choices::default(), &mut Meter::new(&Budget { visited, ..*budget }));
+        for node in descent.with_sought_relation().filter(|node| seen.insert(**node)) {
+            if (budget.is_late)() {
+                return Err(Error::DeadlineExceeded);
+            }
+            if snapshot.name(*node).parse().is_ok_and(&mut *visit) {
+                return Ok(());
+            }
+        }
+        match ended {
+            Err(Error::VisitedExceeded { .. }) if visited < budget.visited => {
+                visited = visited.saturating_mul(GROWTH).min(budget.visited);
+            }
+            ended => return ended,
+        }
+    }
+}
+
 /// Which parts of the schema a descent follows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Follow {
@@ -91,6 +129,8 @@ struct Descent<'a, S> {
     snapshot: &'a S,
     query: SubjectQuery<'a>,
     follow: Follow,
+    /// Whether subjects of other types than that of the query are sought too.
+    takes_every_type: bool,
     /// Subjects, and usersets that lead to them.
     reached: HashSet<NodeKey, FixedState>,
     waiting: Vec<NodeKey>,
@@ -109,6 +149,7 @@ impl<'a, S: Snapshot> Descent<'a, S> {
             snapshot,
             query,
             follow,
+            takes_every_type: false,
             reached,
             waiting: Vec::new(),
             excluded: Vec::new(),
@@ -178,7 +219,8 @@ impl<'a, S: Snapshot> Descent<'a, S> {
     fn needs_objects(&self, relation: Option<(&Program, ItemKey)>) -> bool {
         self.follow != Follow::Exclusions
             && self.query.subject_relation.is_none()
-            && relation.is_none_or(|(program, item)| program.allows_objects(item, self.query.subject_type))
+            && (self.takes_every_type
+                || relation.is_none_or(|(program, item)| program.allows_objects(item, self.query.subject_type)))
     }
 
     fn edges(&mut self, edges: &mut dyn Iterator<Item = Edge>, meter: &mut Meter<'_>) -> Result<(), Error> {

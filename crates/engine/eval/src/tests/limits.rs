@@ -5,7 +5,7 @@ use portcullis_schema::compile;
 
 use super::fixtures::{CLOCK, in_time, load};
 use crate::memory::{Fact, Memory};
-use crate::{Bounds, Budget, Error, Query, check, expand, explain, trace};
+use crate::{Bounds, Budget, Error, Query, ResourceQuery, Verdict, check, check_resources, expand, explain, trace};
 
 /// Returns a tenant whose documents have these permissions, and in which `user:u` is a viewer of `document:d`.
 fn tenant(permissions: &str, rows: &[&str]) -> Memory {
@@ -86,4 +86,33 @@ fn work_that_visits_no_tuple_is_limited() {
     let run = |query: Query<'_>| expand(&memory, query.resource, query.permission, &Budget::new(&in_time)).map(drop);
     assert_eq!(ask("p10", run), Ok(()));
     assert_eq!(ask("p18", run), Err(Error::VisitedExceeded { max: 250_000 }));
+}
+
+/// In order of ID, each candidate finds the result of its parent in the cache.
+#[test]
+fn a_lookup_goes_no_deeper_than_a_check() {
+    let mut rows: Vec<String> = (0..60).map(|n| format!("document:d{:02}#parent@document:d{n:02}", n + 1)).collect();
+    rows.push("document:d00#viewer@user:u".to_owned());
+    let rows: Vec<&str> = rows.iter().map(String::as_str).collect();
+    let (subject, permission, object_type) =
+        ("user:u".parse().unwrap(), "view".parse().unwrap(), "document".parse().unwrap());
+    let query = ResourceQuery { subject: &subject, permission: &permission, object_type: &object_type, within: None };
+    let (now, budget) = (Some(CLOCK).into(), Budget::new(&in_time));
+    // The first reaches the limit on depth, and the second that on nesting.
+    for nesting in [0, 20] {
+        let memory = tenant(&format!("permission view = viewer + parent->view{}", " - nil".repeat(nesting)), &rows);
+        let mut ids = Vec::new();
+        let mut allowed = 0;
+        for n in 0..=60 {
+            let resource: Object = format!("document:d{n:02}").parse().unwrap();
+            let checked =
+                check(&memory, Query { subject: &subject, permission: &permission, resource: &resource }, now, &budget);
+            ids.push(resource.key);
+            let listed = check_resources(&memory, query, &ids, &[], now, &budget);
+            let is_listed = listed.is_ok_and(|verdicts| verdicts.last() == Some(&Verdict::Yes));
+            assert_eq!(is_listed, checked.is_ok_and(|outcome| outcome.bounds == Bounds::YES), "{n} {nesting}");
+            allowed += usize::from(is_listed);
+        }
+        assert!((20..60).contains(&allowed), "{allowed}");
+    }
 }

@@ -1,0 +1,63 @@
+//! Membership in a userset, by the rules for the subject of a grant and the target of a lock. Locks do not change it.
+
+use portcullis_model::{Clock, Object, Subject};
+
+use super::{Evaluator, Side};
+use crate::budget::{Budget, Error, Meter};
+use crate::climb::{Choices, Climb, Goal};
+use crate::order::Order;
+use crate::snapshot::{NodeKey, Snapshot};
+use crate::subject::CheckedSubject;
+use crate::value::{Truth, Value};
+use crate::walk::{Reached, Targets};
+
+/// Returns whether `who` is `set` or one of its members, at least under a condition. A membership that may have expired does not
+/// count.
+pub fn is_member<S: Snapshot>(
+    snapshot: &S,
+    who: &Subject,
+    set: &Subject,
+    clock: Clock,
+    budget: &Budget<'_>,
+) -> Result<bool, Error> {
+    let (Subject::Userset { object, .. }, Some(node)) = (set, snapshot.subject(set)) else { return Ok(who == set) };
+    Ok(Evaluator::new(snapshot, who, object, Some(clock).into(), budget).is_in(node)?.lower != Truth::No)
+}
+
+/// Returns the usersets with a grant that certainly contain `who`, and those with a lock that may, in arbitrary order.
+pub fn groups_in_use<S: Snapshot>(
+    snapshot: &S,
+    who: &Object,
+    clock: Clock,
+    budget: &Budget<'_>,
+) -> Result<Vec<Subject>, Error> {
+    let subject = Subject::Object(who.clone());
+    let checked = CheckedSubject::new(snapshot, &subject);
+    let granted = Climb::new(snapshot, checked, &mut Choices::default()).to(Goal::Grantees, &mut Meter::new(budget))?;
+    let granted = granted.into_iter().filter(|node| snapshot.grants_of_count(*node) > 0).map(|node| (node, Truth::Yes));
+    let locked = snapshot.locks(NodeKey::USERSETS).map(|row| (row.target, Truth::Conditional));
+    let mut groups = Vec::new();
+    for (node, least) in granted.chain(locked) {
+        match Evaluator::new(snapshot, &subject, who, Some(clock).into(), budget).is_in(node) {
+            Ok(value) if value.lower >= least => groups.extend(snapshot.name(node).parse::<Subject>()),
+            Err(error) if !error.is_local() => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(groups)
+}
+
+impl<S: Snapshot> Evaluator<'_, '_, S> {
+    fn is_in(&mut self, set: NodeKey) -> Result<Value, Error> {
+        match &mut self.side {
+            Side::BySchema(members) => Ok(members.is_in(set)?.without_cycles()),
+            Side::Plain(meter) => {
+                let mut groups = Reached::default();
+                if !groups.groups(self.snapshot, Order::AsStored, self.checked, meter)? {
+                    groups.finish_groups(self.snapshot, Order::AsStored, self.checked, Targets::One(set), meter)?;
+                }
+                Ok(groups.value(set))
+            }
+        }
+    }
+}
