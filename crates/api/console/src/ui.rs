@@ -11,7 +11,8 @@ use portcullis_service::Error;
 use crate::{Context, wording};
 pub(crate) use form::{confirm, field, form, hidden, search, submit, time_label, zone};
 pub(crate) use value::{
-    actor, countdown, duration, grant_end, grant_state, id, ids, in_force, time, time_text, with_times,
+    actor, countdown, duration, grant_end, grant_state, grant_state_text, id, ids, in_force, time, time_text,
+    with_times,
 };
 
 /// The number of rows on a page of a list.

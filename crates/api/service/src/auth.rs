@@ -27,7 +27,7 @@ use portcullis_identity::certificate::{Names, Rules};
 use portcullis_identity::jwt::{CACHED_TOKENS, FetchError, Issuers, JwksRefresher, SignInClient, Verifier};
 use portcullis_identity::limiter::{FailureLimits, Limiter};
 use portcullis_identity::{Identity, Method};
-use portcullis_model::{Clock, Object, Subject, TenantId, Verified};
+use portcullis_model::{Clock, Object, Subject, TenantId, TypeName, Verified};
 use portcullis_node::{Admission, Credential, IssuerAlarms, Node, Right, RightsError, TypeErased};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
@@ -123,6 +123,13 @@ impl Callers {
 
     pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
         self.current().map(|authentication| authentication.authorities.clone()).unwrap_or_default()
+    }
+
+    /// Returns, for each issuer whose tokens have groups, the type of their subjects and that of their groups.
+    pub(crate) fn group_types(&self) -> Vec<(TypeName, TypeName)> {
+        let Some(authentication) = self.current() else { return Vec::new() };
+        let types = authentication.tokens.trusted().iter().filter_map(|trusted| trusted.issuer.group_types());
+        types.map(|(subject, group)| (subject.clone(), group.clone())).collect()
     }
 
     /// Makes the node report the alarms about issuers' keys.

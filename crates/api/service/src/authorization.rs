@@ -41,7 +41,7 @@ impl Service {
     ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
         let call = Call::streamed(self, request).await?;
         let caller = call.context();
-        let found = lookback::past_subjects(call).await?;
+        let found = lookback::past_subjects(self, call).await?;
         Ok(caller.while_admitted(found))
     }
 

@@ -1,6 +1,7 @@
 //! `portcullis.v1.Entitlements`.
 
 mod edit;
+pub(crate) mod reviewers;
 mod sizes;
 mod warnings;
 

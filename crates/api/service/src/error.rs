@@ -298,6 +298,7 @@ pub(crate) fn view(error: &ViewError) -> Error {
         ViewError::TimeNotSettled { .. } => reason::TIME_NOT_SETTLED.error(message),
         ViewError::PastTooLarge(_) => reason::PAST_TOO_LARGE.error(message),
         ViewError::PartlyErased(_) => reason::ERASURE_INCOMPLETE.error(message),
+        ViewError::TenantDeleted(_) => reason::TENANT_NOT_FOUND.error(message),
         ViewError::Late => reason::DEADLINE_EXCEEDED.error(message),
         ViewError::Failed => reason::NODE_FAILED.error(message),
         ViewError::Stopping => reason::NODE_STOPPING.error(message),

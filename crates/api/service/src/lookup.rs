@@ -41,6 +41,14 @@ pub(crate) enum LastToken {
     Kept,
 }
 
+/// What the results of a lookup are for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    Decision,
+    /// A candidate whose check fails is marked, instead of ending the lookup.
+    Report,
+}
+
 impl Service {
     pub async fn list_resources(
         &self,
@@ -70,6 +78,15 @@ pub(crate) async fn resources(
     call: Call<v1::ListResourcesRequest>,
     last_token: LastToken,
 ) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
+    resources_for(Use::Decision, service, call, last_token).await
+}
+
+pub(crate) async fn resources_for(
+    purpose: Use,
+    service: &Service,
+    call: Call<v1::ListResourcesRequest>,
+    last_token: LastToken,
+) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant)?;
     let object_type: TypeName = wire::field("resource_type", &message.resource_type)?;
@@ -82,7 +99,7 @@ pub(crate) async fn resources(
         contextual: contextual::parse(&message.relationships)?,
     };
     let consistency = message.consistency.as_ref();
-    let active = ActiveLookup::begin(
+    let mut active = ActiveLookup::begin(
         &call,
         service.cursor_key(),
         tenant,
@@ -94,6 +111,9 @@ pub(crate) async fn resources(
     .await?;
     if message.strict {
         active.require_known_types()?;
+    }
+    if purpose == Use::Report {
+        active.lookup.mark_failures();
     }
     let prefix = format!("{object_type}:");
     let resource = move |found: &Found, id: &str| {

@@ -6,6 +6,7 @@
 pub(crate) mod access;
 mod orphans;
 mod snapshot;
+pub(crate) mod token_groups;
 mod unused;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -13,7 +14,8 @@ use portcullis_model::TenantId;
 use portcullis_wire::v1::report_access_request::About;
 use portcullis_wire::{self as wire, v1};
 
-use crate::{CallContext, Error, Guarded, Request, Service, Stream, error, size};
+use crate::call::freshness;
+use crate::{CallContext, Error, Freshness, Guarded, Request, Service, Stream, error, size};
 use snapshot::TenantSnapshot;
 
 impl Service {
@@ -62,10 +64,12 @@ impl Service {
         request: Request<v1::ReportOrphansRequest>,
     ) -> Result<Stream<v1::ReportFindingsResponse>, Error> {
         let v1::ReportOrphansRequest { consistency, .. } = request.message.clone();
+        let is_past = freshness(consistency.as_ref())
+            .is_ok_and(|it| matches!(it, Freshness::Exactly(_) | Freshness::ExactlyAt(_)));
         let then = TenantSnapshot::pin(self, request, consistency).await?;
         let caller = then.call.context();
-        Ok(in_parts(&caller, async move { orphans::find(&then).await }, |findings| v1::ReportFindingsResponse {
-            findings,
+        Ok(in_parts(&caller, async move { orphans::find(&then, is_past).await }, |findings| {
+            v1::ReportFindingsResponse { findings }
         }))
     }
 

@@ -1,15 +1,17 @@
 //! What there is to know about one subject: its name, its groups and its access.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use portcullis_model::{GrantFilter, Object, Permission, Subject, TenantId, escape_id, limit};
-use portcullis_node::{FoundNames, HeldAccess};
+use portcullis_node::{FoundNames, HeldAccess, TOKEN_GROUPS};
 use portcullis_wire::{self as wire, v1};
 
 use crate::authorization::step_texts;
 use crate::explanations::use_stored_names;
 use crate::reports::access::{permissions, shown};
 use crate::reports::in_parts;
+use crate::reports::token_groups::ANY;
 use crate::{Call, CallContext, Error, Request, Service, Stream, error, grants, reason};
 
 /// The maximum number of entries in a report of held access, which is kept in memory.
@@ -17,7 +19,7 @@ const HELD_MAX: usize = 50_000;
 
 /// The groups of a subject, and the grants that it has through them.
 pub struct Groups {
-    /// The usersets that it is in without a condition, directly or through others, and the wildcard of its type.
+    /// The wildcard of its type, and the usersets through which a grant or a lock may apply to it.
     pub names: Vec<String>,
     /// Their live grants, up to the page size.
     pub grants: Vec<v1::Grant>,
@@ -44,7 +46,12 @@ impl Service {
         let source = call.source(message.consistency.as_ref()).await?;
         let reads = call.node.reads();
         let memberships = reads.memberships(&tenant, who)?;
-        let groups: Vec<&Subject> = memberships.iter().filter(|group| !matches!(group, Subject::Object(_))).collect();
+        // The evaluator adds the memberships that the schema computes, but knows only active grants. The page that locks a
+        // subject must not depend on it.
+        let in_use =
+            call.node.checks().groups_in_use(&source, &tenant, who.clone(), call.deadline).await.unwrap_or_default();
+        let groups: BTreeSet<&Subject> =
+            memberships.iter().chain(&in_use).filter(|group| !matches!(group, Subject::Object(_))).collect();
         let max = (message.page_size as usize).min(limit::PAGE_MAX);
         let mut found = Vec::new();
         for group in &groups {
@@ -80,6 +87,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let subject: Subject = wire::field("subject", &message.subject)?;
         let caller = call.context();
+        let service = self.clone();
         let report = async move {
             let found = held(&call, &tenant, subject.clone(), 0..HELD_MAX + 1).await?;
             if found.len() > HELD_MAX {
@@ -97,7 +105,14 @@ impl Service {
             if found.is_empty() && schema.is_some_and(|schema| schema.definition(subject_type).is_none()) {
                 return Err(error::type_unknown(subject_type));
             }
-            Ok(found.into_iter().map(|(permission, access)| wire_held(permission, &access)).collect())
+            let types = permissions_in(&call, &tenant).await?.into_keys();
+            let unknown = service.has_token_groups(&tenant, &subject, types).then(|| v1::HeldAccess {
+                resource: ANY.to_owned(),
+                permission: ANY.to_owned(),
+                missing: vec![TOKEN_GROUPS.to_owned()],
+                ..v1::HeldAccess::default()
+            });
+            Ok(found.into_iter().map(|(permission, access)| wire_held(permission, &access)).chain(unknown).collect())
         };
         Ok(in_parts(&caller, report, |access| v1::ReportHeldAccessResponse { access }))
     }
@@ -122,12 +137,8 @@ async fn held(
     subject: Subject,
     range: Range<usize>,
 ) -> Result<Vec<(String, HeldAccess)>, Error> {
-    let source = call.source(None).await?;
-    let roles = call.node.reads().roles(&source, tenant, None, usize::MAX)?.found.items;
-    let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
     let mut sought = Vec::new();
-    let schema = call.published_schema(tenant);
-    for (object_type, names) in permissions(schema.as_ref(), &roles) {
+    for (object_type, names) in permissions_in(call, tenant).await? {
         for name in names {
             sought.push(Permission {
                 object_type: wire::field("type", &object_type)?,
@@ -137,8 +148,17 @@ async fn held(
     }
     let found = call.node.checks().held_access(tenant, subject, sought, range, call.deadline).await;
     let mut found = found.map_err(|problem| call.record_failure(error::decide(&problem)))?;
+    let schema = call.published_schema(tenant);
     for access in &mut found {
         use_stored_names(schema.as_ref(), &mut access.steps);
     }
     Ok(found.into_iter().map(|access| (shown(access.permission.name.as_str()), access)).collect())
+}
+
+/// Returns the permissions that each type has now.
+async fn permissions_in(call: &CallContext, tenant: &TenantId) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let source = call.source(None).await?;
+    let roles = call.node.reads().roles(&source, tenant, None, usize::MAX)?.found.items;
+    let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
+    Ok(permissions(call.published_schema(tenant).as_ref(), &roles))
 }

@@ -62,10 +62,12 @@ pub use read::hypothetical::HeldAccess;
 pub use read::list::{Listed, Source};
 pub use read::lookup::{
     Access, AccessInterval, Beginning, Cursor, CursorError, CursorKey, Found, Lookback, LookbackError, LookbackQuery,
-    Lookup, LookupGuard, LookupQuery, Point, When, Who,
+    Lookup, LookupGuard, LookupQuery, Point, TOKEN_GROUPS, When, Who,
 };
+pub use read::members::{Members, MembershipRule};
 pub use read::names::FoundNames;
 pub use read::stores::ListedStore;
+pub use read::suspended::Suspension;
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{

@@ -14,6 +14,7 @@ pub(crate) mod export;
 pub(crate) mod hypothetical;
 pub(crate) mod list;
 pub(crate) mod lookup;
+pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod over;
 pub(crate) mod past;

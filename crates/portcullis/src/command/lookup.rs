@@ -165,5 +165,9 @@ pub(super) fn subject(found: &v1::FoundSubject) -> String {
 }
 
 pub(super) fn with_missing(name: &str, missing: &[String]) -> String {
-    if missing.is_empty() { name.to_owned() } else { format!("{name} (missing: {})", missing.join(", ")) }
+    match missing.iter().find_map(|parameter| parameter.strip_prefix("error:")) {
+        Some(reason) => format!("{name} (the check fails: {reason})"),
+        None if missing.is_empty() => name.to_owned(),
+        None => format!("{name} (missing: {})", missing.join(", ")),
+    }
 }

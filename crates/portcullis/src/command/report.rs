@@ -131,6 +131,9 @@ async fn held(client: &Client, output: Output, subject: &Subject) -> anyhow::Res
         let state = match (one.held_back, one.missing.is_empty()) {
             (true, _) => "HELD BACK".to_owned(),
             (false, true) => "ALLOWED".to_owned(),
+            (false, false) if one.missing.iter().any(|name| name.starts_with("error:")) => {
+                with_missing("UNKNOWN", &one.missing)
+            }
             (false, false) => with_missing("CONDITIONAL", &one.missing),
         };
         let locks = if one.lock_targets.is_empty() { "-".to_owned() } else { one.lock_targets.join(" ") };

@@ -76,6 +76,10 @@ pub enum FillError {
 }
 
 impl Template {
+    pub fn object_type(&self) -> &TypeName {
+        &self.object_type
+    }
+
     /// Returns the names of the placeholders.
     pub fn placeholders(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(|part| match part {

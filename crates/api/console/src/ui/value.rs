@@ -81,8 +81,13 @@ pub(crate) fn in_force(position: Option<&v1::Position>) -> String {
 }
 
 pub(crate) fn grant_state(grant: &v1::Grant) -> Markup {
+    let (tone, text) = grant_state_text(grant);
+    badge(tone, text)
+}
+
+pub(crate) fn grant_state_text(grant: &v1::Grant) -> (Tone, &'static str) {
     use v1::grant::State;
-    let (tone, text) = match grant.state() {
+    match grant.state() {
         State::Active => (Tone::Good, "Active"),
         State::Scheduled => (Tone::Info, "Scheduled"),
         State::Suspended => (Tone::Warn, "Suspended"),
@@ -92,9 +97,8 @@ pub(crate) fn grant_state(grant: &v1::Grant) -> Markup {
         State::Relinquished => (Tone::Neutral, "Relinquished"),
         State::Lapsed => (Tone::Neutral, "Lapsed"),
         State::Consumed => (Tone::Neutral, "Used up"),
-        State::Unspecified => (Tone::Neutral, "Unknown"),
-    };
-    badge(tone, text)
+        State::Unspecified => (Tone::Warn, "Unknown"),
+    }
 }
 
 fn element(time: Option<&wire::Timestamp>, counts_down: bool) -> Markup {

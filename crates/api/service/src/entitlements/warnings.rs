@@ -1,16 +1,12 @@
 //! Warnings about an entitlement that was written.
 
-use std::collections::BTreeSet;
-
-use portcullis_model::{Alternative, Justification, Narrowed, Policy, Subject, TenantId, TupleFilter};
-use portcullis_node::{Right, Source};
+use portcullis_model::{Justification, Narrowed, Policy, TenantId};
+use portcullis_node::Source;
 use portcullis_wire::v1;
 
+use super::reviewers::{self, Reviewers};
 use crate::Error;
 use crate::call::CallContext;
-
-/// The number of reviewers and groups that are examined for one entitlement. Beyond it, there is no warning.
-const EXAMINED_MAX: usize = 500;
 
 /// Warns about an entitlement that has approvers and is not strict.
 pub(super) fn not_strict(entitlement: &v1::Entitlement) -> Option<String> {
@@ -84,11 +80,16 @@ pub(super) async fn unreachable_rules(
     policy: &Policy,
 ) -> Result<Vec<String>, Error> {
     let mut warnings = Vec::new();
-    let mut budget = EXAMINED_MAX;
+    let is_proven = call.admission.is_proven();
     for step in &policy.steps {
         for rule in &step.alternatives {
-            let Some(able) = shortage(call, source, tenant, rule, &mut budget).await? else { continue };
-            let remedy = if call.admission.is_proven() {
+            let Reviewers { able, has_more, .. } =
+                reviewers::find(call, source, tenant, &rule.reviewers, rule.approvals as usize, is_proven).await?;
+            if has_more || able.failure.is_some() {
+                continue;
+            }
+            let able = able.found.len();
+            let remedy = if is_proven {
                 format!("add reviewers, and grant them the role `reviewer` on `tenant:{tenant}` in tenant `system`")
             } else {
                 "add reviewers".to_owned()
@@ -99,49 +100,4 @@ pub(super) async fn unreachable_rules(
         }
     }
     Ok(warnings)
-}
-
-/// Returns how many of a rule's approvers can review, if they are certainly too few. Groups are resolved as for reviews.
-async fn shortage(
-    call: &CallContext,
-    source: &Source,
-    tenant: &TenantId,
-    rule: &Alternative,
-    budget: &mut usize,
-) -> Result<Option<u32>, Error> {
-    let mut pending: Vec<Subject> = rule.reviewers.iter().cloned().collect();
-    let mut seen = BTreeSet::new();
-    let mut able = 0;
-    while let Some(subject) = pending.pop() {
-        if !seen.insert(subject.clone()) {
-            continue;
-        }
-        let Some(left) = budget.checked_sub(1) else { return Ok(None) };
-        *budget = left;
-        match subject {
-            Subject::Wildcard(_) => return Ok(None),
-            Subject::Object(who) if call.admission.is_proven() => {
-                let holds = call.node.auth().holds_right((&who, &[]), Right::Review, tenant, None, call.deadline).await;
-                able += u32::from(holds?);
-            }
-            Subject::Object(_) => able += 1,
-            Subject::Userset { object, relation } => {
-                let filter = TupleFilter {
-                    resource_type: Some(object.object_type),
-                    resource_key: Some(object.key),
-                    relation: Some(relation),
-                    ..TupleFilter::default()
-                };
-                let members = call.node.reads().relationships(source, tenant, &filter, None, EXAMINED_MAX);
-                let members = members?.found.items.into_iter();
-                pending.extend(
-                    members.filter(|tuple| tuple.qualifier.caveat.is_none()).map(|tuple| tuple.relationship.subject),
-                );
-            }
-        }
-        if able >= rule.approvals {
-            return Ok(None);
-        }
-    }
-    Ok(Some(able))
 }

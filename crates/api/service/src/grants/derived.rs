@@ -1,17 +1,17 @@
 //! The fields of a grant that are not stored with it: suspension by a lock, and confirmations by webhooks and brokers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use portcullis_machine::elevation::Progress;
 use portcullis_model::{Grant, GrantId, GrantState, Revision, TenantId, Token, WebhookId, limit};
-use portcullis_node::{Confirmation, Confirmations, DecideError, Freshness, Node, Source, ViewError};
+use portcullis_node::{Confirmation, Confirmations, DecideError, Freshness, Node, Source, Suspension, ViewError};
 use portcullis_wire::v1;
 use tokio::time::Instant;
 
 #[derive(Default)]
 pub(crate) struct Derived {
-    suspended: BTreeSet<GrantId>,
+    suspended: BTreeMap<GrantId, Suspension>,
     confirmations: Confirmations,
     targets: BTreeMap<GrantId, Vec<v1::GrantTarget>>,
 }
@@ -69,8 +69,11 @@ impl Derived {
     }
 
     pub(crate) fn add_to(&self, grant: &Grant, mut message: v1::Grant) -> v1::Grant {
-        if self.suspended.contains(&grant.id) {
-            message.set_state(v1::grant::State::Suspended);
+        match self.suspended.get(&grant.id) {
+            Some(Suspension::Certain) => message.set_state(v1::grant::State::Suspended),
+            // Brokers and `exec` act only on an active grant, so this fails closed.
+            Some(Suspension::Possible) => message.set_state(v1::grant::State::Unspecified),
+            None => {}
         }
         message.confirmations = self.confirmations.get(&grant.id).into_iter().flatten().map(confirmation).collect();
         message.confirmations.extend(self.targets(&grant.id).iter().filter_map(target_confirmation));
@@ -94,7 +97,7 @@ fn targets(
     source: &Source,
     tenant: &TenantId,
     grants: &[Grant],
-    suspended: &BTreeSet<GrantId>,
+    suspended: &BTreeMap<GrantId, Suspension>,
 ) -> Result<BTreeMap<GrantId, Vec<v1::GrantTarget>>, ViewError> {
     use v1::grant_target::State;
     let mut found = BTreeMap::<GrantId, Vec<v1::GrantTarget>>::new();
@@ -105,7 +108,7 @@ fn targets(
             let is_selected = target.selects(grant);
             let is_included = is_selected
                 && matches!(grant.state, GrantState::Active | GrantState::Scheduled)
-                && !suspended.contains(&grant.id);
+                && !suspended.contains_key(&grant.id);
             let (state, error) = match (is_included, progress) {
                 (false, None) if !is_selected => continue,
                 (false, None) => (State::Removed, None),

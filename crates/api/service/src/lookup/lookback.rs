@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use portcullis_model::{GroupId, Subject, TenantId};
+use portcullis_model::{GroupId, Object, Subject, TenantId};
 use portcullis_node::{Access, AccessInterval, Lookback, LookbackQuery, Point, When};
 use portcullis_wire::{self as wire, Freshness, v1};
 
@@ -14,9 +14,10 @@ use crate::authorization::step_texts;
 use crate::call::Call;
 use crate::explanations::use_stored_names;
 use crate::lookup::{names, subject_kind};
-use crate::{Error, Stream, error, reason, size};
+use crate::{Error, Service, Stream, error, reason, size};
 
 pub(crate) async fn past_subjects(
+    service: &Service,
     call: Call<v1::LookupPastSubjectsRequest>,
 ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
     let group = call.node.group_id();
@@ -24,22 +25,28 @@ pub(crate) async fn past_subjects(
         let parts = size::split(intervals.iter().map(|interval| past_subject(group, interval)).collect());
         stream::iter(parts).map(|subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects }))
     };
-    Ok(intervals(&call).await?.map_ok(parts).try_flatten().boxed())
+    Ok(intervals(service, &call).await?.0.map_ok(parts).try_flatten().boxed())
 }
 
-/// Returns the access intervals in batches, ordered by their end.
+/// Returns the access intervals in batches, ordered by their end, and the last point of the period.
 pub(super) async fn intervals(
+    service: &Service,
     call: &Call<v1::LookupPastSubjectsRequest>,
-) -> Result<Stream<Vec<AccessInterval>>, Error> {
+) -> Result<(Stream<Vec<AccessInterval>>, Point), Error> {
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant)?;
     let kind = (!message.subject_type.is_empty()).then(|| subject_kind(&message.subject_type));
-    let query = LookbackQuery {
-        permission: wire::field("permission", &message.permission)?,
-        resource: wire::field("resource", &message.resource)?,
-        kind: kind.transpose()?,
-        context: wire::context("context", &message.context)?,
+    let permission = wire::field("permission", &message.permission)?;
+    let resource: Object = wire::field("resource", &message.resource)?;
+    let kind = kind.transpose()?;
+    let token_groups = match &kind {
+        Some((_, Some(_))) => BTreeSet::new(),
+        kind => {
+            service.token_groups(&tenant, &resource.object_type, kind.as_ref().map(|(subject_type, _)| subject_type))
+        }
     };
+    let context = wire::context("context", &message.context)?;
+    let query = LookbackQuery { permission, resource, kind, token_groups, context };
     let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
     let last = when("last", message.last.as_ref())?;
     let unknown = unknown_kind(&call.node, &tenant, &query);
@@ -61,7 +68,8 @@ pub(super) async fn intervals(
         }
         intervals
     };
-    Ok(stream::try_unfold((call.node.clone(), lookback, unknown), next).map_ok(renamed).boxed())
+    let end = lookback.end();
+    Ok((stream::try_unfold((call.node.clone(), lookback, unknown), next).map_ok(renamed).boxed(), end))
 }
 
 /// Returns the error for a subject type or relation that the tenant's schema lacks.

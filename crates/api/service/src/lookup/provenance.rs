@@ -1,12 +1,13 @@
 //! Past access, together with who granted or approved it.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use portcullis_eval::Statement;
-use portcullis_model::{AccessRequest, GrantId, RequestFilter, RequestState, Subject, TenantId, Timestamp, limit};
-use portcullis_node::{AccessInterval, Origin, Source, ViewError};
+use portcullis_eval::{Statement, contributing};
+use portcullis_model::{AccessRequest, GrantId, RequestFilter, RequestState, Revision, Subject, TenantId, limit};
+use portcullis_node::{AccessInterval, Origin, Point, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::lookback::{intervals, past_subject};
@@ -16,10 +17,10 @@ use crate::{Call, CallContext, Error, Request, Service, Stream, reason};
 /// The maximum number of intervals in one answer, which is held in memory.
 const INTERVALS_MAX: usize = 50_000;
 
-/// An interval in which a subject had access by one path.
+/// An interval in which a subject had access by the same paths.
 pub struct PastAccess {
     pub interval: v1::PastSubject,
-    /// The grants on that path.
+    /// The grants on those paths.
     pub grants: Vec<Arc<GrantSource>>,
 }
 
@@ -38,7 +39,7 @@ impl Service {
         request: Request<v1::LookupPastSubjectsRequest>,
     ) -> Result<Vec<PastAccess>, Error> {
         let call = Call::streamed(self, request).await?;
-        past_access(&call, intervals(&call).await?).await
+        past_access(&call, intervals(self, &call).await?).await
     }
 
     pub async fn report_past_access(
@@ -46,7 +47,7 @@ impl Service {
         request: Request<v1::LookupPastSubjectsRequest>,
     ) -> Result<Stream<v1::ReportPastAccessResponse>, Error> {
         let call = Call::streamed(self, request).await?;
-        let batches = intervals(&call).await?;
+        let batches = intervals(self, &call).await?;
         let caller = call.context();
         let found = async move { Ok(past_access(&call, batches).await?.into_iter().map(Into::into).collect()) };
         Ok(in_parts(&caller, found, |access| v1::ReportPastAccessResponse { access }))
@@ -55,7 +56,7 @@ impl Service {
 
 async fn past_access(
     call: &Call<v1::LookupPastSubjectsRequest>,
-    mut batches: Stream<Vec<AccessInterval>>,
+    (mut batches, period_end): (Stream<Vec<AccessInterval>>, Point),
 ) -> Result<Vec<PastAccess>, Error> {
     let tenant = wire::tenant(&call.message.tenant)?;
     let mut found = Vec::new();
@@ -71,21 +72,21 @@ async fn past_access(
     found.sort_by_cached_key(|one| (one.subject.to_string(), one.since.map(|since| (since.time, since.revision))));
     // Grants and requests outlive their history, and the latest state has the reviews of emergency access too.
     let source = call.source(None).await?;
-    let period_end = match wire::freshness(call.message.last.as_ref())? {
-        wire::Freshness::ExactlyAt(last) => last.plus_ms(1),
-        _ => Timestamp::MAX,
-    };
     let mut known = BTreeMap::new();
     let mut answer = Vec::with_capacity(found.len());
     for interval in &found {
-        let end = interval.until.map_or(period_end, |until| until.time);
+        // The change that ends an interval is not part of it.
+        let last = interval
+            .until
+            .map_or(period_end, |until| Point { revision: Revision(until.revision.0.saturating_sub(1)), ..until });
+        let mut seen = BTreeSet::new();
         let mut grants = Vec::new();
-        for step in &interval.access.steps {
-            let Statement::Grant { grant, .. } = &step.statement else { continue };
-            if !known.contains_key(&grant.id) {
-                known.insert(&grant.id, grant_source(call, &source, &tenant, &grant.id)?.map(Arc::new));
-            }
-            grants.extend(known[&grant.id].as_ref().map(|source| source.before(end)));
+        for id in contributing(&interval.access.steps).filter_map(Statement::grant).filter(|id| seen.insert(*id)) {
+            let known = match known.entry(id) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(grant_source(call, &source, &tenant, id)?.map(Arc::new)),
+            };
+            grants.extend(known.as_ref().map(|source| source.upto(last)));
         }
         answer.push(PastAccess { interval: past_subject(call.node.group_id(), interval), grants });
     }
@@ -101,11 +102,12 @@ impl From<PastAccess> for v1::PastAccess {
 }
 
 impl GrantSource {
-    /// Leaves out the renewals that were approved at or after `end`.
-    fn before(self: &Arc<Self>, end: Timestamp) -> Arc<Self> {
+    /// Leaves out the renewals that were approved after `last`. The revision decides within one millisecond.
+    fn upto(self: &Arc<Self>, last: Point) -> Arc<Self> {
         let is_later = |request: &v1::AccessRequest| {
             request.id != self.grant.id
-                && request.closed_at.and_then(|at| wire::timestamp("closed_at", &at).ok()) >= Some(end)
+                && request.modified_revision > last.revision.0
+                && request.closed_at.and_then(|at| wire::timestamp("closed_at", &at).ok()) >= Some(last.time)
         };
         if !self.requests.iter().any(is_later) {
             return Arc::clone(self);

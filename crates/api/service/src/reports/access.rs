@@ -1,17 +1,20 @@
 //! All permissions of a subject, or all subjects with access to a resource.
 //!
-//! Results come from lookups, so they agree with checks.
+//! Results come from lookups, so they agree with checks. A row whose check fails is marked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_model::{Object, PermissionPattern, Subject};
+use portcullis_node::TOKEN_GROUPS;
 use portcullis_schema::Schema;
 use portcullis_wire::v1;
 
 use super::snapshot::TenantSnapshot;
-use crate::{Error, Guarded, Stream, error};
+use super::token_groups::ANY;
+use crate::lookup::{self, Use};
+use crate::{Call, Error, Guarded, Stream, error};
 
 type Responses = Stream<Guarded<v1::ReportAccessResponse>>;
 
@@ -35,12 +38,20 @@ pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result
             return Err(error::type_unknown(subject_type));
         }
     }
-    for (resource_type, permissions) in permissions(schema.as_ref(), &then.roles().await?) {
+    let of_types = permissions(schema.as_ref(), &then.roles().await?);
+    let unknown = then.service.has_token_groups(&then.tenant, &subject, of_types.keys().cloned()).then(|| {
+        let resources = vec![v1::FoundResource { resource: ANY.to_owned(), missing: vec![TOKEN_GROUPS.to_owned()] }];
+        Ok(Guarded::new(
+            v1::ReportAccessResponse { permission: ANY.to_owned(), resources, subjects: Vec::new() },
+            || true,
+        ))
+    });
+    for (resource_type, permissions) in of_types {
         for permission in permissions {
             let (tenant, consistency) = then.scope();
             let subject = subject.to_string();
             let resource_type = resource_type.clone();
-            lookups.push(v1::LookupResourcesRequest {
+            lookups.push(v1::ListResourcesRequest {
                 tenant,
                 consistency,
                 subject,
@@ -51,12 +62,14 @@ pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result
         }
     }
     let then = Arc::new(then);
-    Ok(stream::iter(lookups).then(move |lookup| resources(Arc::clone(&then), lookup)).try_flatten().boxed())
+    let found = stream::iter(lookups).then(move |lookup| resources(Arc::clone(&then), lookup)).try_flatten();
+    Ok(found.chain(stream::iter(unknown)).boxed())
 }
 
-async fn resources(then: Arc<TenantSnapshot>, lookup: v1::LookupResourcesRequest) -> Result<Responses, Error> {
+async fn resources(then: Arc<TenantSnapshot>, lookup: v1::ListResourcesRequest) -> Result<Responses, Error> {
     let permission = shown(&lookup.permission);
-    let found = then.service.lookup_resources(then.request(lookup)).await?;
+    let call = Call::streamed(&then.service, then.request(lookup)).await?;
+    let found = lookup::resources_for(Use::Report, &then.service, call, lookup::LastToken::Empty).await?;
     let responses = found.map_ok(move |found| {
         let permission = permission.clone();
         found.map(|found| v1::ReportAccessResponse { permission, resources: found.resources, subjects: Vec::new() })

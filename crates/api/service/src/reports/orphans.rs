@@ -1,224 +1,198 @@
 //! Records that grant nothing or are unusable because they refer to something missing.
+//!
+//! The members of a grant's group are those of a check. Eligible subjects and reviewers are those of the state machine.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{Object, Subject};
-use portcullis_schema::Schema;
+use portcullis_node::{Members, MembershipRule};
 use portcullis_wire::v1;
 
 use super::finding;
 use super::snapshot::TenantSnapshot;
 use crate::Error;
+use crate::entitlements::reviewers::{self, Reviewers};
 
-/// The records of a tenant that can become orphaned.
-#[derive(Default)]
-struct Holdings {
-    roles: BTreeSet<String>,
-    grants: Vec<v1::Grant>,
-    entitlements: Vec<v1::Entitlement>,
-    external: Vec<v1::ExternalSubject>,
-    empty_groups: BTreeSet<String>,
-    /// Objects that appear in no relationship.
-    unnamed: BTreeSet<String>,
-}
+/// The alternatives of an approval step: the number of approvals that each needs, and its reviewers.
+type Step = Vec<(usize, Reviewers)>;
 
-pub(super) async fn find(then: &TenantSnapshot) -> Result<Vec<v1::ReportFinding>, Error> {
-    let schema = then.schema().await?;
-    let mut holdings = Holdings {
-        roles: then.roles().await?.into_iter().map(|role| role.id).collect(),
-        grants: then.grants().await?,
-        entitlements: then.entitlements().await?,
-        external: then.external_subjects().await?,
-        ..Holdings::default()
-    };
-    for group in holdings.groups(schema.as_ref()) {
-        if is_empty_group(then, schema.as_ref(), &group).await? {
-            holdings.empty_groups.insert(group.to_string());
+/// Rights have no history here, so they are not examined if the report `is_past`.
+pub(super) async fn find(then: &TenantSnapshot, is_past: bool) -> Result<Vec<v1::ReportFinding>, Error> {
+    let has_schema = then.schema().await?.is_some();
+    let roles: BTreeSet<String> = then.roles().await?.into_iter().map(|role| role.id).collect();
+    let grants = then.grants().await?;
+    let mut search = Search { then, holders: BTreeMap::new(), unnamed: BTreeMap::new() };
+    let mut orphans = Vec::new();
+    for grant in &grants {
+        let mut problems = Vec::from_iter(search.lacks_holders(grant).await?);
+        // Without a schema, roles may be granted on otherwise unknown objects.
+        if has_schema && search.is_unnamed(&grant.scope).await? {
+            problems.push(format!("no relationship names {}", grant.scope));
         }
+        orphans.extend(problems.into_iter().map(|problem| finding("grant", &grant.id, problem)));
     }
-    for object in holdings.objects(schema.is_some()) {
-        if is_unnamed(then, &object).await? {
-            holdings.unnamed.insert(object.to_string());
+    for entitlement in then.entitlements().await? {
+        if !roles.contains(&entitlement.role) {
+            orphans.push(finding("entitlement", &entitlement.id, format!("there is no role {}", entitlement.role)));
         }
-        then.pause().await?;
+        let problems = lacks_people(then, &entitlement, !is_past && then.call.admission.is_proven()).await?;
+        orphans.extend(problems.into_iter().map(|problem| finding("entitlement", &entitlement.id, problem)));
     }
-    Ok(holdings.orphans())
-}
-
-/// Returns whether a group and all its nested groups have no members.
-async fn is_empty_group(then: &TenantSnapshot, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
-    let mut seen = BTreeSet::from([group.clone()]);
-    let mut waiting = vec![group.clone()];
-    while let Some(group) = waiting.pop() {
-        let Subject::Userset { object, relation } = &group else { return Ok(false) };
-        // The subjects of a permission are computed, and are not looked up here.
-        if !is_stored(schema, &group) {
-            return Ok(false);
-        }
-        let filter = v1::RelationshipFilter {
-            resource_type: object.object_type.to_string(),
-            resource_id: object.key.to_string(),
-            relation: relation.to_string(),
-            ..v1::RelationshipFilter::default()
+    let granted: BTreeSet<&str> = grants.iter().map(|grant| grant.subject.as_str()).collect();
+    for v1::ExternalSubject { subject, sponsor, .. } in then.external_subjects().await? {
+        let problem = if !granted.contains(sponsor.as_str()) && search.is_unnamed(&sponsor).await? {
+            "has no grant and is in no relationship"
+        } else if search.holders(&sponsor).await?.has_locked {
+            "is locked or deactivated"
+        } else {
+            continue;
         };
-        let Some(nested) = then.only_usersets(filter).await? else { return Ok(false) };
-        waiting.extend(nested.into_iter().filter(|group| seen.insert(group.clone())));
+        orphans.push(finding("external", &subject, format!("its sponsor {sponsor} {problem}")));
     }
-    Ok(true)
+    Ok(orphans)
 }
 
-async fn is_unnamed(then: &TenantSnapshot, object: &Object) -> Result<bool, Error> {
-    let object_type = object.object_type.to_string();
-    let id = object.key.to_string();
-    let as_subject = v1::SubjectFilter { subject_type: object_type.clone(), subject_id: id.clone(), relation: None };
-    let as_subject = v1::RelationshipFilter { subject_filter: Some(as_subject), ..v1::RelationshipFilter::default() };
-    let as_resource =
-        v1::RelationshipFilter { resource_type: object_type, resource_id: id, ..v1::RelationshipFilter::default() };
-    Ok(!then.has_relationship(as_resource).await? && !then.has_relationship(as_subject).await?)
+/// Answers the questions that many records share.
+struct Search<'a> {
+    then: &'a TenantSnapshot,
+    holders: BTreeMap<String, Members>,
+    unnamed: BTreeMap<String, bool>,
 }
 
-/// Returns whether a group's membership is defined by stored relationships alone.
-fn is_stored(schema: Option<&Schema>, group: &Subject) -> bool {
-    let (Some(schema), Subject::Userset { object, relation }) = (schema, group) else { return true };
-    schema.definition(&object.object_type).is_some_and(|definition| definition.relation(relation.as_str()).is_some())
-}
-
-impl Holdings {
-    /// Returns the groups that grants and entitlements refer to.
-    fn groups(&self, schema: Option<&Schema>) -> BTreeSet<Subject> {
-        let granted = self.grants.iter().map(|grant| &grant.subject);
-        let who = self.entitlements.iter().flat_map(|entitlement| &entitlement.who);
-        let steps = self.entitlements.iter().flat_map(|entitlement| &entitlement.steps);
-        let reviewers = steps.flat_map(|step| &step.alternatives).flat_map(|alternative| &alternative.reviewers);
-        let subjects = granted.chain(who).chain(reviewers).filter_map(|subject| subject.parse::<Subject>().ok());
-        subjects.filter(|subject| matches!(subject, Subject::Userset { .. }) && is_stored(schema, subject)).collect()
-    }
-
-    /// Returns the objects that should appear in relationships. Without a schema, roles may be granted on otherwise
-    /// unknown objects.
-    fn objects(&self, has_schema: bool) -> BTreeSet<Object> {
-        let scopes = self.grants.iter().map(|grant| &grant.scope).filter(|_| has_schema);
-        let sponsors = self.external.iter().map(|external| &external.sponsor);
-        scopes.chain(sponsors).filter_map(|object| object.parse().ok()).collect()
-    }
-
-    fn orphans(&self) -> Vec<v1::ReportFinding> {
-        let mut orphans = Vec::new();
-        let mut report = |kind: &str, id: &str, problem: String| {
-            orphans.push(finding(kind, id, problem));
+impl Search<'_> {
+    /// Describes a grant to a group that nobody can use it through.
+    async fn lacks_holders(&mut self, grant: &v1::Grant) -> Result<Option<String>, Error> {
+        let group = &grant.subject;
+        let (Ok(Subject::Userset { object, relation }), Ok(scope)) = (group.parse(), grant.scope.parse::<Object>())
+        else {
+            return Ok(None);
         };
-        for grant in &self.grants {
-            if self.empty_groups.contains(&grant.subject) {
-                report("grant", &grant.id, format!("{} has no members", grant.subject));
-            }
-            if self.unnamed.contains(&grant.scope) {
-                report("grant", &grant.id, format!("no relationship names {}", grant.scope));
-            }
-        }
-        for entitlement in &self.entitlements {
-            let id = &entitlement.id;
-            if !self.roles.contains(&entitlement.role) {
-                report("entitlement", id, format!("there is no role {}", entitlement.role));
-            }
-            if entitlement.who.iter().all(|who| self.empty_groups.contains(who)) {
-                report(
-                    "entitlement",
-                    id,
-                    format!("{} is empty, so no subject is eligible", entitlement.who.join(", ")),
-                );
-            }
-            for (number, step) in (1..).zip(&entitlement.steps) {
-                if !step.alternatives.iter().any(|alternative| self.can_agree(alternative)) {
-                    report("entitlement", id, format!("too few approvers at step {number}"));
-                }
-            }
-        }
-        let granted: BTreeSet<&str> = self.grants.iter().map(|grant| grant.subject.as_str()).collect();
-        for external in &self.external {
-            let sponsor = external.sponsor.as_str();
-            if self.unnamed.contains(sponsor) && !granted.contains(sponsor) {
-                let problem = format!("its sponsor {sponsor} has no grant and is in no relationship");
-                report("external", &external.subject, problem);
-            }
-        }
-        orphans
+        let TenantSnapshot { service, tenant, .. } = self.then;
+        let problem = match self.holders(group).await? {
+            Members { found, .. } if !found.is_empty() => return Ok(None),
+            Members { failure: Some(error), .. } => format!("the members of {group} are unknown: {error}"),
+            Members { has_locked: true, .. } => format!("every member of {group} is locked or deactivated"),
+            Members { .. } => format!("{group} has no members"),
+        };
+        let is_of_tokens =
+            service.token_groups(tenant, &scope.object_type, None).contains(&(object.object_type, relation));
+        Ok(Some(if is_of_tokens { problem + ", apart from those that the groups in tokens may add" } else { problem }))
     }
 
-    /// Returns whether an approval rule has enough reviewers. A non-empty group is assumed to be large enough.
-    fn can_agree(&self, alternative: &v1::ReviewAlternative) -> bool {
-        let there = alternative.reviewers.iter().filter(|reviewer| !self.empty_groups.contains(*reviewer));
-        let there: BTreeSet<&String> = there.collect();
-        let is_many = |reviewer: &&String| reviewer.contains('#') || reviewer.ends_with(":*");
-        there.iter().any(is_many) || there.len() >= alternative.approvals.max(1) as usize
+    /// Returns one subject that can use a grant to `subject`, if there is any.
+    async fn holders(&mut self, subject: &str) -> Result<&Members, Error> {
+        Ok(match self.holders.entry(subject.to_owned()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(members(self.then, &[subject.to_owned()], MembershipRule::Check, 1).await?)
+            }
+        })
+    }
+
+    /// Returns whether an object appears in no relationship.
+    async fn is_unnamed(&mut self, name: &str) -> Result<bool, Error> {
+        if let Some(known) = self.unnamed.get(name) {
+            return Ok(*known);
+        }
+        let Ok(object) = name.parse::<Object>() else { return Ok(false) };
+        let object_type = object.object_type.to_string();
+        let id = object.key.to_string();
+        let as_subject =
+            v1::SubjectFilter { subject_type: object_type.clone(), subject_id: id.clone(), relation: None };
+        let as_subject =
+            v1::RelationshipFilter { subject_filter: Some(as_subject), ..v1::RelationshipFilter::default() };
+        let as_resource =
+            v1::RelationshipFilter { resource_type: object_type, resource_id: id, ..v1::RelationshipFilter::default() };
+        let is_unnamed =
+            !self.then.has_relationship(as_resource).await? && !self.then.has_relationship(as_subject).await?;
+        self.then.pause().await?;
+        self.unnamed.insert(name.to_owned(), is_unnamed);
+        Ok(is_unnamed)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn texts(names: &[&str]) -> Vec<String> {
-        names.iter().map(ToString::to_string).collect()
+/// Describes why nobody can request an entitlement, or no request can be approved.
+async fn lacks_people(
+    then: &TenantSnapshot,
+    entitlement: &v1::Entitlement,
+    needs_right: bool,
+) -> Result<Vec<String>, Error> {
+    let most = |step: &v1::ReviewStep| step.alternatives.iter().map(|rule| rule.approvals as usize).max().unwrap_or(0);
+    // With this many, it does not matter who requests and who reviews the other steps.
+    let plenty = entitlement.steps.iter().map(most).sum::<usize>() + 1;
+    let mut problems = Vec::new();
+    let eligible = members(then, &entitlement.who, MembershipRule::Elevation, plenty).await?;
+    let who = entitlement.who.join(", ");
+    match &eligible {
+        Members { found, .. } if !found.is_empty() => {}
+        Members { failure: Some(error), .. } => problems.push(format!("the members of {who} are unknown: {error}")),
+        Members { has_locked: true, .. } => {
+            problems.push(format!("every eligible subject of {who} is locked or deactivated"))
+        }
+        Members { .. } => problems.push(format!("{who} is empty, so no subject is eligible")),
     }
+    let mut steps = Vec::new();
+    for step in &entitlement.steps {
+        let mut rules = Step::new();
+        for rule in &step.alternatives {
+            let named = subjects(&rule.reviewers);
+            let found = reviewers::find(&then.call, &then.source, &then.tenant, &named, plenty, needs_right).await?;
+            rules.push((rule.approvals.max(1) as usize, found));
+        }
+        steps.push(rules);
+    }
+    let is_complete = eligible.found.len() < plenty && eligible.failure.is_none();
+    let holders = eligible.found.iter().filter(|_| is_complete);
+    let stuck = holders.map(|holder| stuck_steps(&steps, Some(holder))).min_by_key(Vec::len);
+    for index in stuck.unwrap_or_else(|| stuck_steps(&steps, None)) {
+        let number = index + 1;
+        let mut rules = steps[index].iter().map(|(_, reviewers)| reviewers);
+        problems.push(if let Some(error) = rules.clone().find_map(|reviewers| reviewers.able.failure.as_ref()) {
+            format!("the approvers at step {number} are unknown: {error}")
+        } else if rules.any(|reviewers| reviewers.has_unauthorized) {
+            format!(
+                "too few approvers at step {number} have the right `review`, unless the groups in their tokens give it"
+            )
+        } else {
+            format!("too few approvers at step {number}")
+        });
+    }
+    Ok(problems)
+}
 
-    fn entitlement(id: &str, role: &str, who: &str, steps: &[(u32, &[&str])]) -> v1::Entitlement {
-        let step = |(approvals, reviewers): &(u32, &[&str])| v1::ReviewStep {
-            alternatives: vec![v1::ReviewAlternative {
-                approvals: *approvals,
-                denials: 0,
-                reviewers: texts(reviewers),
-            }],
-        };
-        v1::Entitlement {
-            id: id.to_owned(),
-            role: role.to_owned(),
-            who: texts(&[who]),
-            steps: steps.iter().map(step).collect(),
-            ..v1::Entitlement::default()
+/// Returns the indexes of the steps that certainly lack reviewers. The holder cannot review, and nobody reviews two steps.
+fn stuck_steps(steps: &[Step], holder: Option<&Subject>) -> Vec<usize> {
+    let mut stuck = Vec::new();
+    let mut available = BTreeSet::new();
+    let mut needed = 0;
+    for (index, step) in steps.iter().enumerate() {
+        if step.iter().any(|(_, reviewers)| reviewers.has_more) {
+            continue;
+        }
+        let mut least: Option<usize> = None;
+        for (approvals, reviewers) in step {
+            let able = reviewers.able.found.iter().filter(|reviewer| Some(*reviewer) != holder);
+            if able.clone().count() >= *approvals {
+                available.extend(able);
+                least = Some(least.map_or(*approvals, |least| least.min(*approvals)));
+            }
+        }
+        match least {
+            Some(least) if needed + least <= available.len() => needed += least,
+            Some(_) | None => stuck.push(index),
         }
     }
+    stuck
+}
 
-    #[test]
-    fn dangling_references_are_reported() {
-        let grant = |id: &str, subject: &str, scope: &str| v1::Grant {
-            id: id.to_owned(),
-            subject: subject.to_owned(),
-            scope: scope.to_owned(),
-            ..v1::Grant::default()
-        };
-        let external = |subject: &str, sponsor: &str| v1::ExternalSubject {
-            subject: subject.to_owned(),
-            sponsor: sponsor.to_owned(),
-            ..v1::ExternalSubject::default()
-        };
-        let (old, new) = ("group:old#member", "group:new#member");
-        let holdings = Holdings {
-            roles: texts(&["viewer"]).into_iter().collect(),
-            grants: vec![
-                grant("g1", old, "folder:a"),
-                grant("g2", new, "folder:gone"),
-                grant("g3", "user:lea", "folder:a"),
-            ],
-            entitlements: vec![
-                entitlement("fine", "viewer", new, &[(1, &[old, "user:lea"]), (2, &[new])]),
-                entitlement("roleless", "editor", new, &[]),
-                entitlement("unasked", "viewer", old, &[]),
-                entitlement("stuck", "viewer", new, &[(1, &["user:lea"]), (2, &["user:lea", old])]),
-            ],
-            external: vec![external("user:max", "user:lea"), external("user:eve", "user:left")],
-            empty_groups: texts(&[old]).into_iter().collect(),
-            unnamed: texts(&["folder:gone", "user:lea", "user:left"]).into_iter().collect(),
-        };
-        let described: Vec<String> =
-            holdings.orphans().into_iter().map(|row| [row.kind, row.id, row.problem].join(" ")).collect();
-        let expected = [
-            "grant g1 group:old#member has no members",
-            "grant g2 no relationship names folder:gone",
-            "entitlement roleless there is no role editor",
-            "entitlement unasked group:old#member is empty, so no subject is eligible",
-            "entitlement stuck too few approvers at step 2",
-            "external user:eve its sponsor user:left has no grant and is in no relationship",
-        ];
-        assert_eq!(described, expected);
-    }
+async fn members(then: &TenantSnapshot, sets: &[String], rule: MembershipRule, max: usize) -> Result<Members, Error> {
+    let TenantSnapshot { call, source, tenant, .. } = then;
+    let members = call.node.checks().members(source, tenant, subjects(sets), rule, max, call.deadline).await?;
+    then.pause().await?;
+    Ok(members)
+}
+
+fn subjects(names: &[String]) -> BTreeSet<Subject> {
+    names.iter().filter_map(|name| name.parse().ok()).collect()
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use portcullis_model::{Subject, TenantId, Tuple};
-use portcullis_node::ViewError;
+use portcullis_model::TenantId;
+use portcullis_node::{Source, ViewError};
 use portcullis_schema::Schema;
 use portcullis_wire::v1::consistency::Mode;
 use portcullis_wire::{self as wire, v1};
@@ -14,14 +14,12 @@ use crate::{Error, Freshness, Request, RequiresPermissions, Service, error};
 
 const PIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The number of members read at a time to learn whether a group is empty.
-const MEMBERS_PAGE: u32 = 50;
-
 /// A tenant at one point in history.
 pub(super) struct TenantSnapshot {
     pub(super) service: Service,
     pub(super) tenant: TenantId,
     pub(super) when: v1::Consistency,
+    pub(super) source: Source,
     caller: Request<()>,
     pub(super) call: CallContext,
 }
@@ -61,8 +59,9 @@ impl TenantSnapshot {
                 v1::Consistency { mode: Some(Mode::AtExact(pinning.snapshot_token(freshness).await?.to_string())) }
             }
         };
-        pinning.require_tenant(&pinning.source(Some(&when)).await?, &tenant).await?;
-        Ok(Self { service: service.clone(), tenant, when, caller, call })
+        let source = pinning.source(Some(&when)).await?;
+        pinning.require_tenant(&source, &tenant).await?;
+        Ok(Self { service: service.clone(), tenant, when, source, caller, call })
     }
 
     /// Returns a request by the report's caller.
@@ -72,6 +71,10 @@ impl TenantSnapshot {
 
     /// Lets other calls run, and enforces the report's deadline. Reads of a pinned revision never wait by themselves.
     pub(super) async fn pause(&self) -> Result<(), Error> {
+        // The history of a deleted tenant reads as empty, which would end a list early.
+        if self.call.node.reads().tenant(&self.source, &self.tenant)?.found.is_none() {
+            return Err(error::view(&ViewError::TenantDeleted(self.tenant.clone())));
+        }
         tokio::task::yield_now().await;
         if Instant::now() < self.call.deadline { Ok(()) } else { Err(error::view(&ViewError::Late)) }
     }
@@ -139,28 +142,16 @@ impl TenantSnapshot {
         Ok(found)
     }
 
-    /// Returns the subjects of the matching relationships if they are all usersets, and otherwise `None`.
-    pub(super) async fn only_usersets(&self, filter: v1::RelationshipFilter) -> Result<Option<Vec<Subject>>, Error> {
-        let mut request = self.read(filter, MEMBERS_PAGE);
-        let mut usersets = Vec::new();
-        loop {
-            let page = self.service.read_relationships(self.request(request.clone())).await?;
-            self.pause().await?;
-            for tuple in page.relationships.iter().filter_map(|text| text.parse::<Tuple>().ok()) {
-                match tuple.relationship.subject {
-                    userset @ Subject::Userset { .. } => usersets.push(userset),
-                    Subject::Object(_) | Subject::Wildcard(_) => return Ok(None),
-                }
-            }
-            if page.next_page_token.is_empty() {
-                return Ok(Some(usersets));
-            }
-            request.page_token = page.next_page_token;
-        }
-    }
-
     pub(super) async fn has_relationship(&self, filter: v1::RelationshipFilter) -> Result<bool, Error> {
-        Ok(!self.service.read_relationships(self.request(self.read(filter, 1))).await?.relationships.is_empty())
+        let (tenant, consistency) = self.scope();
+        let request = v1::ReadRelationshipsRequest {
+            tenant,
+            consistency,
+            filter: Some(filter),
+            page_size: 1,
+            page_token: String::new(),
+        };
+        Ok(!self.service.read_relationships(self.request(request)).await?.relationships.is_empty())
     }
 
     pub(super) async fn schema(&self) -> Result<Option<Schema>, Error> {
@@ -171,10 +162,5 @@ impl TenantSnapshot {
         compiled.map_err(|problems| {
             error::invalid("consistency", &format!("the schema of that time is invalid: {problems}"))
         })
-    }
-
-    fn read(&self, filter: v1::RelationshipFilter, page_size: u32) -> v1::ReadRelationshipsRequest {
-        let (tenant, consistency) = self.scope();
-        v1::ReadRelationshipsRequest { tenant, consistency, filter: Some(filter), page_size, page_token: String::new() }
     }
 }

@@ -10,7 +10,7 @@ use portcullis_model::{
     CaveatName, Clock, Context, Contextual, GrantId, Object, PermissionName, Subject, TenantId, TypeName, limit,
 };
 use portcullis_storage::resident::TenantOverlay;
-use portcullis_storage::state::{StoreError, Stored};
+use portcullis_storage::state::Stored;
 use tokio::time::Instant;
 
 use crate::facets::Checks;
@@ -209,6 +209,23 @@ impl CheckError {
         }
     }
 
+    /// Returns whether the data on the way to one answer causes the error, so that other answers are not affected.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::DepthExceeded { .. }
+                | Self::VisitedExceeded { .. }
+                | Self::NestingExceeded { .. }
+                | Self::ExclusionCycle
+                | Self::Caveat { .. }
+        )
+    }
+
+    /// Turns a [local](Self::is_local) error into the missing parameters of a row of a report, which then claims no access.
+    pub(crate) fn into_mark(self) -> Result<BTreeSet<Arc<str>>, Self> {
+        if self.is_local() { Ok([format!("error:{}", self.reason()).into()].into()) } else { Err(self) }
+    }
+
     /// Returns the answer for an evaluation that failed. A pending write may remove the cause, or be the cause, so the error stands
     /// only once that write is visible.
     #[expect(clippy::wildcard_enum_match_arm, reason = "a pending write may remove the cause of any other error")]
@@ -222,8 +239,8 @@ impl CheckError {
     }
 
     /// Logs a storage error and returns the error that callers see.
-    pub(crate) fn unreadable(error: &StoreError) -> Self {
-        tracing::error!(error = error as &dyn std::error::Error, "the state cannot be read");
+    pub(crate) fn unreadable(error: &(dyn std::error::Error + 'static)) -> Self {
+        tracing::error!(error, "the state cannot be read");
         Self::Unreadable
     }
 }

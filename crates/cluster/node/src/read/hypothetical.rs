@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use portcullis_eval::{self as eval, Budget, ExplainedStep, Query, ResourceQuery, Statement, Verdict};
-use portcullis_model::{Clock, Context, Object, Permission, Subject, TenantId, limit};
+use portcullis_model::{Clock, Context, Contextual, Object, Permission, Subject, TenantId, limit};
 use portcullis_schema::Schema;
 use portcullis_storage::state::{Stored, View};
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::check::{CheckError, CheckQuery, ExplainedDecision, answer, eval_context, query};
 use crate::read::decide::{DecideError, ReadContext};
+use crate::read::lookup::LookupQuery;
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
 
@@ -105,22 +106,38 @@ impl Search<'_> {
         let is_late = || Instant::now() >= self.deadline;
         let budget = Budget::new(&is_late);
         let whole = Budget { visited: limit::LOOKUP_VISITED_MAX, ..Budget::new(&is_late) };
-        let now = eval_context(self.now, &self.context);
         let mut found = Vec::new();
         let mut position = 0;
         for permission in permissions {
             let Permission { object_type, name } = permission;
             let sought = ResourceQuery { subject: self.subject, permission: name, object_type, within: None };
             let ids = over!(self.unlocked, None, |snapshot| eval::resource_candidates(snapshot, sought, &whole))?.ids;
+            let lookup = LookupQuery::Resources {
+                subject: self.subject.clone(),
+                permission: name.clone(),
+                object_type: object_type.clone(),
+                within: None,
+                context: Context::default(),
+                contextual: Contextual::default(),
+            };
             for first in (0..ids.len()).step_by(CANDIDATES_PER_STEP) {
                 let keys = ids.slice(first..ids.len().min(first + CANDIDATES_PER_STEP));
-                let verdicts = over!(self.unlocked, None, |snapshot| {
-                    eval::check_resources(snapshot, sought, &keys, &[], now, &budget)
-                })?;
+                let verdicts = lookup.check_marking((self.unlocked, None), &keys, &[], self.now, &budget)?;
                 for (key, _) in keys.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict != Verdict::No) {
                     if range.contains(&position) {
                         let resource = Object { object_type: object_type.clone(), key };
-                        found.push(self.describe(resource, permission, &budget)?);
+                        found.push(match self.describe(resource.clone(), permission, &budget) {
+                            Ok(access) => access,
+                            Err(error) => HeldAccess {
+                                resource,
+                                permission: permission.clone(),
+                                missing: error.into_mark()?,
+                                steps: Vec::new(),
+                                truncated: false,
+                                is_locked: false,
+                                locks: Vec::new(),
+                            },
+                        });
                     }
                     position += 1;
                     if position >= range.end {
@@ -140,13 +157,13 @@ impl Search<'_> {
     ) -> Result<HeldAccess, CheckError> {
         let now = eval_context(self.now, &self.context);
         let query = Query { subject: self.subject, permission: &permission.name, resource: &resource };
-        let why = over!(self.unlocked, None, |snapshot| eval::explain(snapshot, query, now, budget))?;
+        let why = over!(self.unlocked, None, |snapshot| eval::explain_all(snapshot, query, now, budget))?;
         let pair = (self.subject, &resource);
         let locked = over!(self.actual, None, |snapshot| eval::locked(snapshot, pair, now, budget))?;
         let mut missing = why.outcome.missing;
         let mut locks = Vec::new();
         if locked.upper {
-            let actual = over!(self.actual, None, |snapshot| eval::explain(snapshot, query, now, budget))?;
+            let actual = over!(self.actual, None, |snapshot| eval::explain_all(snapshot, query, now, budget))?;
             // A lock on a group covers a conditional member only if the condition holds.
             missing.extend(actual.outcome.missing);
             for step in actual.steps {

@@ -6,7 +6,7 @@ use portcullis_lease::Configuration;
 use portcullis_machine::{Observed, Precondition, StoredSchema, since};
 use portcullis_model::{
     Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId, Tenant, TenantId,
-    Token, Tuple, TupleFilter,
+    Timestamp, Token, Tuple, TupleFilter,
 };
 use portcullis_storage::state::{
     GrantSelection, HistoricalReader, HistoryError, LatestReader, Page, StoreError, place,
@@ -20,6 +20,8 @@ use crate::type_erased::TypeErased;
 /// A consistent snapshot from which lists and records are read.
 pub struct Source {
     revision: Revision,
+    /// The time that was requested, if any. Something may have expired between the revision and then.
+    pub(crate) time: Option<Timestamp>,
     rows: TypeErased<Rows>,
 }
 
@@ -82,7 +84,7 @@ impl<'n> Reads<'n> {
             Freshness::Exactly(token) => return self.source_of_past(token, deadline).await,
             Freshness::ExactlyAt(time) => {
                 let token = self.node.token_at(time, deadline).await?;
-                return self.source_of_past(token, deadline).await;
+                return Ok(Source { time: Some(time), ..self.source_of_past(token, deadline).await? });
             }
             Freshness::Linearizable | Freshness::FailClosed => {
                 self.node.prove_fresh(deadline).await?;
@@ -93,11 +95,15 @@ impl<'n> Reads<'n> {
             Freshness::MinimizeLatency => {}
         }
         let present = self.node.reader.present().map_err(|error| ViewError::failed(&error))?;
-        Ok(Source { revision: present.revision(), rows: Rows::Present(present).into() })
+        Ok(Source { revision: present.revision(), time: None, rows: Rows::Present(present).into() })
     }
 
     async fn source_of_past(self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
-        Ok(Source { revision: token.revision, rows: Rows::Past(self.node.past(token, deadline).await?).into() })
+        Ok(Source {
+            revision: token.revision,
+            time: None,
+            rows: Rows::Past(self.node.past(token, deadline).await?).into(),
+        })
     }
 
     /// Returns whether a fact is true of this node's latest state.

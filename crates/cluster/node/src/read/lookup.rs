@@ -41,7 +41,7 @@ pub(crate) use cache::{LookupCache, expire_cached_lookups};
 pub use cursor::{Cursor, CursorError, CursorKey};
 pub use guard::LookupGuard;
 pub use intervals::{Access, AccessInterval, Point};
-pub use lookback::{Lookback, LookbackError, LookbackQuery, When};
+pub use lookback::{Lookback, LookbackError, LookbackQuery, TOKEN_GROUPS, When};
 
 /// The maximum number of results that are revalidated together.
 const BATCH_MAX: usize = 256;
@@ -147,6 +147,7 @@ pub struct Lookup {
     /// The size of the next batch.
     batch: usize,
     is_done: bool,
+    marks_failures: bool,
     deadline: Instant,
     pool: Arc<WorkerPool>,
 }
@@ -257,6 +258,7 @@ impl Checks<'_> {
             left: usize::MAX,
             batch: BATCH_MAX,
             is_done: false,
+            marks_failures: false,
             deadline,
             pool: Arc::clone(&self.node.process.pool),
         }
@@ -342,6 +344,12 @@ impl Lookup {
     /// Returns the version that the lookup reads.
     pub fn served(&self) -> &Served {
         &self.served
+    }
+
+    /// Makes a candidate whose check fails a conditional result that names the error. For reports, which read an exact revision
+    /// in one page.
+    pub fn mark_failures(&mut self) {
+        self.marks_failures = true;
     }
 
     pub fn sought(&self) -> &LookupQuery {
@@ -430,7 +438,11 @@ impl Lookup {
         if !self.prepared.candidates.wildcard {
             return Ok(None);
         }
-        let verdict = self.evaluate(|sought, stored, now, budget| sought.anyone((stored, None), now, budget)).await?;
+        let verdict =
+            match self.evaluate(|sought, stored, now, budget| sought.anyone((stored, None), now, budget)).await {
+                Err(DecideError::Check(error)) if self.marks_failures => Verdict::Conditional(error.into_mark()?),
+                verdict => verdict?,
+            };
         if verdict == Verdict::No {
             return Ok(None);
         }
@@ -445,7 +457,14 @@ impl Lookup {
 
     fn check(&self, first: usize, needed: usize) -> impl Future<Output = Checked> + Send + use<> {
         let prepared = Arc::clone(&self.prepared);
-        self.evaluate(move |_, stored, _, budget| prepared.check(stored, first, needed, budget))
+        let marks_failures = self.marks_failures;
+        self.evaluate(move |_, stored, _, budget| {
+            if marks_failures {
+                prepared.check_marking(stored, first, budget)
+            } else {
+                prepared.check(stored, first, needed, budget)
+            }
+        })
     }
 
     /// Runs an evaluation of the lookup's version on the worker pool.

@@ -9,15 +9,18 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use portcullis_eval::Budget;
 use portcullis_model::{Clock, Revision, TenantId, Timestamp, Token};
-use portcullis_storage::state::{ErasureCount, HistoricalReader, HistoryError, View};
+use portcullis_storage::state::{ErasureCount, HistoricalReader, HistoryError, Stored, View};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+use crate::facets::Checks;
 use crate::node::Node;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
+use crate::read::list::Source;
 use crate::read::view::{Served, ServedBy, ViewError};
 
 /// The number of rebuilt versions that are cached.
@@ -41,6 +44,28 @@ impl HistoricalViewCache {
     /// Drops every version, and with it any database snapshot that would keep erased rows on disk.
     pub(crate) async fn clear(&self) {
         self.versions.lock().await.clear();
+    }
+}
+
+impl Checks<'_> {
+    /// Runs an evaluation on the worker pool, at the revision and time of `source`. The result is empty if no check can use the
+    /// tenant there, as during its import.
+    pub(crate) async fn evaluate_at<T: Default + Send + 'static>(
+        self,
+        source: &Source,
+        tenant: &TenantId,
+        deadline: Instant,
+        evaluate: impl FnOnce(Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
+    ) -> Result<T, DecideError> {
+        let token = Token { group: self.node.group_id(), revision: source.revision() };
+        let served = self.node.at_revision(token, source.time, tenant, deadline).await?;
+        let now = served.then.unwrap_or_else(|| self.node.wall());
+        let of = tenant.clone();
+        let evaluation = async move {
+            let Some(stored) = served.view.tenant(&of) else { return Ok(T::default()) };
+            evaluate(stored, now, &Budget::new(&|| Instant::now() >= deadline))
+        };
+        Ok(self.node.process.pool.run(tenant, deadline, evaluation).await??)
     }
 }
 

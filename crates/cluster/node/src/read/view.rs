@@ -158,6 +158,8 @@ pub enum ViewError {
     /// An incomplete erasure has renamed only some of the rows of that revision.
     #[error("{0}")]
     PartlyErased(String),
+    #[error("tenant `{0}` was deleted during the read, with its history: use another tenant")]
+    TenantDeleted(TenantId),
     #[error("the deadline expired before the historical state was rebuilt")]
     Late,
     #[error("this node cannot read its state: try another node")]

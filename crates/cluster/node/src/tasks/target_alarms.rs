@@ -64,7 +64,7 @@ impl TargetScan {
                     let deadline = Instant::now() + SCAN_TIMEOUT;
                     let suspended = node.checks().suspended(&source, &tenant.id, &page.items, deadline).await?;
                     for grant in page.items {
-                        if grant.state != GrantState::Active || suspended.contains(&grant.id) {
+                        if grant.state != GrantState::Active || suspended.contains_key(&grant.id) {
                             let key = (tenant.id.clone(), target.id.clone(), grant.id);
                             let since = self.unremoved.get(&key).copied().unwrap_or(now);
                             unremoved.insert(key, since);

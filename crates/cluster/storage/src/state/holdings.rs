@@ -1,4 +1,4 @@
-//! The state at an earlier revision, as the detection of self-expansion reads it.
+//! The state at an earlier revision, as the rules of the state machine read it.
 
 use std::cell::OnceCell;
 
@@ -26,15 +26,16 @@ impl Reader {
     /// is no longer in the history cannot be judged.
     pub fn expansion(&self, change: &Change) -> Read<Option<Object>> {
         let previous = Revision(change.revision.0.saturating_sub(1));
-        let [before, after] = [previous, change.revision].map(|revision| Past {
-            reader: self.past(revision),
-            schema: OnceCell::new(),
-            has_roles: OnceCell::new(),
-        });
+        let [before, after] = [previous, change.revision].map(|revision| self.holdings_at(revision));
         match portcullis_machine::expansion(&before, &after, change) {
             Err(_) if previous < self.history_floor()? => Ok(None),
             judged => judged,
         }
+    }
+
+    /// Returns the state at a revision, for the rules of the state machine.
+    pub fn holdings_at(&self, revision: Revision) -> impl Holdings + use<> {
+        Past { reader: self.past(revision), schema: OnceCell::new(), has_roles: OnceCell::new() }
     }
 }
 

@@ -252,7 +252,7 @@ fn is_same_access(grant: &v1::Grant, row: &Row) -> bool {
 }
 
 fn is_live(grant: &v1::Grant) -> bool {
-    matches!(grant.state(), State::Active | State::Scheduled | State::Suspended | State::Dormant)
+    matches!(grant.state(), State::Active | State::Scheduled | State::Suspended | State::Dormant | State::Unspecified)
 }
 
 /// Returns whether a grant can still give access after the row's end.

@@ -89,6 +89,13 @@ pub(super) struct Written {
     console: Option<sign_in::Written>,
 }
 
+impl Issuer {
+    /// Returns the type of the subjects of its tokens and that of their groups, if they have groups.
+    pub fn group_types(&self) -> Option<(&portcullis_model::TypeName, &portcullis_model::TypeName)> {
+        Some((self.subject.object_type(), self.groups.as_ref()?.object.object_type()))
+    }
+}
+
 impl TryFrom<Vec<Written>> for Issuers {
     type Error = IssuersError;
 

@@ -64,7 +64,7 @@ pub(super) fn is_empty(found: &v1::ListGrantsResponse) -> bool {
 }
 
 pub(super) fn is_live(grant: &v1::Grant) -> bool {
-    matches!(grant.state(), State::Scheduled | State::Active | State::Suspended | State::Dormant)
+    matches!(grant.state(), State::Scheduled | State::Active | State::Suspended | State::Dormant | State::Unspecified)
 }
 
 pub(in crate::pages) fn table(cx: &Context, label: &str, grants: &[v1::Grant], has_actions: bool) -> Markup {

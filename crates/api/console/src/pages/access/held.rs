@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use portcullis_model::Object;
-use portcullis_service::{Error, ExplainedStep, Flaw, HeldAccess, Statement, Truth};
+use portcullis_service::{Error, HeldAccess, Statement, contributing};
 use portcullis_wire::v1;
 
 use super::{name_link, record_url};
@@ -36,6 +36,7 @@ pub(super) async fn card(cx: &Context, who: &Object) -> Result<Option<Markup>, E
         }
         (ui::table(TITLE, &["Resource", "Permission", "Source", "State", ""], &rows))
         (ui::pager(cx, "access", &next))
+        p.muted.small { "Access through groups that only a token gives is not listed." }
     };
     Ok(Some(ui::card(TITLE, &body)))
 }
@@ -64,35 +65,13 @@ fn row(cx: &Context, who: &str, permission: &str, access: &HeldAccess) -> Markup
             td {
                 @if access.is_locked { (ui::badge(Tone::Warn, "Held back")) }
                 @else if access.missing.is_empty() { (ui::badge(Tone::Good, "Allowed")) }
+                @else if let Some(reason) = access.missing.iter().find_map(|name| name.strip_prefix("error:")) {
+                    (ui::badge(Tone::Bad, "Check fails")) div.small.muted { (reason) }
+                }
                 @else { (ui::badge(Tone::Info, "Conditional")) }
                 @for target in &access.locks { div.small.muted { "Lock on " (name_link(cx, target)) } }
             }
             td { a href=(cx.url("/ui/explain", &check)) { "Explain" span.sr-only { " " (permission) " on " (resource) } } }
         }
     }
-}
-
-/// Returns the statements of an explanation without those about exclusions, and about branches and grants that give nothing.
-fn contributing(steps: &[ExplainedStep]) -> Vec<&Statement> {
-    let mut found = Vec::new();
-    let mut skipped_depth = usize::MAX;
-    for ExplainedStep { depth, statement } in steps {
-        if *depth > skipped_depth {
-            continue;
-        }
-        let gives_nothing = matches!(
-            statement,
-            Statement::Excluding
-                | Statement::Member { truth: Truth::Fails, .. }
-                | Statement::Granted(Truth::Fails)
-                | Statement::Grant { flaw: Some(Flaw::Lacks(_)), .. }
-        );
-        if gives_nothing {
-            skipped_depth = *depth;
-        } else {
-            skipped_depth = usize::MAX;
-            found.push(statement);
-        }
-    }
-    found
 }

@@ -124,7 +124,10 @@ async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
             let message = v1::ReportGrantsRequest { tenant, consistency: None, elevated: kind.0 == "elevated" };
             let parts = service.report_grants(cx.request_within(message, DEADLINE)).await?;
             let rows = parts.map_ok(|part| unguarded(part.grants.into_iter().map(grant_row).collect())).boxed();
-            return Ok(Report { columns: &["Subject", "Role", "Scope", "Since", "End", "Reason", "ID"], rows });
+            return Ok(Report {
+                columns: &["Subject", "Role", "Scope", "Since", "End", "Reason", "ID", "State"],
+                rows,
+            });
         }
         "orphans" => {
             let message = v1::ReportOrphansRequest { tenant, consistency: None };
@@ -153,7 +156,8 @@ fn about_is(name: &str, error: Error) -> Error {
 fn grant_row(grant: v1::Grant) -> Vec<String> {
     let since = time(grant.granted_at.as_ref());
     let end = time(grant.end.as_ref());
-    vec![grant.subject, grant.role, grant.scope, since, end, grant.reason, grant.id]
+    let state = ui::grant_state_text(&grant).1.to_owned();
+    vec![grant.subject, grant.role, grant.scope, since, end, grant.reason, grant.id, state]
 }
 
 fn findings(parts: Stream<v1::ReportFindingsResponse>) -> Report {

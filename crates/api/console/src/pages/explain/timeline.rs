@@ -1,4 +1,4 @@
-//! Draws who had a permission during a period, with one bar for each interval and path.
+//! Draws who had a permission during a period, with one bar for each interval.
 
 use maud::{Markup, html};
 use portcullis_model::Timestamp;
@@ -38,11 +38,7 @@ pub(super) fn draw<'a>(cx: &Context, subjects: impl Iterator<Item = &'a [PastAcc
                     ul { @for one in intervals { li { (describe(cx, one, period)) } } }
                 }
             }
-            p.muted.small {
-                "An amber bar depends on a caveat. Where several paths gave access at once, one is shown, here and in the CSV file. "
-                "Emergency access can therefore be hidden behind another path"
-                @if cx.may("audit") { ": see the " a href=(cx.url("/ui/audit/alerts", &[])) { "alerts" } } "."
-            }
+            p.muted.small { "An amber bar depends on a caveat or on the groups in a token, or its check fails." }
         }
     }
 }

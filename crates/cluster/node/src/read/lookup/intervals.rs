@@ -22,12 +22,12 @@ pub struct Access {
     pub missing: BTreeSet<Arc<str>>,
     /// For a wildcard, the excluded subjects with their missing parameters, sorted.
     pub excluded: Vec<(Subject, BTreeSet<Arc<str>>)>,
-    /// The path, as explanation steps.
+    /// The paths, as explanation steps.
     pub steps: Vec<ExplainedStep>,
     pub truncated: bool,
 }
 
-/// A continuous interval in which a subject had access by one path.
+/// A continuous interval in which a subject had access by the same paths.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessInterval {
     pub subject: Subject,

@@ -4,13 +4,13 @@
 //! A lookup's result can change only when data that it may depend on is modified or expires. The lookup therefore runs
 //! at the start time and again at each such event, on a version derived from the previous one and the change records.
 //!
-//! INVARIANT: the result for any time matches a check as of that time. If it cannot be determined, the lookup fails
-//! rather than return a partial result that looks complete.
+//! INVARIANT: the result for any time matches a check as of that time, and never looks more complete than it is. A subject whose
+//! check fails is marked, and so is a group to which tokens may add members.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use portcullis_eval::{self as eval, Budget, DependencySet, EvaluationContext, Explanation, Query};
+use portcullis_eval::{self as eval, Budget, DependencySet, EvaluationContext, Query};
 use portcullis_machine::{Change, Effect, Item};
 use portcullis_model::{
     Clock, Context, Contextual, Object, PermissionName, RelationName, Revision, Subject, TenantId, Timestamp, Token,
@@ -35,6 +35,8 @@ use crate::watch::concerned;
 pub(super) const READ_LIMITS: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
 /// The maximum number of access intervals per batch, since each may carry a long path.
 const INTERVALS_PER_BATCH: usize = 16;
+/// Stands among the missing parameters of a row that depends on the groups in a token.
+pub const TOKEN_GROUPS: &str = "token_groups";
 
 /// A historical lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub struct LookbackQuery {
     pub resource: Object,
     /// The subject type, with the relation for usersets. `None` means all object types.
     pub kind: Option<(TypeName, Option<RelationName>)>,
+    /// The usersets that tokens may put such subjects in. Those that have the permission are results too.
+    pub token_groups: BTreeSet<(TypeName, RelationName)>,
     /// Values for caveat parameters.
     pub context: Context,
 }
@@ -113,6 +117,13 @@ pub struct Lookback {
     was_defined: bool,
     is_done: bool,
     deadline: Instant,
+}
+
+impl Lookback {
+    /// Returns the last point of the interval.
+    pub fn end(&self) -> Point {
+        self.end
+    }
 }
 
 impl Checks<'_> {
@@ -356,12 +367,14 @@ impl Checks<'_> {
             over!(stored, None, |snapshot| DependencySet::of(snapshot, &resource, &budget))
         };
         lookback.basis = self.node.process.pool.run(tenant, deadline, basis).await??;
-        let kinds = match &query.kind {
+        let mut kinds = match &query.kind {
             Some(kind) => vec![kind.clone()],
             None => lookback.basis.types().iter().map(|object_type| (object_type.clone(), None)).collect(),
         };
+        let asked = kinds.len();
+        kinds.extend(query.token_groups.iter().cloned().map(|(group, relation)| (group, Some(relation))));
         let mut holders = BTreeMap::new();
-        for (subject_type, subject_relation) in kinds {
+        for (index, (subject_type, subject_relation)) in kinds.into_iter().enumerate() {
             let sought = LookupQuery::Subjects {
                 permission: query.permission.clone(),
                 resource: query.resource.clone(),
@@ -376,14 +389,16 @@ impl Checks<'_> {
             let view = Arc::clone(view);
             let served = Served { view, token, by, counted: None, then: Some(now), age: None };
             let mut lookup = self.lookup_on(served, now, Request::new(tenant, sought), deadline).await?;
+            lookup.mark_failures();
             while let Some((found, _)) = self.found(&mut lookup).await? {
                 let found: Vec<_> =
                     found.into_iter().map(|one| access(one, &subject_type, subject_relation.as_ref())).collect();
                 let subjects: Vec<Subject> = found.iter().map(|(subject, _)| subject.clone()).collect();
                 let why =
                     lookup.evaluate(move |sought, stored, now, budget| explain(sought, stored, &subjects, now, budget));
-                for ((subject, access), why) in found.into_iter().zip(why.await?) {
-                    holders.insert(subject, Access { steps: why.steps, truncated: why.truncated, ..access });
+                for ((subject, Access { mut missing, excluded, .. }), why) in found.into_iter().zip(why.await?) {
+                    missing.extend((index >= asked).then(|| TOKEN_GROUPS.into()));
+                    holders.insert(subject, Access { missing, excluded, ..why });
                 }
             }
         }
@@ -426,20 +441,23 @@ fn access(found: Found, subject_type: &TypeName, relation: Option<&RelationName>
     }
 }
 
+/// Returns the paths of each subject, which are empty if its check fails.
 fn explain(
     sought: &LookupQuery,
     stored: Stored<'_>,
     subjects: &[Subject],
     now: Clock,
     budget: &Budget<'_>,
-) -> Result<Vec<Explanation>, CheckError> {
+) -> Result<Vec<Access>, CheckError> {
     let LookupQuery::Subjects { permission, resource, context, .. } = sought else { return Ok(Vec::new()) };
     let now = EvaluationContext { clock: Some(now), context: Some(context) };
-    let query = |subject| Query { subject, permission, resource };
-    over!(stored, None, |snapshot| {
-        subjects
-            .iter()
-            .map(|subject| eval::explain(snapshot, query(subject), now, budget))
-            .collect::<Result<Vec<_>, _>>()
-    })
+    let paths = |subject| {
+        let query = Query { subject, permission, resource };
+        match over!(stored, None, |snapshot| eval::explain_all(snapshot, query, now, budget)) {
+            Ok(why) => Ok(Access { steps: why.steps, truncated: why.truncated, ..Access::default() }),
+            Err(error) if error.is_local() => Ok(Access::default()),
+            Err(error) => Err(error),
+        }
+    };
+    subjects.iter().map(paths).collect()
 }

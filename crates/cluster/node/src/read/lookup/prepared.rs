@@ -86,6 +86,23 @@ impl Prepared {
         Ok((found, next))
     }
 
+    /// Like [`Prepared::check`] for a whole chunk, but a candidate whose check fails is marked.
+    pub(super) fn check_marking(
+        &self,
+        stored: Stored<'_>,
+        first: usize,
+        budget: &Budget<'_>,
+    ) -> Result<(Vec<Found>, usize), CheckError> {
+        let end = self.candidates.ids.len().min(first + CHUNK_CANDIDATES);
+        let ids = self.candidates.ids.slice(first..end);
+        let hints = self.candidates.hints.get(first..end).unwrap_or_default();
+        let verdicts = self.request.sought.check_marking((stored, None), &ids, hints, self.now, budget)?;
+        if self.candidates.wildcard {
+            self.lock().record(first, &ids, &verdicts);
+        }
+        Ok((ids.into_iter().zip(verdicts).filter_map(|(id, verdict)| Found::of(Who::One(id), verdict)).collect(), end))
+    }
+
     /// Returns the exclusions of the wildcard, or else the first candidate that must still be checked for them.
     pub(super) fn exclusions(&self) -> Result<Vec<Exclusion>, usize> {
         let exclusions = self.lock();

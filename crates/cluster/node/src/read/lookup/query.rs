@@ -18,7 +18,7 @@ use crate::read::over::over;
 use crate::read::worker_pool::WorkerPool;
 
 /// A tenant's data, and its pending-write overlay if that applies.
-pub(super) type Rows<'a> = (Stored<'a>, Option<&'a TenantOverlay>);
+pub(crate) type Rows<'a> = (Stored<'a>, Option<&'a TenantOverlay>);
 /// A subject that a wildcard excludes, with the missing parameters if it may have access after all.
 pub(super) type Exclusion = (ObjectKey, BTreeSet<Arc<str>>);
 
@@ -101,15 +101,8 @@ impl LookupQuery {
         now: Clock,
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {
-        use CheckError::{Caveat, DepthExceeded, ExclusionCycle, NestingExceeded, VisitedExceeded};
         let error = match self.check_together(rows, ids, hints, now, budget) {
-            Err(
-                error @ (DepthExceeded { .. }
-                | VisitedExceeded { .. }
-                | NestingExceeded { .. }
-                | ExclusionCycle
-                | Caveat { .. }),
-            ) => error,
+            Err(error) if error.is_local() => error,
             checked => return checked,
         };
         let fails = |id: &&ObjectKey| {
@@ -122,6 +115,33 @@ impl LookupQuery {
             (Some(id), Query::Subjects(query)) => query.subject(id).to_string(),
         };
         Err(CheckError::Candidate { candidate, error: Box::new(error) })
+    }
+
+    /// Checks candidates. One whose check fails is [marked](CheckError::into_mark).
+    pub(crate) fn check_marking(
+        &self,
+        rows: Rows<'_>,
+        ids: &[ObjectKey],
+        hints: &[eval::Hint],
+        now: Clock,
+        budget: &Budget<'_>,
+    ) -> Result<Vec<Verdict>, CheckError> {
+        match self.check_together(rows, ids, hints, now, budget) {
+            Err(error) if error.is_local() => {}
+            checked => return checked,
+        }
+        let mut verdicts = Vec::with_capacity(ids.len());
+        for id in ids {
+            // A short check does not look at the deadline itself.
+            if (budget.is_late)() {
+                return Err(CheckError::DeadlineExceeded);
+            }
+            match self.check_together(rows, std::slice::from_ref(id), &[], now, budget) {
+                Ok(verdict) => verdicts.extend(verdict),
+                Err(error) => verdicts.push(Verdict::Conditional(error.into_mark()?)),
+            }
+        }
+        Ok(verdicts)
     }
 
     fn check_together(
