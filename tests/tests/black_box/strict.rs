@@ -79,7 +79,9 @@ async fn reviewers_see_what_they_approve_and_renewals_are_reviewed() -> anyhow::
     let approved = office.run("lena", "review approve r").await?;
     assert_has(&approved.stderr, &["the approval of `user:leo` no longer counts"]);
     assert_has(&approved.done(), &["PENDING"]);
-    assert_has(&office.run("leo", "review approve r").await?.done(), &["APPROVED"]);
+    let approved = office.run("leo", "review approve r").await?;
+    assert_has(&approved.stderr, &["document#edit"]);
+    assert_has(&approved.stdout, &["APPROVED"]);
 
     let granted = office.run("ada", "grants get r").await?.done();
     let renewed = office.run("olga", "renew r --for 30m").await?.done();

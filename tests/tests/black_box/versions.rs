@@ -22,7 +22,7 @@ async fn a_node_with_too_old_a_version_cannot_join() -> anyhow::Result<()> {
     };
     let refused = cluster.client(1).join(request).await.unwrap_err();
     assert_eq!(refused.reason(), "CLUSTER_CHANGE_REFUSED", "{refused}");
-    let says = "node 2 supports commands up to version 0, and the cluster is at version 10: upgrade the node's binary";
+    let says = "node 2 supports commands up to version 0, and the cluster is at version 11: upgrade the node's binary";
     assert!(refused.to_string().contains(says), "{refused}");
     let status = cluster.client(1).status(v1::StatusRequest {}).await?;
     assert_eq!(status.nodes.len(), 1, "{status:?}");

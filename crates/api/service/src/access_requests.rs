@@ -131,11 +131,6 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let id: RequestId = wire::field("id", &call.message.id)?;
         call.check_concerned(&tenant, Concern::Access(&id)).await?;
-        let source = call.source(None).await?;
-        let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
-        if found.is_some_and(|request| Subject::Object(request.beneficiary) != *call.admission.actor.person()) {
-            call.check_token_locks(&tenant).await?;
-        }
         let step = close(id, Close::Withdraw);
         match call.write(tenant.clone(), call.message.options.as_ref(), step).await {
             Ok(written) => {
@@ -273,7 +268,6 @@ async fn parse_request(call: &Call<v1::CreateAccessRequestRequest>, tenant: &Ten
         )
     })?;
     credentials::check_is_no_key(tenant, Some(&id), "beneficiary", &Subject::Object(beneficiary.clone()))?;
-    call.check_token_locks(tenant).await?;
     let (role, whole_scope) = role_and_scope(call, tenant, &entitlement).await?;
     Ok(RequestAccess {
         id,
@@ -316,8 +310,8 @@ async fn preview(
     request_access: &RequestAccess,
 ) -> Result<v1::CreateAccessRequestResponse, Error> {
     let reason = wire::reason(call.message.options.as_ref())?;
-    let by = (&call.admission.actor, reason.as_ref());
-    let preview = call.node.reads().preview(tenant, by, request_access)?;
+    let caller = (&call.admission.actor, call.admission.token_groups());
+    let preview = call.node.reads().preview(tenant, caller, reason.as_ref(), request_access)?;
     let sees_all = call.has(&[Right::Read], tenant).await?;
     let objection = |refusal: &portcullis_machine::Refusal| {
         let (locked, unnamed) = LOCKED;

@@ -4,11 +4,10 @@ pub(crate) mod sheet;
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd};
-use portcullis_machine::elevation::{self};
+use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, ReviewEnd};
 use portcullis_machine::{Operation, PLACEHOLDER_ID};
-use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, Subject, TenantId, limit};
-use portcullis_node::{Credential, Node, Written};
+use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, TenantId, limit};
+use portcullis_node::{Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
@@ -90,7 +89,6 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let decision = decide(&call.message)?;
-        check_token_groups(&call, &tenant, &decision.grants).await?;
         let (review, position) =
             decided(&self.node, &call.write(tenant, call.message.options.as_ref(), decision).await?);
         Ok(v1::DecideAccessReviewResponse { review, position })
@@ -159,24 +157,6 @@ fn decide(message: &v1::DecideAccessReviewRequest) -> Result<DecideReview, Error
     let fate = wire::fate("decision", message.decision)?;
     let fate = fate.ok_or_else(|| error::invalid("decision", "a value is required: specify keep or revoke"))?;
     Ok(DecideReview { review: wire::field("id", &message.id)?, grants, fate })
-}
-
-/// Refuses a decision on a grant that the caller may hold through the groups in its token. The command checks every other way.
-async fn check_token_groups(call: &CallContext, tenant: &TenantId, grants: &BTreeSet<GrantId>) -> Result<(), Error> {
-    let caller = &call.admission.actor.caller;
-    let (Some(Credential::Proven { groups, .. }), Subject::Object(who)) = (call.admission.claim(), caller) else {
-        return Ok(());
-    };
-    if groups.is_empty() {
-        return Ok(());
-    }
-    // This node must have the grants and the nesting of groups that the command will meet.
-    call.source(None).await?;
-    let own_grant = call.node.reads().granted_through_token(tenant, (who, groups), grants)?;
-    own_grant.map_or(Ok(()), |grant| {
-        let own = Refusal::OwnGrant { who: caller.clone(), grant: grant.clone() };
-        Err(error::refused(&elevation::Refusal::from(own).into()))
-    })
 }
 
 fn missing(id: &AccessReviewId) -> Error {

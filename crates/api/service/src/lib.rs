@@ -27,6 +27,7 @@ mod audit;
 mod authorization;
 mod backups;
 mod cluster;
+mod coverage;
 mod credentials;
 mod deactivations;
 mod entitlements;
@@ -86,7 +87,7 @@ pub use lookup::definite::context_missing;
 pub use lookup::provenance::{GrantSource, PastAccess};
 pub use portcullis_call::Guarded;
 pub use portcullis_call::routing::Redirect;
-pub use portcullis_eval::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
+pub use portcullis_eval::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing};
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
     CursorError, CursorKey, Decision, Found, FoundNames, Freshness, HeldAccess, ListedStore, LookupQuery, Reach,

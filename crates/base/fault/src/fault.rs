@@ -196,6 +196,10 @@ faults! {
     MoveDropsEvents,
     /// A move is cancelled although its source has fenced the tenant.
     MoveCancelledAfterFence,
+    /// A write carries no token groups, and the node does not test its parties.
+    NoAdmission,
+    /// A lock or a deactivation in `system` that names an API key does not stop it.
+    KeyLockIgnored,
 }
 
 /// The enabled mutants. Empty outside of test builds.

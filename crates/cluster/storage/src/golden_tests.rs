@@ -173,6 +173,7 @@ fn values_match_golden_bytes() {
     frozen.value("Role", &role());
     frozen.value("Lock", &lock());
     frozen.variant("Record", &portcullis_machine::import::Record::RequestTerms(elevation::request_terms().into()));
+    frozen.variant("Record", &portcullis_machine::import::Record::RequestGroups(elevation::request_groups().into()));
     frozen.variant("Record", &portcullis_machine::import::Record::Route(routes::route().into()));
     let metadata: portcullis_model::Context = r#"{"by":"sync"}"#.parse().unwrap();
     frozen.value("Command::Annotated", &WithMetadata(Some(metadata), Command::DeleteTuples(commands::tuples())));

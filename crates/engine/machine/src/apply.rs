@@ -3,11 +3,11 @@
 use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
-use crate::invariant::{administrators, restriction, rights};
+use crate::invariant::{administrators, admission, restriction, rights};
 use crate::shard::moves;
 use crate::{
-    Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Read, Refusal,
-    State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
+    Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Precondition,
+    Read, Refusal, State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
@@ -59,8 +59,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     let mut effects = if is_held { Vec::new() } else { evictions(state, &envelope.tenant, clock)? };
     let mut repeats = None;
     let mut decided_at = revision;
-    let Envelope { version, tenant, actor, reason, .. } = &envelope;
-    let context = Context { state, version: *version, tenant, actor, reason: reason.as_ref(), revision, clock };
+    let context = context(state, revision, &envelope, clock);
     let (result, stored) = match (repeated, &envelope.idempotency) {
         (Some(old), Some(idempotency)) if old.digest == idempotency.digest => {
             repeats = Some(old.revision);
@@ -120,11 +119,50 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
 
 /// Returns what applying the command at `revision` would answer. Its idempotency key is ignored.
 pub fn dry_run<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Result<Outcome, Refusal>> {
-    let Envelope { version, tenant, actor, reason, stamp, .. } = envelope;
-    let clock = Clock::from(*stamp);
-    let context = Context { state, version: *version, tenant, actor, reason: reason.as_ref(), revision, clock };
-    // Some refusals depend on the effects, so they are computed in full and then discarded.
-    match decide(&context, envelope) {
+    answer(&context(state, revision, envelope, envelope.stamp.into()), envelope)
+}
+
+/// Returns a refusal if [admission] must stop a command, which `apply` might accept under an older cluster version.
+pub fn admit<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Option<Refusal>> {
+    let old = context(state, revision, envelope, envelope.stamp.into());
+    let gated = Context { is_gated: true, ..old };
+    let Err(refusal) = answer(&gated, envelope)? else { return Ok(None) };
+    // A retry gets its first result.
+    if let Some(idempotency) = &envelope.idempotency
+        && state.idempotency_record(&record_key(envelope, idempotency))?.is_some_and(|it| !is_expired(&it, old.clock))
+    {
+        return Ok(None);
+    }
+    let Err(own) = answer(&Context { groups: &[], ..old }, envelope)? else { return Ok(Some(refusal)) };
+    // The command's own refusal belongs in the audit log. Its cause may be gone by then, so a locked caller must not get that far.
+    match admission::check(&gated, envelope.command.declaration().parties, &[]) {
+        Ok(()) => Ok(None),
+        Err(Stop::Refused(_)) => Ok(Some(own)),
+        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+    }
+}
+
+fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Envelope, clock: Clock) -> Context<'a, S> {
+    let Envelope { version, tenant, actor, reason, preconditions, .. } = envelope;
+    let groups = preconditions.iter().find_map(|precondition| {
+        if let Precondition::TokenGroups(groups) = precondition { Some(groups.as_slice()) } else { None }
+    });
+    Context {
+        state,
+        version: *version,
+        tenant,
+        actor,
+        groups: groups.unwrap_or_default(),
+        is_gated: *version >= since::ADMISSION,
+        reason: reason.as_ref(),
+        revision,
+        clock,
+    }
+}
+
+/// Some refusals depend on the effects, so they are computed in full and then discarded.
+fn answer<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Read<Result<Outcome, Refusal>> {
+    match decide(context, envelope) {
         Ok((outcome, _)) => Ok(Ok(outcome)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
         Err(Stop::Unreadable(unreadable)) => Err(unreadable),
@@ -159,6 +197,11 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
         precondition.check(context, command)?;
     }
     let (outcome, mut effects) = command.decide(context)?;
+    if context.is_gated {
+        let parties = command.declaration().parties;
+        admission::check(context, parties, &effects)?;
+        effects.extend(admission::keep_groups(context, parties, &effects)?);
+    }
     moves::check_effects(context, command, &effects)?;
     // Readers rely on the write sets of pending commands. Every replica finds the same violation, so it refuses the
     // command instead of stopping the node.

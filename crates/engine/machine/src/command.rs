@@ -30,7 +30,7 @@ use elevation::Elevation;
 use import::Record;
 
 use declaration::commands;
-pub use declaration::{Adds, Declaration, QuotaClass, Scope, TimeUse};
+pub use declaration::{Adds, Declaration, Parties, QuotaClass, Scope, TimeUse};
 
 pub use audit::erase_subject::EraseSubject;
 pub use audit::raise_alert::RaiseAlert;
@@ -131,7 +131,7 @@ commands! {
         AdmitByToken(AdmitByToken) -> () = cluster(TRUST, AddsNot, Grants, Writes),
             blank { it.proof = [0; 32]; };
         ConfigureTenant(ConfigureTenant) -> () = shard(QUOTAS, AddsNot, Stamps, Writes);
-        SetNotBefore(SetNotBefore) -> () = rights(CALLERS, AddsNot, Restricts, Writes);
+        SetNotBefore(SetNotBefore) -> () = rights(CALLERS, AddsNot, Restricts, Removes);
         Elevate(Elevation) = it.declaration(), blank { it.blank_secrets(); };
         CreateLock(CreateLock) -> Box<Lock> =
             tenant(ELEVATION, AddsNot, Free, if matches!(it.end, End::After(_)) { Restricts } else { Stamps }, Removes);
@@ -204,12 +204,21 @@ pub(crate) struct Context<'a, S> {
     pub(crate) version: u32,
     pub(crate) tenant: &'a TenantId,
     pub(crate) actor: &'a Actor,
+    /// The groups in the caller's token.
+    pub(crate) groups: &'a [portcullis_model::Object],
+    /// Whether the rules of [admission](crate::invariant::admission) apply.
+    pub(crate) is_gated: bool,
     pub(crate) reason: Option<&'a Reason>,
     pub(crate) revision: Revision,
     pub(crate) clock: Clock,
 }
 
-impl<S> Context<'_, S> {
+impl<'a, S> Context<'a, S> {
+    /// Returns a context for rules that are evaluated outside `apply`, with the gate, and without token groups or a reason.
+    pub(crate) fn outside(state: &'a S, version: u32, tenant: &'a TenantId, actor: &'a Actor, clock: Clock) -> Self {
+        Self { state, version, tenant, actor, groups: &[], is_gated: true, reason: None, revision: Revision(0), clock }
+    }
+
     /// Returns the edition in which the command's schemas and conditions are compiled.
     pub(crate) fn edition(&self) -> Edition {
         Edition::of(self.version)

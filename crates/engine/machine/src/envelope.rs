@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Command, Precondition};
 
 /// The newest cluster version that this build supports.
-pub const VERSION_SUPPORTED: u32 = 10;
+pub const VERSION_SUPPORTED: u32 = 11;
 
 /// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
 /// and new builds agree.
@@ -153,6 +153,20 @@ pub mod since {
     pub const OBJECT_WRITES: u32 = 10;
     /// A tenant can be an OpenFGA store.
     pub const OPENFGA: u32 = 10;
+    /// Commands carry their caller's token groups, and one gate refuses those whose parties are restricted.
+    pub const ADMISSION: u32 = 11;
+    /// Conditions see the real start of an existing grant, and keep-alives obey `deny_if`.
+    pub const GRANT_FACTS: u32 = 11;
+    /// The approvers of a renewal are parties to the grant.
+    pub const RENEWAL_PARTIES: u32 = 11;
+    /// A grant that ends before it begins starts no cool-down.
+    pub const UNUSED_BOOKINGS: u32 = 11;
+    /// A tenant's deletion and a security event end everything that the single removals would.
+    pub const COMPLETE_REMOVALS: u32 = 11;
+    /// An erasure records that it has begun, so that a leader can resume it.
+    pub const RESUMED_ERASURE: u32 = 11;
+    /// The id of a block does not depend on the blocked name.
+    pub const BLOCK_IDS: u32 = 11;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

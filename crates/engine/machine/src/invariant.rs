@@ -4,6 +4,7 @@
 //! so the command is refused instead and changes nothing.
 
 pub(crate) mod administrators;
+pub(crate) mod admission;
 pub(crate) mod escaped_ids;
 pub(crate) mod observed;
 pub(crate) mod precondition;

@@ -36,7 +36,7 @@ pub mod script;
 mod state;
 mod write_set;
 
-pub use apply::{Applied, Fault, apply, dry_run};
+pub use apply::{Applied, Fault, admit, apply, dry_run};
 pub use change::Change;
 pub use command::webhooks::event;
 pub use command::{Command, elevation, idp, import, openfga, shard, witnessed};
@@ -46,6 +46,7 @@ pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use expansion::{Holdings, expansion};
 pub use invariant::Invariant;
+pub use invariant::administrators::key_object;
 pub use invariant::escaped_ids::escaped_id;
 pub use invariant::observed::{Fact, Observed};
 pub use invariant::precondition::{Precondition, Target};

@@ -87,6 +87,8 @@ pub struct Graph<'a, S> {
     schema: Option<Schema>,
     /// Whether the schema is not the stored one.
     has_new_schema: bool,
+    /// The groups in the token of the subject that is asked about.
+    token_groups: &'a [Object],
 }
 
 impl<'a, S: GraphSource> Graph<'a, S> {
@@ -94,7 +96,13 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let schema = state.schema_of(tenant)?;
         let model = schema.clone().filter(Schema::is_model);
         let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model };
-        Ok(Self { relationships, schema, has_new_schema: false })
+        Ok(Self { relationships, schema, has_new_schema: false, token_groups: &[] })
+    }
+
+    /// Makes the subject of each question a `member` of the groups, even where the schema would not allow that relationship.
+    #[must_use]
+    pub fn with_token_groups(self, token_groups: &'a [Object]) -> Self {
+        Self { token_groups, ..self }
     }
 
     /// Returns the graph of a command's tenant before the command.
@@ -218,8 +226,8 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let Relationships { state, tenant, .. } = self.relationships;
         // At this time every expiration is uncertain. Otherwise a subject could keep only a membership that expires, and wait.
         let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
-        let earlier = Self::new(state, tenant, clock)?;
-        let later = Self::new(state, tenant, clock)?.after(effects);
+        let earlier = Self::new(state, tenant, clock)?.with_token_groups(self.token_groups);
+        let later = Self::new(state, tenant, clock)?.with_token_groups(self.token_groups).after(effects);
         let mut before = Search::new(&earlier, who, Bound::Upper);
         let mut after = Search::new(&later, who, Bound::Upper);
         for lock in locks {

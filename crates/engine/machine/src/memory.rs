@@ -16,7 +16,7 @@ use portcullis_model::{
 };
 use portcullis_schema::{Schema, compile};
 
-use crate::elevation::{Mirror, Put, RequestTerms, StrictRequest, Target};
+use crate::elevation::{Mirror, Put, RequestGroups, RequestTerms, StrictRequest, Target};
 use crate::openfga::{self, Model, Store};
 use crate::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, StoredSchema, WebhookEffect};
 
@@ -64,6 +64,7 @@ struct Contents {
     strict: BTreeSet<EntitlementId>,
     strict_requests: BTreeMap<RequestId, StrictRequest>,
     request_terms: BTreeMap<RequestId, RequestTerms>,
+    request_groups: BTreeMap<RequestId, RequestGroups>,
     request_keep_alives: BTreeMap<RequestId, u64>,
     targets: BTreeMap<Label, Target>,
     mirrors: BTreeMap<(Label, GrantId), Mirror>,
@@ -220,6 +221,7 @@ impl Contents {
             strict: BTreeSet::new(),
             strict_requests: BTreeMap::new(),
             request_terms: BTreeMap::new(),
+            request_groups: BTreeMap::new(),
             request_keep_alives: BTreeMap::new(),
             targets: BTreeMap::new(),
             mirrors: BTreeMap::new(),
@@ -254,6 +256,9 @@ impl Contents {
                 self.entitlements.remove(id);
             }
             Put::Request(request) => {
+                if !request.is_open() {
+                    self.request_groups.remove(&request.id);
+                }
                 self.requests.insert(request.id.clone(), (**request).clone());
             }
             Put::Terms(terms) => {
@@ -280,6 +285,7 @@ impl Contents {
             Put::Strict(id, _) => drop(self.strict.insert(id.clone())),
             Put::NotStrict(id) => drop(self.strict.remove(id)),
             Put::RequestKeepAlive(id, ms) => _ = self.request_keep_alives.insert(id.clone(), *ms),
+            Put::RequestGroups(row) => drop(self.request_groups.insert(row.request.clone(), (**row).clone())),
             Put::RequestTerms(terms) => drop(self.request_terms.insert(terms.request.clone(), (**terms).clone())),
             Put::Target(target) => drop(self.targets.insert(target.id.clone(), (**target).clone())),
             Put::NoTarget(id) => drop(self.targets.remove(id)),

@@ -350,6 +350,7 @@ fn elevation<S: State>(state: &S, change: &Change, tenant: &TenantId, put: &Put)
         | Put::Mirror(_)
         | Put::NoMirror(..)
         | Put::RequestKeepAlive(..)
+        | Put::RequestGroups(_)
         // Reapplying a change of the entitlement or of the reviews derives these again.
         | Put::RequestTerms(_)
         | Put::StrictRequest(_) => None,

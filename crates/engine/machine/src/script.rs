@@ -48,11 +48,11 @@
 //! - Elevation commands are documented in the `elevation` submodule, those about shards in `shard`, and those about
 //!   stores in `openfga`.
 //!
-//! **Settings** persist until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`, `because
+//! **Settings** persist until they are set again: `in TENANT`, `as [internal|token|key ID] SUBJECT [for SUBJECT]`, `because
 //! REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Settings for a single
 //! command precede it: `key KEY`, `require role|grant|relationship X exists|missing|at REVISION`, `require only-adds`,
 //! `require rights-since REVISION`, `require not-suspended TENANT SUBJECT REVISION`, `require observed TENANT FACT`,
-//! `require tenant-created-by REVISION` and `require holdings-since TENANT REVISION`. Two requests are identical if their
+//! `require tenant-created-by REVISION`, `require token-groups GROUP…` and `require holdings-since TENANT REVISION`. Two requests are identical if their
 //! text, preconditions and reason are equal.
 //!
 //! **Queries** start with `show`: `tenant`, `quotas`, `entitlement`, `request`, `terms`, `role`, `grant`, `live`,
@@ -334,6 +334,7 @@ fn actor(words: &[&str]) -> Result<Actor, LineError> {
     let (verified, words) = match words {
         ["internal", words @ ..] => (Verified::Internal, words),
         ["token", words @ ..] => (Verified::Token, words),
+        ["key", id, words @ ..] => (Verified::ApiKey(id.parse().map_err(|_| LineError::Unclear)?), words),
         words => (Verified::Assumed, words),
     };
     let (caller, on_behalf_of): (&str, Option<Subject>) = match words {

@@ -10,7 +10,7 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use crate::IdempotencyRecord;
-use crate::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
+use crate::elevation::{Group, Mirror, RequestGroups, RequestTerms, StrictRequest, Target};
 
 pub type Read<T> = Result<T, Unreadable>;
 
@@ -148,6 +148,8 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     /// The additional state of a request, if it has any.
     fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>>;
     fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>>;
+
+    fn request_groups(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestGroups>>;
     /// The keep-alive interval that a request asked for while it was pending.
     fn request_keep_alive_ms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<u64>>;
     fn target(&self, tenant: &TenantId, target: &Label) -> Read<Option<Target>>;
@@ -162,7 +164,19 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     /// Up to `max` live grants of a group, in the order of their ids.
     fn grouped(&self, tenant: &TenantId, group: &Group, max: usize) -> Read<Vec<GrantId>>;
     /// When the subject's last grant under an entitlement ended.
-    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
+    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
+        Ok(self.grant_ends(tenant, entitlement, who, Timestamp(i64::MIN), 1)?.pop().map(|(end, _)| end))
+    }
+
+    /// Up to `max` of the subject's grants under an entitlement that ended after `after`, latest first and then by id.
+    fn grant_ends(
+        &self,
+        tenant: &TenantId,
+        entitlement: &EntitlementId,
+        who: &Object,
+        after: Timestamp,
+        max: usize,
+    ) -> Read<Vec<(Timestamp, GrantId)>>;
     /// An unreviewed emergency access of the subject, if there is one.
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
     /// The unreviewed emergency accesses under an entitlement, in the order of their ids.

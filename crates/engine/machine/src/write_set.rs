@@ -62,6 +62,8 @@ pub enum Touch {
     Routes(TenantId),
     /// Every grant to a userset of this object.
     UsersetGrants(TenantId, Object),
+    /// Every grant that has an end, as all do that were requested.
+    ExpiringGrants(TenantId),
 }
 
 /// The holders of grants under strict entitlements that a removal may affect.
@@ -86,6 +88,7 @@ impl Touch {
             | Self::Schema(tenant)
             | Self::Routes(tenant)
             | Self::StrictGrants(tenant)
+            | Self::ExpiringGrants(tenant)
             | Self::UsersetGrants(tenant, _)
             | Self::Lock(tenant, _)
             | Self::Risk(tenant, _)
@@ -107,6 +110,7 @@ impl Touch {
             | Self::WholeGrant { .. }
             | Self::Grants(..)
             | Self::UsersetGrants(..)
+            | Self::ExpiringGrants(_)
             | Self::Schema(_)
             | Self::Lock(..)
             | Self::WholeLock { .. }
@@ -119,6 +123,7 @@ impl Touch {
     fn covers_grant(&self, owner: &TenantId, grant: &Grant) -> bool {
         match self {
             Self::Tenant(tenant) | Self::StrictGrants(tenant) => tenant == owner,
+            Self::ExpiringGrants(tenant) => tenant == owner && grant.window.end.is_some(),
             Self::Grant(tenant, id) => tenant == owner && *id == grant.id,
             Self::WholeGrant { tenant, id, subject, role, scope } => {
                 tenant == owner

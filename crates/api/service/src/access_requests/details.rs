@@ -65,7 +65,8 @@ pub(super) fn discarded(before: &[Review], after: &AccessRequest, is_strict: boo
     let why = if is_strict {
         "the approver is locked or not a reviewer now, or the role has gained a permission"
     } else {
-        "it was not given for the role's present permissions, so that reviewer may approve again"
+        "it was not given for the role's present permissions, so that reviewer may approve again, \
+         unless the approver is locked in `system`"
     };
     gone.map(|review| format!("the approval of `{}` no longer counts: {why}", review.by.person())).collect()
 }

@@ -83,12 +83,6 @@ impl CallContext {
         Ok(())
     }
 
-    /// Refuses a call that needs no right if a lock covers a group in the caller's token.
-    pub(crate) async fn check_token_locks(&self, tenant: &TenantId) -> Result<(), Error> {
-        let checked = self.node.auth().check_token_locks(&self.admission, tenant, self.deadline).await;
-        checked.map_err(|problem| self.record_failure(error::rights(&problem)))
-    }
-
     /// Returns whether the response to a write may show more of a record than the caller sent. It cannot fail, because the write
     /// has committed.
     pub(crate) async fn may_read(&self, tenant: &TenantId) -> bool {
@@ -140,7 +134,9 @@ impl CallContext {
     }
 
     /// Returns what a write would answer now, and changes nothing.
-    pub(crate) async fn dry_run(&self, write_request: WriteRequest) -> Result<Outcome, Error> {
+    pub(crate) async fn dry_run(&self, mut write_request: WriteRequest) -> Result<Outcome, Error> {
+        let admitted = self.node.writes().admit(&mut write_request, self.admission.token_groups(), self.deadline).await;
+        admitted.map_err(|problem| self.record_failure(error::write(&problem)))?;
         self.clone().preconditions().await.map_err(|problem| self.record_failure(error::write(&problem)))?;
         let decided = self.node.writes().dry_run(write_request, self.deadline).await;
         decided.map_err(|problem| self.record_failure(error::view(&problem)))?.map_err(|refusal| {
@@ -158,7 +154,11 @@ impl CallContext {
         loop {
             let mut write_request = write_request.clone();
             write_request.preconditions.extend(self.preconditions().await?);
-            let written = self.node.writes().write_until(write_request, self.in_force, self.deadline).await;
+            let writes = self.node.writes();
+            let written = match writes.admit(&mut write_request, self.admission.token_groups(), self.deadline).await {
+                Ok(()) => writes.write_until(write_request, self.in_force, self.deadline).await,
+                Err(refused) => Err(refused),
+            };
             let Err(WriteError::Refused { refusal: Refusal::RightsChanged(_), revision }) = written else {
                 return written;
             };

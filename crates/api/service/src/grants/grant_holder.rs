@@ -71,7 +71,6 @@ async fn step(
     let by_right = !is_holder && call.has(for_others, tenant).await?;
     if !is_holder && !by_right {
         call.check_concerned(tenant, Concern::Access(&grant)).await?;
-        call.check_token_locks(tenant).await?;
     }
     let step = match how {
         Change::End(how) => EndGrant { grant, how, by_right }.proposal(),

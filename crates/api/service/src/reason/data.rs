@@ -63,7 +63,7 @@ reasons! {
             "The lock does not exist or has expired.",
             "See `lock list`.";
         LOCKED: FailedPrecondition,
-            "A lock covers the requester, the holder or recipient of the role, or its scope; or one of those \
+            "A lock covers a requester, an approver, the holder or recipient of the role, or its scope; or one of those \
              subjects is deactivated.",
             "Wait until the lock ends, or reactivate the subject. Callers with `read` can see which lock applies.";
         DEACTIVATION_NOT_FOUND: NotFound,

@@ -9,6 +9,7 @@ use std::time::Instant;
 use portcullis_identity::jwt::{self, EventVerifier, JwksRefresher, SecurityEvent, TransmitterKeys};
 use portcullis_machine::idp::{SUBJECT_ISSUERS, Transmitter};
 use portcullis_model::{Clock, Label, TenantId};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::rejected;
 use super::rules::Rules;
@@ -129,8 +130,12 @@ impl Receiver {
     pub(super) async fn verify(self: &Arc<Self>, token: String, clock: Clock) -> Result<SecurityEvent, Error> {
         let receiver = Arc::clone(self);
         let mut refresher = Arc::clone(&self.refresher).lock_owned().await;
-        let verified = tokio::task::spawn_blocking(move || receiver.fetch_and_verify(&mut refresher, &token, &clock));
-        verified.await.unwrap_or_else(|problem| Err(Error::internal(problem.to_string())))
+        let mut verify = move || receiver.fetch_and_verify(&mut refresher, &token, &clock);
+        // The simulation has one thread, and another would make it nondeterministic.
+        if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread && self.verifier.to_fetch().is_none() {
+            return verify();
+        }
+        tokio::task::spawn_blocking(verify).await.unwrap_or_else(|problem| Err(Error::internal(problem.to_string())))
     }
 
     fn fetch_and_verify(

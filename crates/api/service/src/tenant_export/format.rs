@@ -3,7 +3,7 @@
 //! INVARIANT: the same record always gives the same line, and every name here is part of the released format.
 
 use portcullis_machine::command::{CreateWebhook, WriteAssertions, WriteSchema};
-use portcullis_machine::elevation::{ApprovalRules, RequestTerms, StrictRequest};
+use portcullis_machine::elevation::{ApprovalRules, CallerGroups, RequestGroups, RequestTerms, StrictRequest};
 use portcullis_machine::import::{GrantRecord, Record, RecordKind, RequestRecord};
 use portcullis_machine::openfga::{Assertion, Model, Store};
 use portcullis_model::{
@@ -46,6 +46,7 @@ pub(crate) fn to_line(record: &Record) -> String {
             Record::Relationship(tuple) => out.field("relationship", &**tuple),
             Record::Grant(record) => record.write_fields(out),
             Record::Request(record) => record.write_fields(out),
+            Record::RequestGroups(row) => row.write_fields(out),
             Record::RequestTerms(terms) => terms.write_fields(out),
             Record::ReviewedGrant(item) => item.write_fields(out),
             Record::AccessReview(review) => review.write_fields(out),
@@ -83,6 +84,7 @@ pub fn from_line(line: &str) -> Result<Record, RecordError> {
         RecordKind::Relationship => Record::Relationship(Box::new(fields.field("relationship")?)),
         RecordKind::Grant => Record::Grant(boxed(fields)?),
         RecordKind::Request => Record::Request(boxed(fields)?),
+        RecordKind::RequestGroups => Record::RequestGroups(boxed(fields)?),
         RecordKind::RequestTerms => Record::RequestTerms(boxed(fields)?),
         RecordKind::ReviewedGrant => Record::ReviewedGrant(boxed(fields)?),
         RecordKind::AccessReview => Record::AccessReview(boxed(fields)?),
@@ -155,6 +157,8 @@ objects! {
     } reset(entitlement_version, created, modified);
     Review { by: "by", at: "at", reason: "reason", step: "step", counts_for: "rules", shortened: "shortened"; flat verdict };
     RequestTerms { request: "request", total_ms: "total_ms", approval: "approval" };
+    RequestGroups { request: "request", callers: "callers" };
+    CallerGroups { caller: "caller", groups: "groups" };
     ApprovalRules { steps: "steps", is_strict: "strict" };
     ReviewedGrant { review: "review", grant: "grant", decision: "decision" };
     ReviewDecision { by: "by", at: "at", reason: "reason"; flat fate };

@@ -181,6 +181,8 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::MoveIgnoresPosition
         | Fault::MoveDropsEvents
         | Fault::MoveCancelledAfterFence
+        | Fault::NoAdmission
+        | Fault::KeyLockIgnored
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

@@ -15,7 +15,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::ReadWatermark;
 use portcullis_eval::{self as eval, Bounds, Budget, KeyBinding, Query, Scratch, Snapshot};
-use portcullis_machine::{Precondition, since};
+use portcullis_lease::{Fault, Faults};
+use portcullis_machine::{Precondition, key_object, since};
 use portcullis_model::{
     Actor, Clock, Context, GrantId, KeyId, Object, Permission, RelationName, Revision, RoleId, Subject, TenantId,
     Timestamp, Verified,
@@ -165,9 +166,14 @@ impl Admission {
 
     /// Returns the groups that the caller's credential gives to the acting subject. There are none when it acts for another.
     pub fn groups(&self) -> &[Object] {
-        match (self.claim(), &self.actor.on_behalf_of) {
-            (Some(Credential::Proven { groups, .. }), None) => groups,
-            (Some(Credential::Proven { .. } | Credential::Key(..)) | None, _) => &[],
+        if self.actor.on_behalf_of.is_none() { self.token_groups() } else { &[] }
+    }
+
+    /// Returns the groups in the caller's token, also if it acts for another subject.
+    pub fn token_groups(&self) -> &[Object] {
+        match self.claim() {
+            Some(Credential::Proven { groups, .. }) => groups,
+            Some(Credential::Key(..)) | None => &[],
         }
     }
 
@@ -312,8 +318,7 @@ impl<'n> Auth<'n> {
             let ends = Cell::new(NEVER);
             let holds = |clock| {
                 over!(stored, overlay, |snapshot| {
-                    Authorizer { snapshot, clock, budget: &budget, until: &ends, has_blocks: false }
-                        .holds(who, groups, right, tenant)
+                    Authorizer { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
                 })
             };
             let mut value = holds(read_context.now(self.node))?.decided().ok_or(CheckError::Undecided)?;
@@ -398,7 +403,6 @@ impl<'n> Auth<'n> {
         let clock = read_context.now(self.node);
         let budget = Budget::new(&is_late);
         let until = Cell::new(NEVER);
-        let has_blocks = !self.node.is_root();
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
             if read_context.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
                 return Ok((Finding::Outdated(subject.clone()), NEVER));
@@ -408,21 +412,10 @@ impl<'n> Auth<'n> {
             }
             until.set(expires.unwrap_or(NEVER));
         }
-        let found = over!(stored, overlay, |snapshot| Authorizer {
-            snapshot,
-            clock,
-            budget: &budget,
-            until: &until,
-            has_blocks
-        }
-        .find(request))?;
+        let found = over!(stored, overlay, |snapshot| Authorizer { snapshot, clock, budget: &budget, until: &until }
+            .find(request, self.node.process.faults))?;
         Ok((found.ok_or(CheckError::Undecided)?, until.get()))
     }
-}
-
-/// Returns the object by which a block names an API key with all its secrets.
-fn key_object(id: KeyId, secret: &Object) -> Object {
-    format!("{}:{id}", secret.object_type).parse().expect("INVARIANT: the id of a key is the key of an object")
 }
 
 /// Evaluates authorization against one snapshot of the `system` tenant.
@@ -432,20 +425,18 @@ struct Authorizer<'a, S> {
     budget: &'a Budget<'a>,
     /// The earliest possible expiry of anything read so far.
     until: &'a Cell<Timestamp>,
-    /// Whether it is the copy of a shard, which may have blocks.
-    has_blocks: bool,
 }
 
 impl<S: Snapshot> Authorizer<'_, S> {
     /// Evaluates a request; `None` while the result is changing.
-    fn find(&self, request: &Request) -> Result<Option<Finding>, eval::Error> {
+    fn find(&self, request: &Request, faults: Faults) -> Result<Option<Finding>, eval::Error> {
         let (caller, groups, verified) = match &request.claim {
             Credential::Proven { subject, groups, verified, .. } => (subject.clone(), groups.as_slice(), *verified),
             Credential::Key(id, key) => match self.whose(*id, key, request) {
                 Some(Ok(subject)) => {
-                    // A block may name the key instead of its owner.
-                    if self.has_blocks {
-                        match self.lacks(&key_object(*id, key), &[], &[], &request.tenant)? {
+                    // A lock, a deactivation or a block may name the key instead of its owner.
+                    if self.snapshot.has_locks() && !faults.has(Fault::KeyLockIgnored) {
+                        match self.lacks(&key_object(*id), &[], &[], &request.tenant)? {
                             Lacks::Nothing => {}
                             Lacks::Unclear => return Ok(None),
                             Lacks::Everything(_) | Lacks::This(..) => return Ok(Some(Finding::Locked(subject))),

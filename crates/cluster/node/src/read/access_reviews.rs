@@ -1,8 +1,6 @@
 //! Reads of access reviews and the grants under review.
 
-use std::collections::BTreeSet;
-
-use portcullis_model::{AccessReview, AccessReviewId, Grant, GrantId, Object, ReviewedGrant, Subject, TenantId};
+use portcullis_model::{AccessReview, AccessReviewId, Grant, Object, ReviewedGrant, Subject, TenantId};
 use portcullis_storage::state::Page;
 
 use crate::facets::Reads;
@@ -49,22 +47,10 @@ impl Reads<'_> {
         let Page { items, next } = read?.found;
         let with_grant = |item: ReviewedGrant| {
             let grant = self.grant(source, tenant, &item.grant)?.found;
-            Ok((item, grant.expect("INVARIANT: grants stay after their end")))
+            // Grants stay after their end, but each historical read takes a new snapshot.
+            Ok((item, grant.ok_or_else(|| ViewError::TenantDeleted(tenant.clone()))?))
         };
         Ok(Page { items: items.into_iter().map(with_grant).collect::<Result<_, ViewError>>()?, next })
-    }
-
-    /// Returns the first of the grants that a subject may hold through the groups in its token. Blocks on disk I/O.
-    pub fn granted_through_token<'a>(
-        self,
-        tenant: &TenantId,
-        holder: (&Object, &[Object]),
-        grants: &'a BTreeSet<GrantId>,
-    ) -> Result<Option<&'a GrantId>, ViewError> {
-        self.node
-            .reader
-            .granted_through_token(tenant, self.node.wall(), holder, grants)
-            .map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns, for each grant, whether a subject with these groups in its token may benefit from it. Blocks on disk I/O.

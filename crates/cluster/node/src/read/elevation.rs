@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::elevation::{
-    Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, current_reviewers,
+    Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, approved_renewals, current_reviewers,
 };
 use portcullis_machine::{IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
@@ -81,7 +81,15 @@ impl Reads<'_> {
             Concern::Access(id) => {
                 let holds = self.grant(source, tenant, id)?.found.is_some_and(|grant| grant.subject == *who);
                 let request = self.access_request(source, tenant, id)?.found;
-                Ok(holds || request.is_some_and(|request| has_part_in(&request, who)))
+                if holds || request.is_some_and(|request| has_part_in(&request, who)) {
+                    return Ok(true);
+                }
+                let renewals = approved_renewals(
+                    id,
+                    |id| self.strict_request(source, tenant, id),
+                    |id| Ok(self.access_request(source, tenant, id)?.found),
+                )?;
+                Ok(renewals.iter().any(|renewal| has_part_in(renewal, who)))
             }
         }
     }
@@ -139,9 +147,16 @@ impl Reads<'_> {
 
     /// Returns the grant that a request extends, if it is a renewal.
     pub fn renewed_by(self, source: &Source, tenant: &TenantId, id: &RequestId) -> Result<Option<GrantId>, ViewError> {
-        let state: Option<StrictRequest> =
-            source.read(|past| past.strict_request(tenant, id), |present| present.strict_request(tenant, id))?.found;
-        Ok(state.and_then(|state| state.renews))
+        Ok(self.strict_request(source, tenant, id)?.and_then(|state| state.renews))
+    }
+
+    fn strict_request(
+        self,
+        source: &Source,
+        tenant: &TenantId,
+        id: &RequestId,
+    ) -> Result<Option<StrictRequest>, ViewError> {
+        Ok(source.read(|past| past.strict_request(tenant, id), |present| present.strict_request(tenant, id))?.found)
     }
 
     pub fn request_terms(
@@ -282,10 +297,14 @@ impl Reads<'_> {
     pub fn preview(
         self,
         tenant: &TenantId,
-        by: (&Actor, Option<&Reason>),
+        caller: (&Actor, &[Object]),
+        reason: Option<&Reason>,
         request: &RequestAccess,
     ) -> Result<Preview, ViewError> {
-        self.node.reader.preview(tenant, by, self.node.wall(), request).map_err(|error| ViewError::failed(&error))
+        self.node
+            .reader
+            .preview(tenant, caller, reason, self.node.wall(), request)
+            .map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns whether a lock or a deactivation keeps a request from being approved, using the latest state.

@@ -84,8 +84,10 @@ impl<'n> Shards<'n> {
                 Precondition::Observed(observed) if observed.tenant == TenantId::system() => {
                     return Err(failed(&"it depends on rows of `system`, which only the root can compare"));
                 }
-                // They are about a tenant of this shard, and were tested just now. Two logs have no common order.
+                // They are about a tenant of this shard, and were tested just now. Two logs have no common order, and token
+                // groups must not leave the shard.
                 Precondition::NotSuspended(_)
+                | Precondition::TokenGroups(_)
                 | Precondition::Observed(_)
                 | Precondition::HoldingsSince(..)
                 | Precondition::TenantCreatedBy(_) => {}

@@ -108,6 +108,7 @@ impl WriteRequest {
             | Precondition::Missing(Target::Tuples(_))
             | Precondition::At(Target::Tuples(_), _) => since::TUPLE_FILTERS,
             Precondition::HoldingsSince(..) => since::HOLDINGS,
+            Precondition::TokenGroups(_) => since::ADMISSION,
             Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
             Precondition::Observed(_) | Precondition::TenantCreatedBy(_) => since::OBSERVED_FACTS,
             Precondition::Exists(_)

@@ -287,7 +287,8 @@ pub(super) fn precondition_after(previous: Option<&Precondition>) -> Option<Prec
             Some(Precondition::Observed(Box::new(Observed { tenant: tenant(), fact })))
         }
         Some(Precondition::Observed(_)) => Some(Precondition::TenantCreatedBy(Revision(300))),
-        Some(Precondition::TenantCreatedBy(_)) => None,
+        Some(Precondition::TenantCreatedBy(_)) => Some(Precondition::TokenGroups(vec!["group:g".parse().unwrap()])),
+        Some(Precondition::TokenGroups(_)) => None,
     }
 }
 

@@ -4,11 +4,12 @@ use std::num::NonZeroU64;
 
 use portcullis_machine::command::{CreateGrant, CreateRole, End, UpdateRole};
 use portcullis_machine::elevation::{
-    ApprovalRules, ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DeleteTarget,
-    DueRequest, EditEntitlement, EditRole, Elevation, EndGrant, Ending, ExpireRequests, ExtendGrant, Extension,
-    GrantLabelled, Mirror, Progress, Put, PutEntitlement, Refusal, RegisterExternal, RemoveExternal, ReportTarget,
-    RequestAccess, RequestTerms, RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest, RevokeLabelled,
-    RoleContents, SetEdit, Setting, Sight, StrictRequest, Target, WriteEntitlement, WriteRole,
+    ApprovalRules, CallerGroups, ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation,
+    DeleteTarget, DueRequest, EditEntitlement, EditRole, Elevation, EndGrant, Ending, ExpireRequests, ExtendGrant,
+    Extension, GrantLabelled, Mirror, Progress, Put, PutEntitlement, Refusal, RegisterExternal, RemoveExternal,
+    ReportTarget, RequestAccess, RequestGroups, RequestTerms, RequestWithKeepAlive, RetractReview, ReviewRenewal,
+    ReviewRequest, RevokeLabelled, RoleContents, SetEdit, Setting, Sight, StrictRequest, Target, WriteEntitlement,
+    WriteRole,
 };
 use portcullis_model::{
     AccessRequest, AccessReviewState, Close, Context, Entitlement, EntitlementId, External, GrantFilter, GrantId,
@@ -135,6 +136,11 @@ pub(super) fn request_terms() -> RequestTerms {
     RequestTerms { request: grant(), total_ms: Some(300), approval }
 }
 
+pub(super) fn request_groups() -> RequestGroups {
+    let caller = CallerGroups { caller: "user:a".parse().unwrap(), groups: ["group:g".parse().unwrap()].into() };
+    RequestGroups { request: grant(), callers: vec![caller] }
+}
+
 pub(super) fn separation() -> Separation {
     Separation {
         id: "s".parse().unwrap(),
@@ -178,7 +184,8 @@ pub(super) fn put_after(previous: Option<&Put>) -> Option<Put> {
         Some(Put::Mirror(_)) => Put::NoMirror(label(), grant()),
         Some(Put::NoMirror(..)) => Put::RequestKeepAlive(grant(), 300),
         Some(Put::RequestKeepAlive(..)) => Put::RequestTerms(Box::new(request_terms())),
-        Some(Put::RequestTerms(_)) => return None,
+        Some(Put::RequestTerms(_)) => Put::RequestGroups(Box::new(request_groups())),
+        Some(Put::RequestGroups(_)) => return None,
     })
 }
 
@@ -415,6 +422,10 @@ pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::NotReviewed { .. }) => Refusal::CallerApproved { who, request },
         Some(Refusal::CallerApproved { .. }) => Refusal::RenewalPending { grant: grant(), request },
         Some(Refusal::RenewalPending { .. }) => Refusal::NotInRole { role: role().id, entry: text },
-        Some(Refusal::NotInRole { .. }) => return None,
+        Some(Refusal::NotInRole { .. }) => {
+            Refusal::CallerLocked { who: "user:a".parse().unwrap(), tenant: "t".parse().unwrap() }
+        }
+        Some(Refusal::CallerLocked { .. }) => Refusal::PartyLocked("user:a".parse().unwrap()),
+        Some(Refusal::PartyLocked(_)) => return None,
     })
 }

@@ -66,6 +66,7 @@ fn record_after(previous: Option<RecordKind>) -> Option<Record> {
             | RecordKind::ScimResource
             | RecordKind::Transmitter
             | RecordKind::RequestTerms
+            | RecordKind::RequestGroups
             | RecordKind::ScimAlias
             | RecordKind::DeactivationOwner
             | RecordKind::Store

@@ -27,6 +27,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
             | Precondition::HoldingsSince(..)
             | Precondition::NotSuspended(_)
             | Precondition::Observed(_)
+            | Precondition::TokenGroups(_)
             | Precondition::TenantCreatedBy(_) => continue,
         };
         frozen.value(name, &refused(one));

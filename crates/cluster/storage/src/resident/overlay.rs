@@ -92,6 +92,8 @@ struct Removed {
     strict_holders: BTreeSet<NodeKey>,
     /// Whether any holder may.
     all_strict_holders: bool,
+    /// Whether any grant that has an end may be removed.
+    expiring_grants: bool,
     locks: BTreeSet<LockHandle>,
 }
 
@@ -250,6 +252,7 @@ impl TenantOverlay {
         match touch {
             // Already recorded above, as affecting all holders.
             Touch::StrictGrants(_) => {}
+            Touch::ExpiringGrants(_) => self.removed.expiring_grants = true,
             // A lock that is declared only by its ID has an unknown target, so it may cover any check.
             Touch::Tenant(_) | Touch::Lock(..) => self.whole = true,
             Touch::Schema(_) => self.unknown = true,
@@ -292,6 +295,7 @@ impl TenantOverlay {
             | Touch::Grants(..)
             | Touch::UsersetGrants(..)
             | Touch::StrictGrants(_)
+            | Touch::ExpiringGrants(_)
             | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),

@@ -23,7 +23,7 @@ use super::tables::idp::{SCIM_ALIAS, SCIM_ENTRY, SCIM_SETTINGS, TRANSMITTER};
 use super::tables::locks::LOCK;
 use super::tables::openfga::{ASSERTIONS, MODEL, STORE};
 use super::tables::relationships::{SCHEMA, TUPLE};
-use super::tables::requests::{ACCESS_REQUEST, REQUEST_TERMS};
+use super::tables::requests::{ACCESS_REQUEST, REQUEST_GROUPS, REQUEST_TERMS};
 use super::tables::risk::RISK;
 use super::tables::roles::ROLE;
 use super::tables::routes::ROUTE;
@@ -52,6 +52,7 @@ static EXPORTED: &[&TableInfo] = &[
     &ACCESS_REQUEST.info,
     &STRICT_REQUEST.info,
     &REQUEST_TERMS.info,
+    &REQUEST_GROUPS.info,
     &REVIEWED_GRANT.info,
     &ACCESS_REVIEW.info,
     &ROUTE.info,
@@ -110,6 +111,7 @@ static KINDS: &[ReadPage] = &[
     |rows| rows.page(&DEACTIVATION_OWNER, &|row| Ok(Record::DeactivationOwner(row))),
     |rows| rows.page(&MODEL, &|model| Ok(Record::Model(model.into()))),
     |rows| rows.page(&ASSERTIONS, &|assertions| Ok(Record::Assertions(assertions.into()))),
+    |rows| rows.page(&REQUEST_GROUPS, &|row| Ok(Record::RequestGroups(row.into()))),
     |rows| {
         let quotas = rows.reader.rows.get(&QUOTAS, rows.tenant, ())?.filter(|quotas| !quotas.is_empty());
         Ok(Page { items: quotas.into_iter().map(Record::Quotas).collect(), next: None })

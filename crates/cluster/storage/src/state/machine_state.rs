@@ -1,7 +1,7 @@
 //! Implements the state machine's `State` trait on top of the stored rows.
 
 use portcullis_lease::Configuration;
-use portcullis_machine::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
+use portcullis_machine::elevation::{Group, Mirror, RequestGroups, RequestTerms, StrictRequest, Target};
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
@@ -237,6 +237,10 @@ impl State for Reads {
         Ok(self.all(&STRICT, tenant)?.into_iter().map(|(id, _)| id).collect())
     }
 
+    fn request_groups(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestGroups>> {
+        Ok(self.get(&super::tables::requests::REQUEST_GROUPS, tenant, request)?)
+    }
+
     fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>> {
         Ok(self.get(&super::tables::requests::REQUEST_TERMS, tenant, request)?)
     }
@@ -311,8 +315,15 @@ impl State for Reads {
         Ok(self.page_under(&REVIEWED_GRANT, tenant, review, None, usize::MAX)?.items)
     }
 
-    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
-        Ok(self.last_grant_end(tenant, entitlement, who)?)
+    fn grant_ends(
+        &self,
+        tenant: &TenantId,
+        entitlement: &EntitlementId,
+        who: &Object,
+        after: Timestamp,
+        max: usize,
+    ) -> Read<Vec<(Timestamp, GrantId)>> {
+        Ok(self.grant_ends(tenant, entitlement, who, after, max)?)
     }
 
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {

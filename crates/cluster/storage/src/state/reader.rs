@@ -308,22 +308,12 @@ impl Reader {
     pub fn preview(
         &self,
         tenant: &TenantId,
-        (actor, reason): (&Actor, Option<&Reason>),
+        caller: (&Actor, &[Object]),
+        reason: Option<&Reason>,
         clock: Clock,
         request: &RequestAccess,
     ) -> Read<Preview> {
-        elevation::preview(&**self.reads(), tenant, actor, clock, reason, request)
-    }
-
-    /// Returns the first of the grants that a subject may hold through the groups in its token.
-    pub fn granted_through_token<'a>(
-        &self,
-        tenant: &TenantId,
-        clock: Clock,
-        holder: (&Object, &[Object]),
-        grants: &'a BTreeSet<portcullis_model::GrantId>,
-    ) -> Read<Option<&'a portcullis_model::GrantId>> {
-        elevation::access_review::granted_through_token(&**self.reads(), tenant, clock, holder, grants)
+        elevation::preview(&**self.reads(), tenant, caller, clock, reason, request)
     }
 
     /// Returns, for each grant, whether a subject with these groups in its token may benefit from it.
@@ -344,6 +334,15 @@ impl Reader {
         envelope: &portcullis_machine::Envelope,
     ) -> Read<Result<portcullis_machine::Outcome, portcullis_machine::Refusal>> {
         portcullis_machine::dry_run(&**self.reads(), revision, envelope)
+    }
+
+    /// See [`portcullis_machine::admit`]. Blocks on disk I/O.
+    pub fn admit(
+        &self,
+        revision: Revision,
+        envelope: &portcullis_machine::Envelope,
+    ) -> Read<Option<portcullis_machine::Refusal>> {
+        portcullis_machine::admit(&**self.reads(), revision, envelope)
     }
 
     /// A change record, if there was a command at that revision.

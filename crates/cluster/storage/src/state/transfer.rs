@@ -32,7 +32,7 @@ use super::tables::imports::IMPORT;
 use super::tables::locks::LOCK;
 use super::tables::openfga::{ASSERTIONS, MODEL, STORE};
 use super::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
-use super::tables::requests::{ACCESS_REQUEST, REQUEST_KEEP_ALIVE, REQUEST_TERMS};
+use super::tables::requests::{ACCESS_REQUEST, REQUEST_GROUPS, REQUEST_KEEP_ALIVE, REQUEST_TERMS};
 use super::tables::risk::RISK;
 use super::tables::roles::ROLE;
 use super::tables::routes::ROUTE;
@@ -82,6 +82,7 @@ moved! {
     ACCESS_REQUEST |tenant, it| elevation(tenant, Put::Request(it.into()));
     STRICT_REQUEST |tenant, it| elevation(tenant, Put::StrictRequest(it.into()));
     REQUEST_TERMS |tenant, it| elevation(tenant, Put::RequestTerms(it.into()));
+    REQUEST_GROUPS |tenant, it| elevation(tenant, Put::RequestGroups(it.into()));
     REQUEST_KEEP_ALIVE => |reading| {
         reading.rows(&REQUEST_KEEP_ALIVE.info, &|tenant, key, value| {
             Ok(elevation(tenant, Put::RequestKeepAlive(id(key)?, decode(key, value)?)))

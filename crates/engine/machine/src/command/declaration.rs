@@ -4,7 +4,7 @@ use super::{ImportRecords, ReplaceSubjects, SetRisk, Update, WriteSchema};
 use crate::elevation::ReviewRequest;
 use crate::idp::Provision;
 
-/// What is known about a command without reading the state. No field has a default, so a new command must decide each.
+/// What is known about a command without reading the state. Only `parties` has a default, so a new command must decide the rest.
 #[derive(Clone, Copy, Debug)]
 pub struct Declaration<'a> {
     /// The oldest cluster version in which every node can apply the command.
@@ -13,7 +13,30 @@ pub struct Declaration<'a> {
     pub adds: Adds,
     pub quota: QuotaClass<'a>,
     pub time: TimeUse,
+    pub parties: Parties,
     pub(crate) intent: Intent,
+}
+
+/// Who must be neither locked nor deactivated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parties {
+    /// Nobody: the caller acts by a right, which a restriction suspends.
+    None,
+    /// The holder of a grant that the command extends.
+    Holder,
+    /// The caller, its key and the subject that it acts for.
+    Caller,
+    /// Like `Caller`, unless the command gives up that subject's own access.
+    CallerUnlessHolder,
+    /// `Caller`, `Holder`, and the requester and the approvers of a request that the command approves.
+    Everyone,
+}
+
+impl Declaration<'_> {
+    /// Declares the parties of a command that a caller can send without a right that a lock suspends.
+    pub(crate) fn involving(self, parties: Parties) -> Self {
+        Self { parties, ..self }
+    }
 }
 
 /// Where a command may run.
@@ -93,6 +116,7 @@ pub(crate) enum Intent {
 pub(crate) mod terms {
     pub(crate) use super::Adds::{Also as AddsAlso, Not as AddsNot, Only as AddsOnly};
     pub(crate) use super::Intent::{Ignored, Removes, RemovesAll, Writes};
+    pub(crate) use super::Parties::{self, Caller, CallerUnlessHolder, Everyone, Holder};
     pub(crate) use super::QuotaClass::{self as Quota, Bytes, Free, Narrows};
     pub(crate) use super::TimeUse::{Grants, Resets, Restricts, Stamps};
     use super::{Adds, Declaration, Intent, Scope, TimeUse};
@@ -100,7 +124,7 @@ pub(crate) mod terms {
 
     /// Declares a command of [`Scope::Cluster`], which no quota measures.
     pub(crate) fn cluster(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
-        Declaration { since, scope: Scope::Cluster, adds, quota: Free, time, intent }
+        Declaration { since, scope: Scope::Cluster, adds, quota: Free, time, parties: Parties::None, intent }
     }
 
     pub(crate) fn rights(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
@@ -112,7 +136,7 @@ pub(crate) mod terms {
     }
 
     pub(crate) fn tenant(since: u32, adds: Adds, quota: Quota<'_>, time: TimeUse, intent: Intent) -> Declaration<'_> {
-        Declaration { since, scope: Scope::Tenant, adds, quota, time, intent }
+        Declaration { since, scope: Scope::Tenant, adds, quota, time, parties: Parties::None, intent }
     }
 }
 

@@ -50,7 +50,7 @@ use access_review::{CompleteReview, CreateReview, DecideReview, EndReview};
 pub use approval::current_reviewers;
 pub(crate) use approval::is_undecided;
 pub use close::CloseRequest;
-pub(crate) use close::cancel;
+pub(crate) use close::{cancel, is_pending_of};
 pub use condition::precompile_conditions;
 pub use edit_entitlement::{EditEntitlement, Setting};
 pub use edit_role::{EditRole, SetEdit};
@@ -70,7 +70,7 @@ pub(crate) use membership::lies_within;
 pub use membership::{Memberships, memberships};
 pub use preview::{Preview, preview};
 pub use refusal::Refusal;
-pub use renewal::ReviewRenewal;
+pub use renewal::{ReviewRenewal, approved_renewals};
 pub use request::{RequestAccess, RequestWithKeepAlive};
 pub use request_terms::{ApprovalRules, RequestTerms};
 pub(crate) use request_terms::{keep_approval_rules, remove_reviews};
@@ -82,6 +82,8 @@ pub use separation::{CreateSeparation, DeleteSeparation};
 pub(crate) use separation::{check_grant, check_grant_beside, check_role};
 pub use strict::{StrictRequest, effective_permissions};
 pub use target::{DeleteTarget, Mirror, Progress, ReportTarget, Target};
+
+pub use crate::invariant::admission::{CallerGroups, RequestGroups};
 
 use crate::Touch;
 use crate::command::Context;
@@ -99,21 +101,33 @@ commands! {
         DeleteEntitlement(DeleteEntitlement) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Removes);
         #[strum(serialize = "CreateAccessRequest")]
         Request(Box<RequestAccess>) -> Box<AccessRequest> =
-            tenant(ELEVATION, AddsAlso, Quota::Approval, Grants, Writes);
+            tenant(ELEVATION, AddsAlso, Quota::Approval, Grants, Writes).involving(Everyone);
         #[strum(serialize = "ReviewAccessRequest")]
         Review(ReviewRequest) -> Box<AccessRequest> = match it.verdict {
-            Verdict::Approve => tenant(ELEVATION, AddsAlso, Quota::Review(it), Grants, Writes),
-            Verdict::Deny => tenant(ELEVATION, AddsNot, Quota::Review(it), Stamps, Writes),
+            Verdict::Approve => tenant(ELEVATION, AddsAlso, Quota::Review(it), Grants, Writes).involving(Everyone),
+            Verdict::Deny => tenant(ELEVATION, AddsNot, Quota::Review(it), Stamps, Removes).involving(Caller),
         };
         #[strum(serialize = "CloseAccessRequest")]
-        Close(CloseRequest) -> Box<AccessRequest> = tenant(ELEVATION, AddsNot, Free, Stamps, Removes);
+        Close(CloseRequest) -> Box<AccessRequest> = {
+            let parties = if it.how == portcullis_model::Close::Withdraw { CallerUnlessHolder } else { Parties::None };
+            tenant(ELEVATION, AddsNot, Free, Stamps, Removes).involving(parties)
+        };
         #[strum(serialize = "ExpireAccessRequests")]
         ExpireRequests(ExpireRequests) = shard(ELEVATION, AddsNot, Stamps, Ignored);
         #[strum(serialize = "ExtendGrant")]
-        Extend(Box<ExtendGrant>) -> GrantOrRequest = tenant(ELEVATION, AddsAlso, Free, Grants, Writes);
+        Extend(Box<ExtendGrant>) -> GrantOrRequest = {
+            // A renewal may become a request, so its caller is a party even if it acts by a right.
+            let parties = if it.by_right && it.how == Extension::KeepAlive { Holder } else { Everyone };
+            tenant(ELEVATION, AddsAlso, Free, Grants, Writes).involving(parties)
+        };
         #[strum(serialize = "EndGrant")]
-        End(EndGrant) -> GrantOrRequest =
-            tenant(ELEVATION, AddsNot, Free, Stamps, if it.how == Ending::Relinquish { Removes } else { Writes });
+        End(EndGrant) -> GrantOrRequest = {
+            let (intent, parties) = match it.how {
+                Ending::Relinquish => (Removes, CallerUnlessHolder),
+                Ending::Consume => (Writes, Caller),
+            };
+            tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(if it.by_right { Parties::None } else { parties })
+        };
         #[strum(serialize = "CreateGrant")]
         Grant(Box<GrantLabelled>) -> Box<Grant> = tenant(ELEVATION, AddsOnly, Quota::Grant, Grants, Writes);
         #[strum(serialize = "RevokeGrants")]
@@ -138,11 +152,14 @@ commands! {
         #[strum(serialize = "CreateAccessReview")]
         CreateReview(Box<CreateReview>) -> Box<AccessReview> = tenant(ELEVATION, AddsOnly, Narrows, Grants, Writes);
         #[strum(serialize = "DecideAccessReview")]
-        DecideReview(DecideReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        DecideReview(DecideReview) -> Box<AccessReview> = {
+            let intent = if it.fate == portcullis_model::Fate::Revoke { Removes } else { Writes };
+            tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(Caller)
+        };
         #[strum(serialize = "EndAccessReview")]
         EndReview(EndReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "CompleteAccessReview")]
-        CompleteReview(CompleteReview) = shard(ELEVATION, AddsNot, Stamps, Writes);
+        CompleteReview(CompleteReview) = shard(ELEVATION, AddsNot, Stamps, Removes);
         #[strum(serialize = "PutEntitlement")]
         WriteEntitlement(Box<WriteEntitlement>) -> Box<Entitlement> =
             tenant(STRICT_ENTITLEMENTS, AddsAlso, if it.put.replaces { Narrows } else { Free }, Stamps, Writes);
@@ -150,15 +167,16 @@ commands! {
         EditRole(Box<EditRole>) -> WrittenRole = tenant(EDITS, AddsNot, Free, Stamps, Removes);
         #[strum(serialize = "ReviewAccessRequest")]
         ReviewRenewal(Box<ReviewRenewal>) -> Box<AccessRequest> = match it.review.verdict {
-            Verdict::Approve => tenant(STRICT_ENTITLEMENTS, AddsAlso, Free, Grants, Writes),
-            Verdict::Deny => tenant(STRICT_ENTITLEMENTS, AddsNot, Free, Stamps, Writes),
+            Verdict::Approve => tenant(STRICT_ENTITLEMENTS, AddsAlso, Free, Grants, Writes).involving(Everyone),
+            Verdict::Deny => tenant(STRICT_ENTITLEMENTS, AddsNot, Free, Stamps, Removes).involving(Caller),
         };
-        RetractReview(RetractReview) -> Box<AccessRequest> = tenant(EDITS, AddsNot, Free, Stamps, Writes);
+        RetractReview(RetractReview) -> Box<AccessRequest> =
+            tenant(EDITS, AddsNot, Free, Stamps, Removes).involving(Caller);
         ReportTarget(Box<ReportTarget>) -> Vec<GrantId> = tenant(TARGETS, AddsNot, Free, Stamps, Writes);
         DeleteTarget(DeleteTarget) -> Vec<GrantId> = tenant(TARGETS, AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "CreateAccessRequest")]
         RequestWithKeepAlive(Box<RequestWithKeepAlive>) -> Box<AccessRequest> =
-            tenant(REQUESTED_KEEP_ALIVE, AddsAlso, Quota::Approval, Grants, Writes);
+            tenant(REQUESTED_KEEP_ALIVE, AddsAlso, Quota::Approval, Grants, Writes).involving(Everyone);
     }
 }
 
@@ -195,6 +213,8 @@ pub enum Put {
     RequestKeepAlive(GrantId, u64),
     /// Sets the terms that a request keeps.
     RequestTerms(Box<RequestTerms>),
+    /// Sets the token groups of those who acted on an open request.
+    RequestGroups(Box<RequestGroups>),
 }
 
 /// The fields of a grant that checks read. Commands that create a grant include them, so that readers know what may be

@@ -52,7 +52,7 @@ commands! {
             ConfigureTransmitter::Delete(_) => tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, Writes),
         };
         ReceiveSignal(ReceiveSignal) -> () = tenant(IDENTITY_PROVIDERS, AddsNot, Free, Restricts, Writes);
-        AdvanceNotBefore(AdvanceNotBefore) -> () = rights(IDENTITY_PROVIDERS, AddsNot, Restricts, Writes);
+        AdvanceNotBefore(AdvanceNotBefore) -> () = rights(IDENTITY_PROVIDERS, AddsNot, Restricts, Removes);
         ProvisionWithAliases(ProvisionWithAliases) -> () =
             tenant(SCIM_ALIASES, it.user.adds(), Quota::Members(&it.user), Stamps, Writes);
         ReceiveDatedSignal(ReceiveDatedSignal) -> () = tenant(DATED_SIGNALS, AddsNot, Free, Restricts, Writes);

@@ -43,7 +43,7 @@ commands! {
         CreateShard(CreateShard) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
         ChangeShard(ChangeShard) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
         PlaceTenant(PlaceTenant) -> portcullis_model::Tenant = cluster(SHARDS, AddsAlso, Stamps, Writes);
-        ReleaseTenant(ReleaseTenant) -> () = rights(SHARDS, AddsNot, Stamps, Writes);
+        ReleaseTenant(ReleaseTenant) -> () = rights(SHARDS, AddsNot, Stamps, Removes);
         // A new group has the first version, and this command raises it.
         InitialiseShard(InitialiseShard) -> () = shard(FIRST, AddsNot, Stamps, Writes);
         CopySystem(CopySystem) = shard(SHARDS, AddsNot, Stamps, Writes);

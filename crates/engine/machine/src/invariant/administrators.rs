@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, Object, Right, Subject, TenantId, Verified, limit};
+use portcullis_model::{
+    BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, Right, Subject, TenantId, Verified, limit,
+};
 
 use crate::command::{Context, Stop};
 use crate::invariant::rights;
@@ -35,7 +37,7 @@ pub(crate) fn check_command<S: State>(
     let has_no_need = matches!(context.actor.verified, Verified::Certificate | Verified::Token)
         && administrators(context, effects)?.contains(caller);
     // A leaked key must be revocable even if it is the last one.
-    let is_deliberate = names_its_targets(command) && administrators(context, &[])?.contains(caller);
+    let is_deliberate = names_its_targets(command, context.is_gated) && administrators(context, &[])?.contains(caller);
     if has_no_need || is_deliberate { Ok(()) } else { Err(Refusal::LastAdministratorKey.into()) }
 }
 
@@ -57,8 +59,10 @@ pub(crate) fn spare_keys<S: State>(context: &Context<'_, S>, grants: &mut Vec<Gr
     Ok(())
 }
 
-fn names_its_targets(command: &Command) -> bool {
-    matches!(command, Command::RevokeGrants(_) | Command::CreateLock(_))
+/// A lock is meant to be lifted again, which nobody could do after one on the last key.
+fn names_its_targets(command: &Command, is_gated: bool) -> bool {
+    matches!(command, Command::RevokeGrants(_))
+        || matches!(command, Command::CreateLock(lock) if !(is_gated && is_key(lock.target.as_subject())))
 }
 
 fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BestKey> {
@@ -68,9 +72,13 @@ fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Best
     for owner in administrators(context, effects)? {
         for key in admin_grants(state, owner, effects)?.iter().filter(|grant| is_admin_key(grant)) {
             let Subject::Object(object) = &key.subject else { continue };
-            if locks.iter().any(|lock| *lock.target.as_subject() == key.subject)
-                || rights::is_deactivated(state, effects, object)?
-            {
+            let mut is_restricted = false;
+            for name in key_of_secret(&key.subject).filter(|_| context.is_gated).iter().chain([object]) {
+                is_restricted |=
+                    locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Object(it) if it == name))
+                        || rights::is_deactivated(state, effects, name)?;
+            }
+            if is_restricted {
                 continue;
             }
             if key.window.end.is_none() {
@@ -120,6 +128,18 @@ fn admin_grants<S: State>(state: &S, scope: Object, effects: &[Effect]) -> Read<
 
 fn is_admin_key(grant: &Grant) -> bool {
     grant.role == BuiltInRole::Admin.id() && is_key(&grant.subject)
+}
+
+/// Returns the object by which a lock, a deactivation or a block names an API key with all its secrets.
+pub fn key_object(id: KeyId) -> Object {
+    format!("{KEY_TYPE}:{id}").parse().expect("INVARIANT: the id of a key is the key of an object")
+}
+
+/// Returns the [`key_object`] of a subject that represents one secret of an API key.
+pub(crate) fn key_of_secret(secret: &Subject) -> Option<Object> {
+    let Subject::Object(object) = secret else { return None };
+    let (id, _hash) = object.key.as_str().split_once('.').filter(|_| is_key(secret))?;
+    id.parse().ok().map(key_object)
 }
 
 /// Returns whether a subject of `system` represents an API key.

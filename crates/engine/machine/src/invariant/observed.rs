@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::command::relationships::schemaless::MEMBER;
 use crate::elevation::effective_permissions;
 use crate::idp::{Kind, Owner, ScimSettings};
-use crate::invariant::administrators::KEY_TYPE;
-use crate::{Read, State};
+use crate::invariant::administrators::{KEY_TYPE, is_key, key_of_secret};
+use crate::{Read, State, VERSION_SUPPORTED, since};
 
 /// The maximum number of members or scopes that are followed. Beyond it, an administrator is assumed to be among them.
 const REACHED_MAX: usize = 10_000;
@@ -45,12 +45,16 @@ pub enum Fact {
 impl Observed {
     /// Returns whether the fact is true of the state.
     pub fn holds<S: State>(&self, state: &S) -> Read<bool> {
+        self.holds_in(state, VERSION_SUPPORTED)
+    }
+
+    pub(crate) fn holds_in<S: State>(&self, state: &S, version: u32) -> Read<bool> {
         let tenant = &self.tenant;
         Ok(match &self.fact {
             Fact::Grant(id, modified) => state.grant(tenant, id)?.map(|grant| grant.modified) == *modified,
             Fact::ScimSettings(settings) => state.scim_settings(tenant)? == *settings,
             Fact::Risk(subject, score) => state.risk(tenant, subject)?.map(|risk| risk.score) == *score,
-            Fact::NoAdministrator(target) => !suspends_administrator(state, tenant, target)?,
+            Fact::NoAdministrator(target) => !suspends_administrator(state, version, tenant, target)?,
             Fact::NoLock(id) => state.lock(tenant, id)?.is_none(),
             Fact::Permissions(role, known) => effective_permissions(role, |role| state.role(tenant, role))? == *known,
             Fact::ActiveUser(id, names) => {
@@ -67,9 +71,9 @@ impl Observed {
 
 /// Returns whether a lock on `target` in `tenant` may suspend a holder of `administer` over that tenant.
 ///
-/// In other tenants, only a lock that names an administrator does. In `system`, so does one on its group, on its API key, or on the
+/// In other tenants, only a lock that names an administrator or its API key does. In `system`, so does one on its group or on the
 /// scope of its rights.
-fn suspends_administrator<S: State>(state: &S, tenant: &TenantId, target: &Subject) -> Read<bool> {
+fn suspends_administrator<S: State>(state: &S, version: u32, tenant: &TenantId, target: &Subject) -> Read<bool> {
     let system = TenantId::system();
     if *tenant != system && !matches!(target, Subject::Object(_)) {
         return Ok(false);
@@ -89,6 +93,18 @@ fn suspends_administrator<S: State>(state: &S, tenant: &TenantId, target: &Subje
     let administrators = reach(state, holders(state, scopes)?, MEMBER)?;
     let covered = reach(state, targets, MEMBER)?;
     let Some((administrators, covered)) = administrators.zip(covered) else { return Ok(true) };
+    if version >= since::ADMISSION && is_key(target) {
+        for owner in &administrators {
+            let Subject::Object(owner) = owner else { continue };
+            let secrets = active(state, &GrantFilter { scope: Some(owner.clone()), ..GrantFilter::default() })?;
+            if secrets
+                .iter()
+                .any(|secret| key_of_secret(&secret.subject).is_some_and(|key| Subject::Object(key) == *target))
+            {
+                return Ok(true);
+            }
+        }
+    }
     let meets = |these: &BTreeSet<Subject>, those: &BTreeSet<Subject>| {
         these.iter().any(|one| {
             those.contains(one)

@@ -25,6 +25,9 @@ pub enum Precondition {
     Observed(Box<Observed>),
     /// The command's tenant was created at or before this revision, so it is not a later one with the same name.
     TenantCreatedBy(Revision),
+    /// The groups in the caller's token, for [admission](super::admission). They travel here because a precondition is neither
+    /// in the change record nor in the digest of the request.
+    TokenGroups(Vec<portcullis_model::Object>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,13 +80,15 @@ impl Precondition {
             | Self::HoldingsSince(..)
             | Self::NotSuspended(_)
             | Self::Observed(_)
-            | Self::TenantCreatedBy(_) => None,
+            | Self::TenantCreatedBy(_)
+            | Self::TokenGroups(_) => None,
         }
     }
 
     pub(crate) fn check<S: State>(&self, context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
         let Context { state, tenant, .. } = *context;
         let (target, expected) = match self {
+            Self::TokenGroups(_) => return Ok(()),
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
             Self::RightsSince(authorized_at) => return check_reduced(state.rights_reduced()?, *authorized_at),
             Self::NotSuspended(condition) => return condition.check(context),
@@ -92,7 +97,7 @@ impl Precondition {
                 let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();
                 return check_reduced(state.holdings_reduced(of)?.max(made), *authorized_at);
             }
-            Self::Observed(observed) if observed.holds(state)? => return Ok(()),
+            Self::Observed(observed) if observed.holds_in(state, context.version)? => return Ok(()),
             Self::Observed(_) => return Err(Refusal::RightsChanged(state.rights_reduced()?).into()),
             Self::TenantCreatedBy(revision) => {
                 let is_same = state.tenant(tenant)?.is_some_and(|tenant| tenant.created <= *revision);

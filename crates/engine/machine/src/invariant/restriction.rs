@@ -1,11 +1,13 @@
 //! Keeps an authenticated caller from lifting or weakening a restriction on itself.
 //!
-//! The rule reads a command's effects, so it covers every command that can produce them. It applies to the caller and to the
-//! subject that the caller acts for. Unauthenticated callers are exempt, because they can choose any name.
+//! The rule reads a command's effects, so it covers every command that can produce them. It applies to the caller, its key,
+//! the groups in its token, and the subject that it acts for.
+//! Unauthenticated callers are exempt, because they can choose any name.
 
-use portcullis_model::{Actor, Lock, LockId, Object, SeparationId, Subject, Verified};
+use portcullis_model::{Lock, LockId, Object, SeparationId, Subject};
 use serde::{Deserialize, Serialize};
 
+use super::admission;
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
 use crate::membership::{Bound, Graph, v9};
@@ -41,11 +43,7 @@ impl std::fmt::Display for Restriction {
 
 /// Returns whether the rules against self-service apply to a command.
 pub(crate) fn applies<S>(context: &Context<'_, S>) -> bool {
-    let is_authenticated = match context.actor.verified {
-        Verified::ApiKey(_) | Verified::Certificate | Verified::Token => true,
-        Verified::Internal | Verified::Assumed => false,
-    };
-    is_authenticated && context.version >= since::NO_SELF_SERVICE
+    admission::is_authenticated(context.actor) && context.version >= since::NO_SELF_SERVICE
 }
 
 /// Refuses effects that weaken a restriction on the actor.
@@ -53,28 +51,38 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> R
     if !applies(context) {
         return Ok(());
     }
-    let Actor { caller, on_behalf_of, .. } = context.actor;
-    for subject in std::iter::once(caller).chain(on_behalf_of) {
-        let Subject::Object(who) = subject else { continue };
+    for (who, groups) in admission::names(context.actor, context.groups) {
+        let is_key = ![&context.actor.caller, context.actor.person()].contains(&&Subject::Object(who.clone()));
+        if is_key && !context.is_gated {
+            continue;
+        }
         let refuse = |restriction| Err(Refusal::OwnRestriction { who: who.clone(), restriction }.into());
         for effect in effects {
-            if let Some(restriction) = weakened(context, who, effect)? {
+            if let Some(restriction) = weakened(context, &who, groups, effect)? {
                 return refuse(restriction);
             }
         }
-        if let Some(lock) = left_lock(context, who, effects)? {
-            return refuse(Restriction::Lock(lock));
+        // The caller may also have a credential without these groups, so it must stay covered either way.
+        for groups in [&[][..]].into_iter().chain((!groups.is_empty()).then_some(groups)) {
+            if let Some(lock) = left_lock(context, &who, groups, effects)? {
+                return refuse(Restriction::Lock(lock));
+            }
         }
     }
     Ok(())
 }
 
-fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -> Result<Option<Restriction>, Stop> {
+fn weakened<S: State>(
+    context: &Context<'_, S>,
+    who: &Object,
+    groups: &[Object],
+    effect: &Effect,
+) -> Result<Option<Restriction>, Stop> {
     let state = context.state;
     Ok(match effect {
         Effect::DeleteLock { tenant, id, .. } => match state.lock(tenant, id)? {
             Some(lock) if is_imposed(context, &lock) => {
-                is_covered(context, &lock, who)?.then_some(Restriction::Lock(lock.id))
+                is_covered(context, &lock, who, groups)?.then_some(Restriction::Lock(lock.id))
             }
             Some(_) | None => None,
         },
@@ -129,15 +137,20 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
 }
 
 /// Returns whether a lock may cover the subject.
-fn is_covered<S: State>(context: &Context<'_, S>, lock: &Lock, who: &Object) -> Result<bool, Stop> {
-    if context.version < since::MEMBERSHIP_BOUNDS {
+fn is_covered<S: State>(context: &Context<'_, S>, lock: &Lock, who: &Object, groups: &[Object]) -> Result<bool, Stop> {
+    if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
         return Ok(v9::groups(context.state, context.tenant, who, &[])?.contains(lock.target.as_subject()));
     }
-    Ok(Graph::of(context)?.is_member(who, lock.target.as_subject(), Bound::Upper)?)
+    Ok(Graph::of(context)?.with_token_groups(groups).is_member(who, lock.target.as_subject(), Bound::Upper)?)
 }
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.
-fn left_lock<S: State>(context: &Context<'_, S>, who: &Object, effects: &[Effect]) -> Result<Option<LockId>, Stop> {
+fn left_lock<S: State>(
+    context: &Context<'_, S>,
+    who: &Object,
+    groups: &[Object],
+    effects: &[Effect],
+) -> Result<Option<LockId>, Stop> {
     let changes_groups = |effect: &Effect| {
         matches!(
             effect,
@@ -155,10 +168,10 @@ fn left_lock<S: State>(context: &Context<'_, S>, who: &Object, effects: &[Effect
     if locks.is_empty() {
         return Ok(None);
     }
-    if context.version < since::MEMBERSHIP_BOUNDS {
+    if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
         return v9::left_lock(context, &locks, who, effects);
     }
-    Ok(Graph::of(context)?.lock_left(&locks, who, effects)?.map(|lock| lock.id.clone()))
+    Ok(Graph::of(context)?.with_token_groups(groups).lock_left(&locks, who, effects)?.map(|lock| lock.id.clone()))
 }
 
 /// Returns whether another actor made the lock. An administrator who locks a whole team must be able to undo that.

@@ -48,7 +48,10 @@ impl NotSuspended {
         });
         if !is_exempt && locks.iter().any(is_on_group) {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
-                Graph::new(state, tenant, context.clock)?.lock_on_subject(&locks, subject)?.is_some()
+                let is_caller = matches!(&context.actor.caller, Subject::Object(caller) if caller == subject);
+                let groups = if is_caller && context.version >= crate::since::ADMISSION { context.groups } else { &[] };
+                let graph = Graph::new(state, tenant, context.clock)?.with_token_groups(groups);
+                graph.lock_on_subject(&locks, subject)?.is_some()
             } else {
                 match v9::groups(state, tenant, subject, &[]) {
                     Ok(groups) => locks.iter().any(|lock| groups.contains(lock.target.as_subject())),

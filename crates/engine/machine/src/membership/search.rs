@@ -82,7 +82,14 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         [Subject::Object(self.who.clone()), Subject::Wildcard(self.who.object_type.clone())]
     }
 
+    fn is_in_token(&self, object: &Object, name: &RelationName) -> bool {
+        name.as_str() == MEMBER && self.graph.token_groups.contains(object)
+    }
+
     fn member(&mut self, object: &Object, name: &RelationName) -> Read<Truth> {
+        if self.is_in_token(object, name) {
+            return Ok(Truth::Yes);
+        }
         let Some(schema) = &self.graph.schema else {
             return if name.as_str() == MEMBER { self.relation(object, name) } else { Ok(Truth::No) };
         };
@@ -144,6 +151,10 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
 
     fn collect(&mut self, kinds: &BTreeSet<Kind>) -> Read<Option<Groups>> {
         let mut groups: Groups = self.own().into_iter().map(|own| (own, Truth::Yes)).collect();
+        for group in self.graph.token_groups {
+            let relation = MEMBER.parse().expect("INVARIANT: the name matches the grammar");
+            groups.insert(Subject::Userset { object: group.clone(), relation }, Truth::Yes);
+        }
         let mut ahead: VecDeque<_> = groups.clone().into_iter().collect();
         while let Some((member, is_in)) = ahead.pop_front() {
             for (resource_type, relation) in kinds.iter().cloned() {
@@ -198,6 +209,10 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         let mut found = Truth::No;
         while let Some(((object, name), leads)) = ahead.pop_front().filter(|_| found != Truth::Yes) {
             let schema = self.graph.schema.as_ref();
+            if self.is_in_token(&object, &name) {
+                found = found.max(leads);
+                continue;
+            }
             if schema
                 .and_then(|schema| member_of(schema, &object.object_type, &name))
                 .is_some_and(Member::is_permission)

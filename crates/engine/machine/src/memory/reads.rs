@@ -10,7 +10,7 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use super::{Contents, Memory};
-use crate::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
+use crate::elevation::{Group, Mirror, RequestGroups, RequestTerms, StrictRequest, Target};
 use crate::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 
 impl crate::openfga::Records for Memory {
@@ -242,6 +242,10 @@ impl State for Memory {
         Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.strict.iter().cloned()).collect())
     }
 
+    fn request_groups(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestGroups>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.request_groups.get(request).cloned()))
+    }
+
     fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>> {
         Ok(self.contents(tenant).and_then(|contents| contents.request_terms.get(request).cloned()))
     }
@@ -287,12 +291,21 @@ impl State for Memory {
         Ok(live.map(|terms| terms.grant.clone()).take(max).collect())
     }
 
-    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
-        let Some(contents) = self.contents(tenant) else { return Ok(None) };
+    fn grant_ends(
+        &self,
+        tenant: &TenantId,
+        entitlement: &EntitlementId,
+        who: &Object,
+        after: Timestamp,
+        max: usize,
+    ) -> Read<Vec<(Timestamp, GrantId)>> {
+        let Some(contents) = self.contents(tenant) else { return Ok(Vec::new()) };
         let by_it = contents.terms.values().filter(|terms| terms.entitlement.as_ref() == Some(entitlement));
         let theirs = by_it.filter_map(|terms| contents.grants.get(&terms.grant));
         let theirs = theirs.filter(|grant| grant.subject == Subject::Object(who.clone()));
-        Ok(theirs.filter_map(|grant| grant.state.ended_at()).max())
+        let mut ends: Vec<_> = theirs.filter_map(|grant| Some((grant.state.ended_at()?, grant.id.clone()))).collect();
+        ends.sort_by_key(|(end, id)| (std::cmp::Reverse(*end), id.clone()));
+        Ok(ends.into_iter().filter(|(end, _)| *end > after).take(max).collect())
     }
 
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {

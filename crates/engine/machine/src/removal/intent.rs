@@ -11,7 +11,7 @@ use portcullis_model::{GrantId, Relationship};
 use super::{Reapplication, is_left_out};
 use crate::command::declaration::Intent;
 use crate::command::{Context, Stop, Update, revoke};
-use crate::elevation::{self};
+use crate::elevation::{self, Put};
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
 /// Stands for no limit. An accident may have removed more than one command can.
@@ -20,7 +20,7 @@ const ALL: usize = u32::MAX as usize;
 /// Returns the effects that `change` would also have had in the restored `state`. Not all of them need be removals.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "only grants, relationships and deactivations need more than the general rule"
+    reason = "only what a command can end as a consequence needs more than the general rule"
 )]
 pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
     if !has_intent(change) || !state.has_tenant(&change.tenant)? {
@@ -37,7 +37,11 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
     let mut effects = named(&context, change)?;
     effects.extend(decided_again(&context, change)?);
     let (mut grants, mut relationships): (BTreeSet<GrantId>, BTreeSet<Relationship>) = Default::default();
+    let (mut requests, mut terms, mut entitlements) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     let mut is_new = |effect: &Effect| match effect {
+        Effect::Elevation { put: Put::Request(request), .. } => requests.insert(request.id.clone()),
+        Effect::Elevation { put: Put::Terms(new), .. } => terms.insert(new.grant.clone()),
+        Effect::Elevation { put: Put::NoEntitlement(id), .. } => entitlements.insert(id.clone()),
         Effect::PutGrant { grant, .. } => grants.insert(grant.id.clone()),
         Effect::DeleteRelationship { relationship, .. } => relationships.insert(relationship.clone()),
         _ => true,
@@ -51,29 +55,34 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
 
 /// A refusal counts only if the caller asked for a removal, and was told that there was nothing to remove.
 fn has_intent(change: &Change) -> bool {
+    let is_removal = matches!(change.command.declaration().intent, Intent::Removes | Intent::RemovesAll);
     let is_intended = match &change.result {
-        Ok(_) => !matches!(change.command, Command::CreateGrant(_) | Command::EraseSubject(_)),
-        Err(refusal) => {
-            found_nothing(refusal)
-                && matches!(change.command.declaration().intent, Intent::Removes | Intent::RemovesAll)
-        }
+        Ok(_) => !matches!(change.command, Command::CreateGrant(_)),
+        Err(refusal) => is_removal && found_nothing(refusal),
     };
-    let is_about_access = !change.command.is_system_command()
-        || matches!(change.command, Command::SetNotBefore(_) | Command::DeleteTenant(_));
+    // Any write to a tenant can end access as a consequence. Other commands declare it.
+    let is_about_access = is_removal || !change.command.is_system_command();
     is_intended && is_about_access && change.repeats.is_none() && !is_left_out(&change.command)
 }
 
 fn found_nothing(refusal: &Refusal) -> bool {
-    use elevation::Refusal::{GrantOver, NotInRole};
+    use elevation::Refusal::{AccessReview, GrantOver, NotInRole, NotReviewed, RequestClosed};
     refusal.kind() == RefusalKind::NotFound
-        || matches!(refusal, Refusal::Elevation(refusal) if matches!(**refusal, GrantOver(_) | NotInRole { .. }))
+        || matches!(refusal, Refusal::Elevation(refusal) if matches!(
+            **refusal,
+            GrantOver(_)
+                | NotInRole { .. }
+                | NotReviewed { .. }
+                | RequestClosed { .. }
+                | AccessReview(elevation::access_review::Refusal::GrantOver(_))
+        ))
 }
 
 /// Returns the effects on each item that the command names. Deciding the command would fail on a single item that is newer than
 /// the restored state, or on the limit of a filter.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "only grants, relationships and deactivations need more than the general rule"
+    reason = "only what a command can end as a consequence needs more than the general rule"
 )]
 fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
     let Context { state, tenant, .. } = *context;
@@ -143,7 +152,7 @@ fn is_partial(change: &Change) -> bool {
 /// for other records, such as the grants of a role that becomes elevated-only.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "only grants, relationships and deactivations need more than the general rule"
+    reason = "only what a command can end as a consequence needs more than the general rule"
 )]
 fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
     let is_named = matches!(
@@ -164,7 +173,9 @@ fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Ve
     let had_effect =
         change.effects.iter().any(|effect| !matches!(effect, Effect::Remember { .. } | Effect::Forget { .. }));
     effects.retain(|effect| match effect {
-        Effect::PutGrant { .. } | Effect::DeleteRelationship { .. } => true,
+        Effect::PutGrant { .. }
+        | Effect::DeleteRelationship { .. }
+        | Effect::Elevation { put: Put::Request(_) | Put::Terms(_) | Put::NoEntitlement(_), .. } => true,
         Effect::PutDeactivation { .. } => !has(effect),
         _ => !had_effect,
     });

@@ -14,7 +14,7 @@ use portcullis_model::{
 use super::{Removal, Removals, is_earlier, tightened};
 use crate::command::relationships::typed::check_restorable;
 use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema};
-use crate::elevation::{Put, end_ineligible, keep_approval_rules, remove_reviews};
+use crate::elevation::{Put, cancel, end_ineligible, is_for, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
 use crate::{
     Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect, since,
@@ -171,7 +171,9 @@ impl Reapplication {
             Effect::DeleteRole { tenant, role } if state.has_role(tenant, role)? => {
                 DeleteRole { id: role.clone() }.decide(&self.context(state, tenant))?.1
             }
-            Effect::PutGrant { tenant, grant } => Vec::from_iter(self.grant(state, tenant, grant)?),
+            Effect::PutGrant { tenant, grant } => {
+                self.grant(state, tenant, grant)?.into_iter().chain(self.request_of(state, tenant, grant)?).collect()
+            }
             Effect::DeleteRelationship { tenant, relationship } => {
                 only_if(state.has_relationship(tenant, relationship)?)
             }
@@ -206,7 +208,7 @@ impl Reapplication {
                 owner.store(
                     tenant,
                     deactivation,
-                    if is_misleading { VERSION_SUPPORTED } else { state.active_version()? },
+                    if is_misleading { since::DEACTIVATION_OWNERS } else { state.active_version()? },
                 )
             }
             Effect::DeleteRoute { tenant, id } => only_if(state.routes(tenant)?.iter().any(|route| route.id() == id)),
@@ -252,15 +254,7 @@ impl Reapplication {
 
     pub(super) fn context<'a, S>(&'a self, state: &'a S, tenant: &'a TenantId) -> Context<'a, S> {
         let clock = Clock { reading: self.at, error_ms: 0 };
-        Context {
-            state,
-            version: VERSION_SUPPORTED,
-            tenant,
-            actor: &self.actor,
-            reason: None,
-            revision: self.revision,
-            clock,
-        }
+        Context { revision: self.revision, ..Context::outside(state, VERSION_SUPPORTED, tenant, &self.actor, clock) }
     }
 
     /// Takes from the restored role what it lost between `before` and `after`.
@@ -301,6 +295,14 @@ impl Reapplication {
             grant.window = Window { end: later.window.end, ..restored.window };
         }
         Ok((grant != restored).then(|| self.put_grant(tenant, grant)))
+    }
+
+    /// Cancels the request of a grant that was approved and ended after the restore point, or reviewers would be asked again.
+    fn request_of<S: State>(&self, state: &S, tenant: &TenantId, later: &Grant) -> Read<Option<Effect>> {
+        let request = state.access_request(tenant, &later.id)?;
+        let request =
+            request.filter(|it| it.state == RequestState::Pending && is_for(it, later) && !later.state.is_live());
+        Ok(request.map(|request| cancel(&self.context(state, tenant), request)))
     }
 
     fn put_grant(&self, tenant: &TenantId, grant: Grant) -> Effect {
@@ -374,6 +376,7 @@ impl Reapplication {
             | Put::Mirror(_)
             | Put::NoMirror(..)
             | Put::RequestKeepAlive(..)
+            | Put::RequestGroups(_)
             | Put::RequestTerms(_) => Vec::new(),
         };
         Ok(kept.into_iter().chain(puts.into_iter().map(|put| elevated(tenant, put))).collect())

@@ -362,6 +362,7 @@ pub(super) fn put(put: &Put) -> String {
             let steps = terms.approval.iter().flat_map(|rules| &rules.steps).map(ToString::to_string);
             format!("{} keeps {}", terms.request, total.into_iter().chain(steps).collect::<Vec<_>>().join(", "))
         }
+        Put::RequestGroups(row) => format!("{} keeps the token groups of {} callers", row.request, row.callers.len()),
         Put::StrictRequest(state) => format!("put strict request {}", state.request),
         Put::Request(request) => format!("put request {} {}", request.id, self::asked(request)),
         Put::Terms(terms) => format!("put terms {} {}", terms.grant, self::terms(terms)),

@@ -221,6 +221,9 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
             let since = Revision(number(since)?);
             return Ok(Precondition::NotSuspended(crate::NotSuspended { tenant, subject, since, is_exempt: false }));
         }
+        ["token-groups", groups @ ..] => {
+            return Ok(Precondition::TokenGroups(groups.iter().map(|group| group.parse()).collect::<Result<_, _>>()?));
+        }
         ["tenant-created-by", revision] => return Ok(Precondition::TenantCreatedBy(Revision(number(revision)?))),
         ["observed", tenant, words @ ..] => {
             return Ok(Precondition::Observed(Box::new(Observed { tenant: tenant.parse()?, fact: fact(words)? })));

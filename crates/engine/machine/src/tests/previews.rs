@@ -39,7 +39,7 @@ request first db user:otto ops server:db",
             session: None,
         };
         let clock = Clock { reading: portcullis_model::Timestamp(0), error_ms: 0 };
-        let preview = preview(&state, &TenantId::default_tenant(), &admin(), clock, None, &asked).unwrap();
+        let preview = preview(&state, &TenantId::default_tenant(), (&admin(), &[]), clock, None, &asked).unwrap();
         let reasons: Vec<&str> = preview.objections.iter().map(crate::Refusal::reason).collect();
         assert_eq!((reasons.join(" ").as_str(), preview.request), (expected, None));
     }

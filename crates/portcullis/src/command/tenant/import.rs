@@ -165,6 +165,7 @@ fn request_records(kind: RecordKind) -> usize {
         | RecordKind::DeactivationOwner
         | RecordKind::Request
         | RecordKind::RequestTerms
+        | RecordKind::RequestGroups
         | RecordKind::Webhook
         | RecordKind::Route => WEIGHT_MAX / 10,
         RecordKind::Grant | RecordKind::ReviewedGrant | RecordKind::Lock => WEIGHT_MAX / 4,

@@ -6,8 +6,8 @@
 use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{self as eval, Bounds, Budget};
-use portcullis_machine::{NotSuspended, Precondition, since};
-use portcullis_model::{Actor, Contextual, Object, Subject, TenantId, Timestamp};
+use portcullis_machine::{NotSuspended, Precondition, key_object, since};
+use portcullis_model::{Actor, Contextual, KeyId, Object, Subject, TenantId, Timestamp, Verified};
 use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Request, RightsError};
@@ -27,8 +27,21 @@ struct Holder<'a> {
     needs: &'a [Right],
     /// Whether a lock suspends these rights.
     is_lockable: bool,
-    /// The credential of the call.
-    claim: Option<&'a Credential>,
+    /// The API key of the call.
+    key: Option<KeyId>,
+}
+
+impl Holder<'_> {
+    /// Returns whether the holder or its key is deactivated.
+    fn deactivated(&self, read_context: &ReadContext<'_>, tenant: &TenantId) -> Bounds {
+        let key = self.key.map_or(Bounds::NO, |id| read_context.deactivated(tenant, &key_object(id)));
+        read_context.deactivated(tenant, self.subject).or(key)
+    }
+
+    /// Returns whether a restriction on this object names the holder or its key.
+    fn is_named(&self, target: &Subject) -> bool {
+        matches!(target, Subject::Object(it) if it == self.subject || self.key.is_some_and(|id| *it == key_object(id)))
+    }
 }
 
 /// Returns the caller and the subject that it acts for, if they use rights over a tenant other than `system`.
@@ -36,13 +49,13 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
     let Request { claim, on_behalf_of, needs, tenant } = request;
     let needs: &[Right] = needs;
     let only_reads = !needs.is_empty() && needs.iter().all(|right| matches!(right, Right::Check | Right::Read));
-    // The state machine refuses a locked reviewer, with an error that names the lock, but does not know the groups of a token.
+    // A reviewer is a party, which the state machine refuses without the exceptions for administrators.
     let holder = |subject: &'a Object, groups: &'a [Object], needs: &'a [Right]| Holder {
         subject,
         groups,
         needs,
-        is_lockable: !only_reads && (*needs != [Right::Review] || !groups.is_empty()),
-        claim: Some(claim),
+        is_lockable: !only_reads && *needs != [Right::Review],
+        key: key_of(actor),
     };
     let groups = match claim {
         Credential::Proven { groups, .. } => groups.as_slice(),
@@ -59,21 +72,25 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
     both.into_iter().flatten().filter(|holder| !holder.needs.is_empty())
 }
 
+fn key_of(actor: &Actor) -> Option<KeyId> {
+    if let Verified::ApiKey(id) = actor.verified { Some(id) } else { None }
+}
+
 impl<'n> Auth<'n> {
     /// Returns the preconditions for a caller's writes: its rights have not been suspended since it was authorized.
     pub fn unsuspended(self, admission: &Admission) -> Vec<Precondition> {
         let is_supported = self.node.active_version().is_some_and(|version| version >= since::SUSPENSION_RECHECK);
         let Some(decided) = admission.decided.as_ref().filter(|_| is_supported) else { return Vec::new() };
         let Decided { request, served, is_exempt, .. } = &**decided;
-        let condition = |holder: Holder<'_>| {
-            Precondition::NotSuspended(NotSuspended {
-                tenant: request.tenant.clone(),
-                subject: holder.subject.clone(),
-                since: served.view.revision,
-                is_exempt: *is_exempt,
-            })
+        let mut subjects: Vec<Object> = holders(request, &admission.actor).map(|it| it.subject.clone()).collect();
+        if !subjects.is_empty() {
+            subjects.extend(key_of(&admission.actor).map(key_object));
+        }
+        let condition = |subject| {
+            let (tenant, since) = (request.tenant.clone(), served.view.revision);
+            Precondition::NotSuspended(NotSuspended { tenant, subject, since, is_exempt: *is_exempt })
         };
-        holders(request, &admission.actor).map(condition).collect()
+        subjects.into_iter().map(condition).collect()
     }
 
     /// Returns a not-before time, from the state that admitted a caller. Without one, it is from the latest state of this node.
@@ -105,31 +122,9 @@ impl<'n> Auth<'n> {
                 groups: admission.groups(),
                 needs: &[Right::Administer],
                 is_lockable: true,
-                claim: None,
+                key: key_of(&admission.actor),
             };
             self.check_holder(&holder, tenant, &decided.served, deadline).await.map(drop)
-        })
-    }
-
-    /// Fails if a lock in `tenant` covers the caller only through the groups in its token. The state machine refuses other locked
-    /// callers, also in calls that need no right.
-    pub fn check_token_locks(
-        self,
-        admission: &'n Admission,
-        tenant: &'n TenantId,
-        deadline: Instant,
-    ) -> BoxFuture<'n, Result<(), RightsError>> {
-        Box::pin(async move {
-            let Subject::Object(subject) = &admission.actor.caller else { return Ok(()) };
-            let holder = Holder { subject, groups: admission.groups(), needs: &[], is_lockable: true, claim: None };
-            let stored = Holder { groups: &[], ..holder };
-            if !holder.groups.is_empty()
-                && self.is_locked(&holder, tenant, deadline).await?
-                && !self.is_locked(&stored, tenant, deadline).await?
-            {
-                return Err(RightsError::Suspended(subject.clone(), tenant.clone()));
-            }
-            Ok(())
         })
     }
 
@@ -168,7 +163,7 @@ impl<'n> Auth<'n> {
                 // Membership of a locked group can depend on the time, so it is evaluated even if nothing was written.
                 self.locked(&read_context(), tenant, &holder, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
-                !view.may_revoke(counted, tenant) || !read_context().deactivated(tenant, holder.subject).upper
+                !view.may_revoke(counted, tenant) || !holder.deactivated(&read_context(), tenant).upper
             }
         })
     }
@@ -181,7 +176,7 @@ impl<'n> Auth<'n> {
             if holder.is_lockable {
                 self.locked(read_context, tenant, &holder, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
-                !read_context.deactivated(tenant, holder.subject).upper
+                !holder.deactivated(read_context, tenant).upper
             }
         };
         *is_exempt
@@ -211,16 +206,12 @@ impl<'n> Auth<'n> {
                 return self.check_in_shard(holder, tenant, location, deadline).await.map(|()| true);
             }
         }
-        if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
+        if !self.is_deactivated(holder, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
                 return Ok(false);
             }
-            let stored = Holder { groups: &[], ..*holder };
-            if *holder.needs == [Right::Review] && self.is_locked(&stored, tenant, deadline).await? {
-                return Ok(false);
-            }
             if self.holds_right(who, Right::Administer, tenant, None, deadline).await?
-                && !self.is_named_in_tenant(holder.subject, tenant, deadline).await?
+                && !self.is_named_in_tenant(holder, tenant, deadline).await?
             {
                 return Ok(true);
             }
@@ -246,7 +237,7 @@ impl<'n> Auth<'n> {
         'n: 'a,
     {
         Box::pin(async move {
-            let Holder { subject, groups, needs, is_lockable, claim } = *holder;
+            let Holder { subject, groups, needs, is_lockable, key } = *holder;
             let mut is_exempt = true;
             for right in needs {
                 is_exempt &= self.holds_right((subject, groups), *right, &TenantId::system(), None, deadline).await?;
@@ -261,10 +252,7 @@ impl<'n> Auth<'n> {
                 groups: groups.to_vec(),
                 needs: needs.iter().map(|right| right.as_str().to_owned()).collect(),
                 is_lockable,
-                key: claim.and_then(|claim| match claim {
-                    Credential::Key(id, key) => Some(super::key_object(*id, key)),
-                    Credential::Proven { .. } => None,
-                }),
+                key: key.map(key_object),
                 location,
             };
             if self.ask_owner(suspect, deadline).await? {
@@ -302,13 +290,13 @@ impl<'n> Auth<'n> {
         // A blocked caller could otherwise give its rights over the tenant to another.
         let source = self.node.reads().source(Freshness::Linearizable, deadline).await.map_err(DecideError::from)?;
         let blocks = self.node.shards().copy_status(&source).map_err(DecideError::from)?.blocks;
-        let is_caller = |blocked: &Object| blocked == subject || key.as_ref() == Some(blocked);
-        if blocks.iter().any(|block| matches!(block.target.as_subject(), Subject::Object(it) if is_caller(it))) {
-            return Ok(true);
-        }
         let is_needed = |right: &Right| needs.iter().any(|name| name == right.as_str());
         let needs: Vec<Right> = Right::ALL.iter().copied().filter(is_needed).collect();
-        let holder = Holder { subject, groups, needs: &needs, is_lockable: *is_lockable, claim: None };
+        let key = key.as_ref().and_then(|key| key.key.as_str().parse().ok());
+        let holder = Holder { subject, groups, needs: &needs, is_lockable: *is_lockable, key };
+        if blocks.iter().any(|block| holder.is_named(block.target.as_subject())) {
+            return Ok(true);
+        }
         let served = self.node.prove_fresh(deadline).await.map_err(DecideError::from)?;
         match self.check_holder(&holder, tenant, &served, deadline).await {
             Err(RightsError::Suspended(..)) => Ok(true),
@@ -316,32 +304,32 @@ impl<'n> Auth<'n> {
         }
     }
 
-    /// Returns whether a lock or a deactivation names the subject itself.
+    /// Returns whether a lock or a deactivation names the holder itself or its key.
     async fn is_named_in_tenant(
         self,
-        subject: &Object,
+        holder: &Holder<'_>,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<bool, DecideError> {
         let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
         let locks = self.node.reads().locks(&source, tenant, None, usize::MAX)?.found.items;
-        Ok(locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Object(target) if target == subject))
-            || self.node.reads().deactivation(&source, tenant, subject)?.found.is_some())
+        Ok(locks.iter().any(|lock| holder.is_named(lock.target.as_subject()))
+            || self.node.reads().deactivation(&source, tenant, holder.subject)?.found.is_some())
     }
 
     async fn is_deactivated(
         self,
-        subject: &Object,
+        holder: &Holder<'_>,
         tenant: &TenantId,
         served: &Served,
         deadline: Instant,
     ) -> Result<bool, DecideError> {
         // Without a lease, the version is fresh for all tenants, and another read would cost a round trip to the leader.
         if served.counted.is_none() {
-            return Ok(ReadContext::served(served).deactivated(tenant, subject).upper);
+            return Ok(holder.deactivated(&ReadContext::served(served), tenant).upper);
         }
         let evaluate = |read_context: &ReadContext<'_>| {
-            let value = read_context.deactivated(tenant, subject).decided().ok_or(CheckError::Undecided)?;
+            let value = holder.deactivated(read_context, tenant).decided().ok_or(CheckError::Undecided)?;
             Ok(Evaluated { value, allows: !value })
         };
         Ok(self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
@@ -373,7 +361,7 @@ impl<'n> Auth<'n> {
         self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
-        Holder { subject, groups, .. }: &Holder<'_>,
+        Holder { subject, groups, key, .. }: &Holder<'_>,
         is_late: &dyn Fn() -> bool,
     ) -> Result<Bounds, CheckError> {
         let (stored, overlay) = read_context.tenant(tenant)?;
@@ -382,7 +370,12 @@ impl<'n> Auth<'n> {
         let overlay = extended.as_ref().or(overlay);
         let clock = read_context.now(self.node);
         let budget = Budget::new(is_late);
-        let locked = over!(stored, overlay, |snapshot| eval::subject_locked(snapshot, subject, clock, &budget))?;
+        let is_locked =
+            |who: &Object| over!(stored, overlay, |snapshot| eval::subject_locked(snapshot, who, clock, &budget));
+        let mut locked = is_locked(subject)?;
+        if let Some(id) = key {
+            locked = locked.or(is_locked(&key_object(*id))?);
+        }
         // A lock on a group of the token applies even if the schema does not allow that membership.
         let is_final = extended.is_some_and(|overlay| overlay.stays_uncertain());
         Ok(if is_final && locked.upper { Bounds::YES } else { locked })

@@ -256,6 +256,7 @@ pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &Depende
         | Touch::Lock(..)
         | Touch::WholeLock { .. }
         | Touch::UsersetGrants(..)
+        | Touch::ExpiringGrants(_)
         | Touch::StrictGrants(_) => true,
     }
 }

@@ -101,6 +101,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         // The index records strictness by role, not by grant, so all of a holder's grants of such a role are uncertain.
         let is_uncertain = removed.grants.contains(&row.handle)
             || removed.filters.iter().any(|filter| filter.matches(&row))
+            || removed.expiring_grants && row.end.is_some()
             || removed.userset_owners.contains(&row.subject.object)
             || (removed.all_strict_holders || removed.strict_holders.contains(&row.subject))
                 && self.index().strict.contains(&self.rows.role_id(row.role));

@@ -222,6 +222,7 @@ fn elevated(put: &Put, names: &mut Names<'_, '_>) -> Result<String, StoreError> 
         }
         Put::NoMirror(target, grant) => format!("grant {grant} removed from target {target}"),
         Put::RequestKeepAlive(id, ms) => format!("access request {id} asks for a keep-alive of {ms} ms"),
+        Put::RequestGroups(row) => format!("token groups of access request {}", row.request),
         Put::RequestTerms(terms) => format!("terms of access request {}", terms.request),
         Put::AccessReview(review) => format!("access review {}", review.id),
         Put::ReviewedGrant(item) => format!("grant {} in access review {}", item.grant, item.review),

@@ -142,6 +142,7 @@ impl Replaced {
             Put::Target(_) | Put::NoTarget(_) => self.of(&targets::TARGET)?.map(|old| Put::Target(old.into())),
             Put::Mirror(_) | Put::NoMirror(..) => self.of(&targets::MIRROR)?.map(|old| Put::Mirror(old.into())),
             Put::RequestKeepAlive(..) => None,
+            Put::RequestGroups(_) => self.of(&requests::REQUEST_GROUPS)?.map(|old| Put::RequestGroups(old.into())),
             Put::RequestTerms(_) => self.of(&requests::REQUEST_TERMS)?.map(|old| Put::RequestTerms(old.into())),
             Put::StrictRequest(_) => self.of(&strict::STRICT_REQUEST)?.map(|old| Put::StrictRequest(old.into())),
             Put::AccessReview(_) => self.of(&access_reviews::ACCESS_REVIEW)?.map(|old| Put::AccessReview(old.into())),

@@ -9,7 +9,7 @@ use super::grant_lists::ended_label_keys;
 use super::grants::GRANT;
 use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row};
-use crate::state::keys::suffix;
+use crate::state::keys::{suffix, texts};
 use crate::state::reads::{Reads, StoreError};
 use crate::state::source::{Source, TableReader};
 use crate::state::table::{Erase, Index, Kind, Table, key_type, tables};
@@ -55,18 +55,29 @@ impl<R: Source> TableReader<R> {
 }
 
 impl Reads {
-    /// Returns when `who` last stopped holding a grant from the entitlement.
-    pub(crate) fn last_grant_end(
+    /// Returns up to `max` grants of `who` from the entitlement that ended after `after`, latest first.
+    pub(crate) fn grant_ends(
         &self,
         tenant: &TenantId,
         entitlement: &EntitlementId,
         who: &Object,
-    ) -> Result<Option<Timestamp>, StoreError> {
+        after: Timestamp,
+        max: usize,
+    ) -> Result<Vec<(Timestamp, GrantId)>, StoreError> {
         let prefix = GRANT_END_BY_HOLDER.under(self.keys, tenant, (entitlement, who));
-        let Some((key, _)) = self.rows(&prefix).next().transpose()? else { return Ok(None) };
-        let at = key.get(prefix.as_bytes().len()..).and_then(<[u8]>::first_chunk);
-        let at = at.ok_or_else(|| StoreError::malformed(&key))?;
-        Ok(Some(Timestamp((!u64::from_be_bytes(*at) ^ (1 << 63)).cast_signed())))
+        let mut ends = Vec::new();
+        for row in self.rows(&prefix).take(max) {
+            let (key, _) = row?;
+            let parts = key.get(prefix.as_bytes().len()..).and_then(<[u8]>::split_first_chunk);
+            let parts = parts.and_then(|(at, id)| Some((*at, texts(id, 0).first()?.parse().ok()?)));
+            let (at, id) = parts.ok_or_else(|| StoreError::malformed(&key))?;
+            let end = Timestamp((!u64::from_be_bytes(at) ^ (1 << 63)).cast_signed());
+            if end <= after {
+                break;
+            }
+            ends.push((end, id));
+        }
+        Ok(ends)
     }
 }
 

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::elevation::{DueRequest, RequestTerms, current_reviewers};
+use portcullis_machine::elevation::{DueRequest, RequestGroups, RequestTerms, current_reviewers};
 use portcullis_model::{
     AccessRequest, Entitlement, EntitlementId, Object, RequestFilter, RequestId, RequestState, Subject, TenantId,
     Timestamp, Verdict, limit,
@@ -32,6 +32,9 @@ tables! {
     REQUEST_KEEP_ALIVE: Table<TenantId, RequestId, u64> = Table::new(0xb2, Kind::Versioned, Erase::Skip);
     /// The terms that requests keep after a review was removed or their entitlement was changed.
     REQUEST_TERMS: Table<TenantId, RequestId, RequestTerms> = Table::new(0x5c, Kind::Versioned, Erase::With(erase_terms));
+    /// The token groups of those who acted on a request, while it is open.
+    REQUEST_GROUPS: Table<TenantId, RequestId, RequestGroups> =
+        Table::new(0x5d, Kind::Versioned, Erase::With(erase_groups));
     ACCESS_REQUEST: Table<TenantId, RequestId, AccessRequest> =
         Table::new(0x62, Kind::Versioned, Erase::With(erase)).on_rename(relist);
     /// Access requests that await approval, or review of their emergency use.
@@ -230,6 +233,9 @@ impl Batch<'_> {
         };
         if let Some(is_open) = changes(AccessRequest::is_open) {
             self.index(OPEN_REQUEST.key(keys, tenant, id), is_open);
+            if !is_open && self.reads.get(&REQUEST_GROUPS, tenant, id)?.is_some() {
+                self.delete(&REQUEST_GROUPS, tenant, id)?;
+            }
         }
         if let Some(awaits) = changes(AccessRequest::awaits_judgement) {
             self.index(UNREVIEWED_USE.key(keys, tenant, (&request.beneficiary, id)), awaits);
@@ -331,6 +337,10 @@ fn erase_terms(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     let RequestTerms { request, .. } = decode(row.key, row.value)?;
     let is_open = row.reads.get(&ACCESS_REQUEST, &row.tenant(), &request)?.is_some_and(|request| request.is_open());
     row.renamed(|_: &RequestTerms| is_open.then(|| InUse::Request(row.tenant(), request)))
+}
+
+fn erase_groups(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    row.renamed(|_: &RequestGroups| None)
 }
 
 fn relist(batch: &mut Batch<'_>, tenant: &TenantId, key: &Key, old: &[u8], new: &[u8]) -> Result<(), StoreError> {

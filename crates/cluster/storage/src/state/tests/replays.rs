@@ -94,6 +94,8 @@ fn reapply_all(records: &[ArchivedChange], point: usize) -> usize {
             match effect {
                 Effect::PutGrant { tenant, grant } if matches!(grant.state, GrantState::Revoked { .. }) => {
                     assert!(state.grant(tenant, &grant.id).unwrap().is_none_or(|grant| !grant.state.is_live()));
+                    let request = state.access_request(tenant, &grant.id).unwrap();
+                    assert!(request.is_none_or(|request| request.state != portcullis_model::RequestState::Pending));
                 }
                 Effect::PutLock { tenant, lock } if state.has_tenant(tenant).unwrap() => {
                     assert!(state.lock(tenant, &lock.id).unwrap().is_some());

@@ -15,7 +15,7 @@ use portcullis_model::{AccessReview, AccessReviewId};
 
 pub use complete::{CompleteReview, EndReview, ReviewEnd};
 pub use create::{CreateReview, Due};
-pub use decide::{DecideReview, granted_through_token, own_grants};
+pub use decide::{DecideReview, own_grants};
 pub use refusal::Refusal;
 
 use super::Put;

@@ -55,6 +55,15 @@ pub(super) fn cancel_outdated<S: State>(context: &Context<'_, S>, entitlement: &
     Ok(pending.into_iter().map(|request| cancel(context, request)).collect())
 }
 
+/// Returns whether a request is pending, and was made for the subject or by it in any name.
+pub(crate) fn is_pending_of(request: &AccessRequest, who: &portcullis_model::Object, version: u32) -> bool {
+    let is_who = |subject: &Subject| matches!(subject, Subject::Object(object) if object == who);
+    request.state == RequestState::Pending
+        && (request.beneficiary == *who
+            || is_who(request.requester())
+            || is_who(&request.requested_by.caller) && version >= since::UNIFORM_ELEVATION)
+}
+
 /// Returns the effect that cancels a pending request as a consequence of the command.
 pub(crate) fn cancel<S>(context: &Context<'_, S>, request: AccessRequest) -> Effect {
     let request = AccessRequest { state: cancelled(context), modified: context.revision, ..request };

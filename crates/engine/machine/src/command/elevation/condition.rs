@@ -91,11 +91,18 @@ pub fn precompile_conditions(policy: &Policy) {
 ///
 /// A requester's claims are known only as of its request, and its sign-in does not become too old by waiting for a review. A
 /// condition whose result needs them is therefore evaluated at the time of the request.
-pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, request: &AccessRequest) -> Read<Answer> {
+///
+/// `start` is that of the request's grant, if it exists.
+pub(super) fn ask<S: State>(
+    context: &super::Context<'_, S>,
+    condition: &str,
+    request: &AccessRequest,
+    start: Option<Timestamp>,
+) -> Read<Answer> {
     let version = context.version;
     let now = context.clock.reading;
     let risk = context.state.risk(context.tenant, &request.beneficiary)?.map(|risk| risk.score);
-    let at = |now, claims| answer(version, condition, facts(request, now, risk, claims), claims);
+    let at = |now, claims| answer(version, condition, facts(request, start, now, risk, claims), claims);
     if version < since::UNIFORM_ELEVATION {
         return Ok(at(now, Some(&request.identity)));
     }
@@ -107,10 +114,15 @@ pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, re
     Ok(answer(
         version,
         condition,
-        facts(request, request.requested_at.min(now), risk, Some(&request.identity)),
+        facts(request, start, request.requested_at.min(now), risk, Some(&request.identity)),
         // A claim must not stand in for a missing score.
         Some(&request.identity.without(SUBJECT_RISK)),
     ))
+}
+
+/// Returns the `start` that conditions see for an existing grant. Older versions see that of a new request.
+pub(super) fn start_of<S>(context: &super::Context<'_, S>, grant: &portcullis_model::Grant) -> Option<Timestamp> {
+    (context.version >= since::GRANT_FACTS).then(|| grant.window.start.unwrap_or_default().max(grant.granted_at))
 }
 
 fn answer(version: u32, condition: &str, facts: Option<Context>, claims: Option<&Context>) -> Answer {
@@ -170,6 +182,7 @@ fn problems_of(edition: Edition, problems: &[portcullis_caveat::Problem]) -> Str
 
 fn facts(
     request: &AccessRequest,
+    start: Option<Timestamp>,
     now: Timestamp,
     risk: Option<RiskScore>,
     claims: Option<&Context>,
@@ -183,7 +196,7 @@ fn facts(
         ("role", text(request.role.to_string())),
         ("scope", text(request.scope.to_string())),
         ("duration", text(format!("{}ms", request.duration_ms))),
-        ("start", text(request.start.unwrap_or(now).max(now).to_string())),
+        ("start", text(start.unwrap_or(request.start.unwrap_or(now).max(now)).to_string())),
         ("now", text(now.to_string())),
         ("reason", message(&request.reason)),
         ("ticket", message(&request.ticket)),

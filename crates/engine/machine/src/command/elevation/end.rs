@@ -2,10 +2,10 @@ use portcullis_model::{Grant, GrantId, GrantState, TenantId, Terms, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::extend::is_holder;
-use super::{Put, Refusal, locked, wording};
+use super::{Put, Refusal, approved_renewals, locked, wording};
 use crate::command::{Context, Decided, Stop};
 use crate::outcome::GrantOrRequest;
-use crate::{Effect, State, Touch, WriteSet};
+use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Relinquishes a grant, or consumes one use of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,11 +93,16 @@ pub(super) fn may<S>(context: &Context<'_, S>, grant: &Grant, by_right: bool) ->
     Err(Refusal::NotHolder { who: who.clone(), grant: grant.id.clone() }.into())
 }
 
-/// Returns whether the caller requested or approved the grant.
+/// Returns whether the caller requested or approved the grant, or a renewal of it.
 fn is_party<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<bool, Stop> {
+    let Context { state, tenant, .. } = *context;
     let who = context.actor.person();
-    let request = context.state.access_request(context.tenant, &grant.id)?;
-    Ok(request.is_some_and(|request| {
+    let request = |id: &GrantId| state.access_request(tenant, id);
+    let mut requests = Vec::from_iter(request(&grant.id)?);
+    if context.version >= since::RENEWAL_PARTIES {
+        requests.extend(approved_renewals(&grant.id, |id| state.strict_request(tenant, id), request)?);
+    }
+    Ok(requests.iter().any(|request| {
         let has_agreed =
             |review: &portcullis_model::Review| review.verdict == Verdict::Approve && review.by.person() == who;
         request.requester() == who || request.reviews.iter().any(has_agreed)

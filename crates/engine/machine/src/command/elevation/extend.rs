@@ -1,6 +1,7 @@
 use portcullis_model::{AccessRequest, Context as Identity, Grant, GrantId, Subject, TenantId, Terms, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::eligibility::is_under;
 use super::end::{live, may};
 use super::period::Period;
 use super::rules::{Allowance, Case, Occasion, request_of};
@@ -75,6 +76,9 @@ impl ExtendGrant {
             }
         }
         if let Some(ms) = terms.keep_alive_ms {
+            if self.how == Extension::KeepAlive && context.version >= since::GRANT_FACTS {
+                check_keep_alive(context, &grant, &terms)?;
+            }
             let alive = context.clock.earliest().plus_ms(ms.get());
             let agreed = terms.agreed_end.unwrap_or(Timestamp::MAX);
             grant.window.end = grant.window.end.max(Some(alive.min(agreed)));
@@ -132,6 +136,23 @@ impl ExtendGrant {
         }
         Ok(Allowance { ends: allowance.ends.min(latest), ..allowance })
     }
+}
+
+/// Refuses a keep-alive that the grant's entitlement denies now. The grant of a deleted entitlement has no condition.
+fn check_keep_alive<S: State>(context: &Context<'_, S>, grant: &Grant, terms: &Terms) -> Result<(), Stop> {
+    let Some(id) = &terms.entitlement else { return Ok(()) };
+    let found = context.state.entitlement(context.tenant, id)?;
+    let Some(entitlement) = found.filter(|found| found.policy.deny_if.is_some() && is_under(grant, found)) else {
+        return Ok(());
+    };
+    let mut request = request_of(context, grant)?.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
+    // The claims are those of the request. Only its sign-in must not become too old while the grant is kept alive.
+    if entitlement.policy.deny_if.as_ref().is_some_and(|condition| !condition.contains("auth_time")) {
+        request.requested_at = context.clock.reading;
+    }
+    let period = Period::of(grant, Some(terms), context.clock);
+    Case { context, entitlement: &entitlement, request: &request, period, occasion: Occasion::Renewal(grant) }
+        .check_keep_alive()
 }
 
 fn lacks(version: u32, grant: &Grant, what: wording::Phrase) -> Stop {

@@ -1,25 +1,23 @@
 //! Locks in elevation. Locked access cannot be granted or extended, and a locked subject cannot request or approve.
 //! A deactivation counts as a lock on its subject. It can always give up its own access.
 
-use portcullis_model::{AccessRequest, Clock, Lock, Object, Revision, Subject, TenantId};
+use portcullis_model::{AccessRequest, Clock, Lock, Object, Subject, TenantId};
 
+use super::Refusal;
 use super::membership::{Memberships, above};
-use super::{Refusal, StrictRequest};
 use crate::command::{Context, Stop};
+use crate::invariant::admission;
 use crate::membership::Graph;
 use crate::{Read, State, since};
 
-/// Returns whether a lock or a deactivation would refuse the last approval of a request. That of a renewal ignores the requester.
+/// Returns whether a lock or a deactivation would refuse the last approval of a request.
 pub fn is_request_locked<S: State>(state: &S, tenant: &TenantId, clock: Clock, request: &AccessRequest) -> Read<bool> {
     let version = state.active_version()?;
-    let actor = &request.requested_by;
-    let context = Context { state, version, tenant, actor, reason: None, revision: Revision(0), clock };
-    let is_renewal = StrictRequest::of(&context, &request.id)?.renews.is_some();
-    let beneficiary = Subject::Object(request.beneficiary.clone());
-    let mut checked = check_holder_and_scope(&context, &beneficiary, &request.scope);
-    if !is_renewal && *request.requester() != beneficiary {
-        checked = checked.and_then(|()| check_person(&context, request.requester()));
-    }
+    let context = Context::outside(state, version, tenant, &request.requested_by, clock);
+    let holder = Subject::Object(request.beneficiary.clone());
+    let checked = check_holder_and_scope(&context, &holder, &request.scope)
+        .and_then(|()| admission::check_holder(&context, &holder))
+        .and_then(|()| admission::check_requester(&context, request));
     match checked {
         Ok(()) => Ok(false),
         Err(Stop::Refused(_)) => Ok(true),

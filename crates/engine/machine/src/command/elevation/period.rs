@@ -3,7 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use portcullis_model::{Clock, Grant, Subject, Terms, Timestamp};
+use portcullis_model::{Clock, EntitlementId, Grant, Object, Subject, Terms, Timestamp};
+
+use crate::command::Context;
+use crate::{Read, State, since};
+
+/// The number of bookings that a subject can give up within one cool-down without starting it. Every request reads them.
+const UNUSED_BOOKINGS_MAX: usize = 100;
 
 /// The time for which a role is held, from `begins` (inclusive) to `ends` (exclusive).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +19,7 @@ pub(super) struct Period {
 }
 
 impl Period {
-    /// Returns the period of a grant. It includes the time that keep-alives can add, because those are tested against nothing.
+    /// Returns the period of a grant. It includes the time that keep-alives can add.
     pub(super) fn of(grant: &Grant, terms: Option<&Terms>, clock: Clock) -> Self {
         let granted_at = grant.granted_at.minus_ms(clock.error_ms);
         let ends = grant.window.end.unwrap_or(Timestamp::MAX);
@@ -37,6 +43,25 @@ impl Period {
     pub(super) fn is_apart(self, other: Self, gap_ms: u64) -> bool {
         self.ends.plus_ms(gap_ms) <= other.begins || other.ends.plus_ms(gap_ms) <= self.begins
     }
+}
+
+/// Returns when a subject last stopped holding the role of an entitlement, if that was after `after`.
+pub(super) fn last_held<S: State>(
+    context: &Context<'_, S>,
+    entitlement: &EntitlementId,
+    who: &Object,
+    after: Timestamp,
+) -> Read<Option<Timestamp>> {
+    let Context { state, tenant, version, .. } = *context;
+    let skipped_max = if version >= since::UNUSED_BOOKINGS { UNUSED_BOOKINGS_MAX } else { 0 };
+    for (position, (end, id)) in
+        state.grant_ends(tenant, entitlement, who, after, skipped_max + 1)?.into_iter().enumerate()
+    {
+        if position == skipped_max || state.grant(tenant, &id)?.is_none_or(|grant| grant.window.start <= Some(end)) {
+            return Ok(Some(end));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the positions of the periods that find all `max` slots taken by other subjects. A slot goes to the period that begins

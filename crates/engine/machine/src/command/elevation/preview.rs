@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{AccessRequest, Actor, Clock, Reason, RequestState, Revision, Subject, TenantId};
+use portcullis_model::{AccessRequest, Actor, Clock, Object, Reason, RequestState, Subject, TenantId};
 
 use super::rules::note;
 use super::{Refusal, RequestAccess};
-use crate::command::Context;
+use crate::command::{Context, Parties};
+use crate::invariant::admission;
 use crate::{Read, State};
 
 /// The result of a dry run of a request.
@@ -24,18 +25,21 @@ pub struct Preview {
 pub fn preview<S: State>(
     state: &S,
     tenant: &TenantId,
-    actor: &Actor,
+    (actor, groups): (&Actor, &[Object]),
     clock: Clock,
     reason: Option<&Reason>,
     command: &RequestAccess,
 ) -> Read<Preview> {
     let version = state.active_version()?;
-    let context = Context { state, version, tenant, actor, reason, revision: Revision(0), clock };
+    let context = Context { groups, reason, ..Context::outside(state, version, tenant, actor, clock) };
     let mut objections = Vec::new();
     let Some(entitlement) = note(command.entitlement(&context), &mut objections)? else {
         return Ok(Preview { objections, ..Preview::default() });
     };
-    let (request, _) = command.attempt(&context, &entitlement, None, &mut objections)?;
+    let (request, effects) = command.attempt(&context, &entitlement, None, &mut objections)?;
+    if objections.iter().all(|objection| objection.reason() != "LOCKED") {
+        note(admission::check(&context, Parties::Everyone, &effects), &mut objections)?;
+    }
     let is_denied = matches!(request.state, RequestState::Denied { .. });
     // Alone, the condition has the request recorded as denied. Beside other objections, it would go unmentioned.
     if let Some(condition) = entitlement.policy.deny_if.as_ref().filter(|_| is_denied && !objections.is_empty()) {

@@ -2,7 +2,7 @@
 
 use portcullis_model::{
     EntitlementId, GrantId, Label, LockId, LockTarget, Object, RequestId, RoleId, Schedule, SeparationId, Subject,
-    Timestamp,
+    TenantId, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -183,6 +183,11 @@ pub enum Refusal {
         /// The permission or inherited role.
         entry: String,
     },
+    /// The caller, its key, a group in its token, or the subject that it acts for.
+    #[error("`{who}` is locked or deactivated in tenant `{tenant}`: ask an administrator to lift that")]
+    CallerLocked { who: Object, tenant: TenantId },
+    #[error("the party `{0}` is locked or deactivated, in this tenant or in `system`: retry once that is lifted")]
+    PartyLocked(Object),
 }
 
 fn listed(roles: &[RoleId]) -> String {
@@ -229,6 +234,7 @@ impl Refusal {
             | Self::OwnRequest { .. }
             | Self::NotReviewer { .. }
             | Self::NotRequester { .. }
+            | Self::CallerLocked { .. }
             | Self::NotHolder { .. } => RefusalKind::NotAllowed,
             Self::EntitlementChanged(_)
             | Self::RequirementNotMet { .. }
@@ -246,6 +252,7 @@ impl Refusal {
             | Self::Separated { .. }
             | Self::SeparatedRoleHeld { .. }
             | Self::Locked { .. }
+            | Self::PartyLocked(_)
             | Self::ElevatedOnly(_)
             | Self::HeirNotElevatedOnly { .. }
             | Self::NotReviewed { .. }
@@ -305,7 +312,8 @@ impl Refusal {
             Self::SeparationInvalid { .. } => "SEPARATION_INVALID",
             Self::Separated { .. } | Self::SeparatedRoleHeld { .. } => "ROLES_SEPARATED",
             Self::SeparatedFromGroups { .. } => "NOT_FOR_GROUPS",
-            Self::Locked { .. } => "LOCKED",
+            Self::Locked { .. } | Self::PartyLocked(_) => "LOCKED",
+            Self::CallerLocked { .. } => "PERMISSION_DENIED",
             Self::ExternalMissing(_) => "EXTERNAL_NOT_FOUND",
             Self::ExternalExists(_) => "EXTERNAL_EXISTS",
             Self::SponsorInvalid { .. } => "SPONSOR_INVALID",

@@ -8,9 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::request::decided;
 use super::rules::is_automatic;
-use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest, locked};
+use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest, condition, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, State, WriteSet};
+use crate::{Effect, State, WriteSet, since};
+
+/// The number of latest renewals whose parties count as those of the grant. It also ends a cycle that an import made.
+const RENEWALS_FOLLOWED_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewRenewal {
@@ -31,6 +34,23 @@ impl ReviewRenewal {
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         self.review.decide_for(context, Some(&self.grant))
     }
+}
+
+/// Returns the approved requests to renew a grant, latest first. `state` and `request` read the rows of a request.
+pub fn approved_renewals<E>(
+    grant: &GrantId,
+    state: impl Fn(&RequestId) -> Result<Option<StrictRequest>, E>,
+    request: impl Fn(&RequestId) -> Result<Option<AccessRequest>, E>,
+) -> Result<Vec<AccessRequest>, E> {
+    let mut approved = Vec::new();
+    let mut next = state(grant)?.and_then(|first| first.renewal);
+    for _ in 0..RENEWALS_FOLLOWED_MAX {
+        let Some(id) = next else { break };
+        let Some(row) = state(&id)?.filter(|row| row.renews.as_ref() == Some(grant)) else { break };
+        approved.extend(request(&id)?.filter(|renewal| matches!(renewal.state, RequestState::Approved { .. })));
+        next = row.renewal;
+    }
+    Ok(approved)
 }
 
 /// Extends the grant of a renewal that has its last approval.
@@ -88,7 +108,7 @@ pub(super) fn request_if_needed<S: State>(
         ..first
     };
     let policy = &entitlement.policy;
-    if is_reviewed_later || is_automatic(context, policy, &request)? {
+    if is_reviewed_later || is_automatic(context, policy, &request, condition::start_of(context, grant))? {
         return Ok(None);
     }
     if policy.steps.is_empty() {
@@ -108,9 +128,12 @@ pub(super) fn request_if_needed<S: State>(
         return Err(Refusal::RenewalPending { grant: grant.id.clone(), request: earlier.id }.into());
     }
     request.duration_ms = requested_end.0.abs_diff(clock.earliest().0);
+    // Each renewal names the one before it, so that their parties can be found.
+    let renewal = if context.version >= since::RENEWAL_PARTIES { renewed.renewal.clone() } else { None };
     let effects = vec![
         StrictRequest { renewal: Some(request.id.clone()), ..renewed }.put(context),
-        StrictRequest { renews: Some(grant.id.clone()), ..StrictRequest::of(context, &request.id)? }.put(context),
+        StrictRequest { renews: Some(grant.id.clone()), renewal, ..StrictRequest::of(context, &request.id)? }
+            .put(context),
     ];
     Ok(Some(decided(context, request, effects)))
 }

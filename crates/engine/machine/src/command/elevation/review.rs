@@ -9,9 +9,9 @@ use super::request::decided;
 use super::rules::check_impersonator;
 use super::{Memberships, Refusal, RequestTerms, Sight, StrictRequest, holding, locked, narrowing, renewal, strict};
 use crate::command::{Context, Decided, Stop};
-use crate::invariant::restriction;
+use crate::invariant::{admission, restriction};
 use crate::membership::is_among;
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, since};
 
 /// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
 const RELAY: &str = "entitlement#relay";
@@ -94,6 +94,9 @@ impl ReviewRequest {
             binds_permissions.then(|| strict::discard_outgrown(context, &mut request, strict_state)).transpose()?;
         if is_strict {
             strict::revalidate(context, &mut request, steps)?;
+        }
+        if self.verdict == Verdict::Approve && context.version >= since::ADMISSION {
+            discard_restricted(context, &mut request, is_strict)?;
         }
         let review = self.review(context, &request, steps, awaited)?;
         if is_strict && let Some(who) = strict::approved_already(context, &request, context.actor)? {
@@ -265,6 +268,18 @@ impl<S: State> Conclusion<'_, '_, S> {
         };
         Ok((RequestState::Approved { at, use_found: Some(verdict) }, effects))
     }
+}
+
+/// Discards the approvals whose authors are restricted, before another is added.
+fn discard_restricted<S: State>(context: &Context<'_, S>, request: &mut AccessRequest, is_strict: bool) -> Read<()> {
+    for review in std::mem::take(&mut request.reviews) {
+        if review.verdict == Verdict::Deny
+            || admission::restricted_approver(context, &request.id, &review.by, is_strict)?.is_none()
+        {
+            request.reviews.push(review);
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a grant has the subject, role and scope of a request.

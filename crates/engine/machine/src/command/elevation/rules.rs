@@ -15,7 +15,7 @@ use portcullis_model::{
 use super::approval::unapproved_step;
 use super::condition::{self, Answer};
 use super::eligibility::is_under;
-use super::period::{Period, over_capacity};
+use super::period::{self, Period, over_capacity};
 use super::review::matching_rules;
 use super::{Group, Refusal, locked, weakening};
 use crate::command::{Context, Stop};
@@ -85,19 +85,24 @@ impl Route {
     /// `deny_if` takes precedence over `approve_if`.
     pub(super) fn of<S: State>(context: &Context<'_, S>, policy: &Policy, request: &AccessRequest) -> Read<Self> {
         if let Some(condition) = &policy.deny_if
-            && condition::ask(context, condition, request)? == Answer::Holds
+            && condition::ask(context, condition, request, None)? == Answer::Holds
         {
             return Ok(Self::Denied);
         }
-        let is_immediate = policy.emergency || is_automatic(context, policy, request)?;
+        let is_immediate = policy.emergency || is_automatic(context, policy, request, None)?;
         Ok(if is_immediate { Self::Immediate } else { Self::Reviewed })
     }
 }
 
 /// Returns whether a policy approves a request without reviews.
-pub(super) fn is_automatic<S: State>(context: &Context<'_, S>, policy: &Policy, request: &AccessRequest) -> Read<bool> {
+pub(super) fn is_automatic<S: State>(
+    context: &Context<'_, S>,
+    policy: &Policy,
+    request: &AccessRequest,
+    start: Option<Timestamp>,
+) -> Read<bool> {
     Ok(match &policy.approve_if {
-        Some(condition) => condition::ask(context, condition, request)? == Answer::Holds,
+        Some(condition) => condition::ask(context, condition, request, start)? == Answer::Holds,
         None => policy.steps.is_empty(),
     })
 }
@@ -196,6 +201,12 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Ok(Assessment { objections: case.objections(&Case::RULES)?, allowance })
     }
 
+    /// Tests only `deny_if`. The other rules have allowed the whole period, which a keep-alive does not extend.
+    pub(super) fn check_keep_alive(&self) -> Result<(), Stop> {
+        let request = AccessRequest { duration_ms: self.duration_ms(self.period), ..self.request.clone() };
+        Case { request: &request, ..*self }.is_not_denied()
+    }
+
     fn objections(&self, rules: &[Rule<'a, 'b, S>]) -> Read<Vec<crate::Refusal>> {
         let mut objections = Vec::new();
         for rule in rules {
@@ -245,6 +256,13 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     fn is_unchanged<T: PartialEq>(&self, term: impl Fn(&'a Policy) -> T) -> bool {
         let Occasion::Narrowing { covered_by: Some(old), .. } = self.occasion else { return false };
         term(old) == term(&self.entitlement.policy)
+    }
+
+    fn start(&self) -> Option<Timestamp> {
+        match self.occasion {
+            Occasion::Renewal(grant) | Occasion::Narrowing { grant, .. } => condition::start_of(self.context, grant),
+            Occasion::Request(_) | Occasion::Approval => None,
+        }
     }
 
     fn beneficiary(&self) -> Subject {
@@ -352,7 +370,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         let condition =
             self.entitlement.policy.require.as_ref().filter(|_| !self.is_unchanged(|policy| &policy.require));
         let Some(condition) = condition else { return Ok(()) };
-        match condition::ask(self.context, condition, self.request)? {
+        match condition::ask(self.context, condition, self.request, self.start())? {
             Answer::Holds => Ok(()),
             Answer::Fails => Err(self.not_met(condition.clone(), String::new())),
             Answer::Unclear(problem) => Err(self.not_met(condition.clone(), problem)),
@@ -365,7 +383,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         // A new request is recorded as denied, and not refused.
         let condition = condition.filter(|_| !matches!(self.occasion, Occasion::Request(Route::Denied)));
         let Some(condition) = condition else { return Ok(()) };
-        match condition::ask(self.context, condition, self.request)? {
+        match condition::ask(self.context, condition, self.request, self.start())? {
             Answer::Fails => Ok(()),
             Answer::Holds => Err(self.not_met(format!("not ({condition})"), String::new())),
             Answer::Unclear(problem) => Err(self.not_met(format!("not ({condition})"), problem)),
@@ -378,7 +396,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Checks that the cool-down lies between the period and each of the subject's other ones, past or booked.
     fn has_cooled_down(&self) -> Result<(), Stop> {
-        let Context { state, tenant, clock, .. } = self.context;
+        let clock = self.context.clock;
         let who = &self.request.beneficiary;
         let id = &self.entitlement.id;
         let cool_down_ms = self.entitlement.policy.cool_down_ms;
@@ -396,7 +414,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         };
         let begins = self.period.begins.max(clock.reading);
         let last =
-            state.last_grant_end(tenant, id, who)?.filter(|last| !has_begun && begins < last.plus_ms(cool_down_ms));
+            if has_begun { None } else { period::last_held(self.context, id, who, begins.minus_ms(cool_down_ms))? };
         let near = others.iter().filter(|other| !other.is_apart(self.period, cool_down_ms)).map(|other| other.ends);
         match near.chain(last).max().map(|ends| ends.plus_ms(cool_down_ms)) {
             Some(until) => Err(Refusal::CoolingDown { who: who.clone(), entitlement: id.clone(), until }.into()),
@@ -451,7 +469,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
                 self.is_unchanged(|policy| (&policy.steps, &policy.approve_if, policy.emergency))
                     || covered_by.is_some_and(|old| !weakening::is_weaker(policy, old))
                     || policy.emergency
-                    || is_automatic(self.context, policy, self.request)?
+                    || is_automatic(self.context, policy, self.request, self.start())?
                     || self.approvals_suffice()?
             }
         };

@@ -21,7 +21,7 @@ pub struct StrictRequest {
     pub permissions: BTreeSet<PermissionPattern>,
     /// The grant that the request extends, if it is a renewal.
     pub renews: Option<GrantId>,
-    /// The latest request to renew this request's grant.
+    /// The latest request to renew this request's grant or, for a renewal, the one before it.
     pub renewal: Option<RequestId>,
 }
 

@@ -1,13 +1,15 @@
 //! Security events. Each is applied once, and none lifts a restriction other than by lowering a risk score.
 
 use portcullis_model::{
-    GrantFilter, Label, LockId, LockTarget, Object, Revision, Risk, RiskScore, Subject, TenantId, Timestamp, limit,
+    AccessRequest, GrantFilter, Label, LockId, LockTarget, Object, Revision, Risk, RiskScore, Subject, TenantId,
+    Timestamp, limit,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::offboarding::deactivate_subject::deactivate;
 use crate::command::{Context, CreateLock, DeactivateSubject, Decided, End, SetNotBefore, Stop, revoke};
+use crate::elevation::{cancel, is_pending_of};
 use crate::idp::Owner;
 use crate::{Effect, Read, State, Touch, WriteSet, since};
 
@@ -31,7 +33,7 @@ pub struct Received {
 /// What an event does to its subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reaction {
-    /// Whether the grants that came from access requests are revoked.
+    /// Whether the grants that came from access requests are revoked, and pending requests cancelled.
     pub ends_elevation: bool,
     /// The end of a lock, if the subject is locked.
     pub lock: Option<End>,
@@ -183,7 +185,16 @@ impl ReceiveSignal {
                 elevated.push(grant);
             }
         }
-        Ok(revoke(context, elevated).1)
+        let mut effects = revoke(context, elevated).1;
+        if context.version >= since::COMPLETE_REMOVALS {
+            // The stolen credential may have made them.
+            let subject = Subject::Object(self.subject.clone());
+            let is_own = |request: &AccessRequest| is_pending_of(request, &self.subject, context.version);
+            let own =
+                context.state.open_requests_where(context.tenant, &subject, limit::ENDED_BY_FILTER_MAX, &is_own)?;
+            effects.extend(own.into_iter().map(|request| cancel(context, request)));
+        }
+        Ok(effects)
     }
 }
 

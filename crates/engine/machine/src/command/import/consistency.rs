@@ -13,7 +13,7 @@ use portcullis_model::{
 use super::Defect;
 use super::validate::Importer;
 use crate::command::{Context, Stop};
-use crate::elevation::{Put, RequestTerms, is_for, is_undecided};
+use crate::elevation::{Put, RequestGroups, RequestTerms, is_for, is_undecided};
 use crate::{State, since};
 
 impl<S: State> Importer<'_, S> {
@@ -116,6 +116,15 @@ impl<S: State> Importer<'_, S> {
             self.check_steps(&rules.steps)?;
         }
         self.put(Put::RequestTerms(Box::new(terms.clone())));
+        Ok(())
+    }
+
+    pub(super) fn request_groups(&mut self, row: &RequestGroups) -> Result<(), Stop> {
+        let Context { state, tenant, .. } = *self.context;
+        self.require(state.request_groups(tenant, &row.request)?.is_none(), Defect::Repeated)?;
+        let request = state.access_request(tenant, &row.request)?;
+        self.require(request.is_some_and(|request| request.is_open()), Defect::RequestMismatch)?;
+        self.put(Put::RequestGroups(Box::new(row.clone())));
         Ok(())
     }
 

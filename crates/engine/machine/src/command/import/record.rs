@@ -7,7 +7,7 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{CreateWebhook, WriteAssertions, WriteSchema};
-use crate::elevation::{RequestTerms, StrictRequest};
+use crate::elevation::{RequestGroups, RequestTerms, StrictRequest};
 use crate::idp::{Alias, Entry, Ownership, ScimSettings, Transmitter};
 use crate::openfga::{Model, Store};
 use crate::since;
@@ -60,6 +60,7 @@ pub enum Record {
     Store(Box<Store>),
     Model(Box<Model>),
     Assertions(Box<WriteAssertions>),
+    RequestGroups(Box<RequestGroups>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +106,7 @@ impl Record {
             Self::Relationship(tuple) => tuple.relationship.to_string(),
             Self::Grant(record) => record.grant.id.to_string(),
             Self::Request(record) => record.request.id.to_string(),
+            Self::RequestGroups(row) => row.request.to_string(),
             Self::RequestTerms(terms) => terms.request.to_string(),
             Self::ReviewedGrant(item) => format!("{} {}", item.review, item.grant),
             Self::AccessReview(review) => review.id.to_string(),
@@ -126,6 +128,7 @@ impl Record {
             Self::Role(..)
             | Self::Request(_)
             | Self::RequestTerms(_)
+            | Self::RequestGroups(_)
             | Self::Webhook(_)
             | Self::Route(_)
             | Self::ScimResource(_)
@@ -146,6 +149,7 @@ impl Record {
     /// Returns the cluster version that the record needs.
     pub fn since(&self) -> u32 {
         match self {
+            Self::RequestGroups(_) => since::ADMISSION,
             Self::RequestTerms(_) => since::UNIFORM_ELEVATION,
             Self::DeactivationOwner(_) => since::DEACTIVATION_OWNERS,
             Self::Store(_) | Self::Model(_) | Self::Assertions(_) => since::OPENFGA,

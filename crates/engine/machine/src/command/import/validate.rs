@@ -91,6 +91,7 @@ impl<'a, S: State> Importer<'a, S> {
             Record::Relationship(tuple) => self.relationship(tuple)?,
             Record::Grant(record) => self.grant(record)?,
             Record::Request(record) => self.request(record)?,
+            Record::RequestGroups(row) => self.request_groups(row)?,
             Record::RequestTerms(terms) => self.request_terms(terms)?,
             Record::ReviewedGrant(item) => self.reviewed_grant(item)?,
             Record::AccessReview(review) => self.access_review(review)?,

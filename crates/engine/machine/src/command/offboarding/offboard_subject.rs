@@ -8,7 +8,7 @@ use super::deactivate_subject::deactivate;
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Put, remove_reviews};
 use crate::idp::Owner;
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships.
 ///
@@ -62,12 +62,7 @@ impl OffboardSubject {
         let mut batch = Batch { left, more: false };
 
         let subject = Subject::Object(self.subject.clone());
-        let is_own = |request: &AccessRequest| {
-            request.state == RequestState::Pending
-                && (request.beneficiary == self.subject
-                    || *request.requester() == subject
-                    || request.requested_by.caller == subject && context.version >= since::UNIFORM_ELEVATION)
-        };
+        let is_own = |request: &AccessRequest| crate::elevation::is_pending_of(request, &self.subject, context.version);
         let is_approval = |review: &Review| {
             review.verdict == Verdict::Approve && (*review.by.person() == subject || review.by.caller == subject)
         };

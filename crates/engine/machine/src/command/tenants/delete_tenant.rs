@@ -24,6 +24,8 @@ impl DeleteTenant {
         let rights = Touch::Grants(TenantId::system(), self.rights());
         let may_add = (self.id == TenantId::default_tenant()).then(|| Touch::Tenant(self.id.clone()));
         let mut may_remove = vec![Touch::Tenant(self.id.clone()), rights, Touch::StrictGrants(TenantId::system())];
+        // Its entitlements may have given rights over tenants below it. Callers whose rights have no end need not wait.
+        may_remove.push(Touch::ExpiringGrants(TenantId::system()));
         may_remove.extend(self.relationships().map(|filter| Touch::Relationships(TenantId::system(), filter)));
         WriteSet { may_add: may_add.into_iter().collect(), may_remove }
     }
@@ -91,17 +93,15 @@ impl DeleteTenant {
             effects.push(crate::elevation::cancel(context, request));
         }
         for id in state.entitlements_on(system, &scope)? {
-            // Its grants on this tenant are revoked already. Those on tenants below it run out, because declaring them would
-            // make every caller of the cluster wait for this command. Strict ones must end, since nothing would end them
-            // when their holders stop being eligible.
-            let is_strict = state.is_strict(system, &id)?;
+            // Its grants on this tenant are revoked already. Older versions let those on tenants below it run out.
+            let ends_others = context.version >= since::COMPLETE_REMOVALS || state.is_strict(system, &id)?;
             let ((), deleted) = DeleteEntitlement { id }.decide(context)?;
             effects.extend(deleted.into_iter().filter(|effect| {
                 if let Effect::Elevation { put: Put::Request(request), .. } = effect {
                     // The requests for this tenant are cancelled above.
                     return request.scope != scope;
                 }
-                if let Effect::PutGrant { grant, .. } = effect { is_strict && grant.scope != scope } else { true }
+                if let Effect::PutGrant { grant, .. } = effect { ends_others && grant.scope != scope } else { true }
             }));
         }
         let mut relationships = BTreeSet::new();

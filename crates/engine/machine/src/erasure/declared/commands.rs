@@ -78,7 +78,7 @@ enums! {
         Schema(a), Role(a, b), Separation(a), Entitlement(a, b), Lock(a), Deactivation(a), External(a), Risk(a),
         Relationship(a), Grant(a), Request(a), ReviewedGrant(a), AccessReview(a), Quotas(a), Webhook(a), Route(a),
         ScimSettings(a), ScimResource(a), Transmitter(a), RequestTerms(a), ScimAlias(a), DeactivationOwner(a), Store(a), Model(a),
-        Assertions(a)
+        Assertions(a), RequestGroups(a)
     }
     elevation::Setting {
         Role(a), Scope(a), Who(a), MinDuration(a), DefaultDuration(a), MaxDuration(a), MaxTotal(a), Steps(a),

@@ -9,6 +9,7 @@ structs! {
     crate::IdempotencyRecord { digest as digest, revision, at, result }
     elevation::ApprovalRules { steps, is_strict }
     elevation::Mirror { target, grant, progress }
+    elevation::RequestGroups { request, callers }
     elevation::RequestTerms { request, total_ms, approval }
     elevation::Target { id, selectors, error as quoted, changed_at }
     idp::Ownership { subject, owner }
@@ -72,7 +73,8 @@ enums! {
     elevation::Put {
         Entitlement(a), NoEntitlement(a), Request(a), Terms(a), Separation(a), NoSeparation(a), ElevatedOnly(a),
         NotElevatedOnly(a), External(a), NoExternal(a), AccessReview(a), ReviewedGrant(a), Strict(a, b), NotStrict(a),
-        StrictRequest(a), Target(a), NoTarget(a), Mirror(a), NoMirror(a, b), RequestKeepAlive(a, b), RequestTerms(a)
+        StrictRequest(a), Target(a), NoTarget(a), Mirror(a), NoMirror(a, b), RequestKeepAlive(a, b), RequestTerms(a),
+        RequestGroups(a)
     }
     crate::WebhookEffect { Put(a), Delete, Told(a), PutLetter(a), DeleteLetter(a), Discarded { first, last } }
     idp::Put {

@@ -49,7 +49,8 @@ enums! {
         HeirNotElevatedOnly { role, heir }, ExternalMissing(a), ExternalExists(a),
         SponsorInvalid { who, what as quoted }, ContractInThePast { until, now }, ContractOver { who, until },
         TooManyGrants { of as quoted, max }, AccessReview(a), NotReviewed { who, request },
-        CallerApproved { who, request }, RenewalPending { grant, request }, NotInRole { role, entry as quoted }
+        CallerApproved { who, request }, RenewalPending { grant, request }, NotInRole { role, entry as quoted },
+        CallerLocked { who, tenant }, PartyLocked(a)
     }
     idp::Refusal {
         System, ScimDisabled(a), EntryMissing(a, b), NameTaken(a), Outdated, Inactive(a), TransmitterMissing(a),

@@ -1,19 +1,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, Relationship, ReviewDecision,
-    ReviewedGrant, Subject, TenantId, limit,
+    AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, ReviewDecision, ReviewedGrant, Subject,
+    TenantId, limit,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Refusal, decided, effect, open, refused};
-use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::rules::check_impersonator;
 use crate::elevation::{Memberships, Put, contract_end, locked};
 use crate::invariant::administrators::is_key;
 use crate::membership::{self, Bound, Graph};
-use crate::{Effect, Read, State, Touch, WriteSet, since};
+use crate::{Read, State, Touch, WriteSet, since};
 
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,36 +142,16 @@ impl Party {
     /// Returns whether this party may benefit from the grant. Wildcard grants are exempt, since otherwise no one could
     /// review them.
     fn may_have<S: State>(&self, context: &Context<'_, S>, grant: &Grant) -> Read<bool> {
+        let in_token = if self.who == context.actor.caller { context.groups } else { &[] };
         Ok(match (&grant.subject, &self.who) {
             (Subject::Wildcard(_), _) => false,
-            (holder, Subject::Object(who)) if context.version >= since::MEMBERSHIP_BOUNDS => {
-                is_own_key(context.tenant, grant, who) || Graph::of(context)?.is_member(who, holder, Bound::Upper)?
+            (holder, Subject::Object(who)) if context.version >= since::MEMBERSHIP_BOUNDS || !in_token.is_empty() => {
+                is_own_key(context.tenant, grant, who)
+                    || Graph::of(context)?.with_token_groups(in_token).is_member(who, holder, Bound::Upper)?
             }
             (holder, who) => holder == who || self.groups.as_ref().is_some_and(|groups| groups.has(holder)),
         })
     }
-}
-
-/// Returns the first of the grants that `who` may hold if it is also a member of the groups in its token, which commands do not see.
-pub fn granted_through_token<'a, S: State>(
-    state: &S,
-    tenant: &TenantId,
-    clock: Clock,
-    (who, groups): (&Object, &[Object]),
-    grants: &'a BTreeSet<GrantId>,
-) -> Read<Option<&'a GrantId>> {
-    let memberships = token_memberships(tenant, who, groups);
-    let graph = Graph::new(state, tenant, clock)?.after(&memberships);
-    let mut seen = BTreeSet::new();
-    for id in grants {
-        if let Some(Grant { subject: group @ Subject::Userset { .. }, .. }) = state.grant(tenant, id)?
-            && seen.insert(group.clone())
-            && graph.is_member(who, &group, Bound::Upper)?
-        {
-            return Ok(Some(id));
-        }
-    }
-    Ok(None)
 }
 
 /// Returns, for each grant, whether `who` may benefit from it and therefore cannot decide on it. `groups` are those in its token.
@@ -183,8 +162,7 @@ pub fn own_grants<S: State>(
     (who, groups): (&Object, &[Object]),
     grants: &[Grant],
 ) -> Read<Vec<bool>> {
-    let memberships = token_memberships(tenant, who, groups);
-    let graph = Graph::new(state, tenant, clock)?.after(&memberships);
+    let graph = Graph::new(state, tenant, clock)?.with_token_groups(groups);
     let mut known = BTreeMap::new();
     let mut own = Vec::with_capacity(grants.len());
     for grant in grants {
@@ -202,14 +180,4 @@ pub fn own_grants<S: State>(
 /// The grant of an API key has the key's owner as its scope.
 fn is_own_key(tenant: &TenantId, grant: &Grant, who: &Object) -> bool {
     *tenant == TenantId::system() && is_key(&grant.subject) && grant.scope == *who
-}
-
-fn token_memberships(tenant: &TenantId, who: &Object, groups: &[Object]) -> Vec<Effect> {
-    let membership = |group: &Object| {
-        let resource = group.clone();
-        let subject = Subject::Object(who.clone());
-        let relationship = Relationship { resource, relation: MEMBER.parse().ok()?, subject };
-        Some(Effect::PutRelationship { tenant: tenant.clone(), relationship })
-    };
-    groups.iter().filter_map(membership).collect()
 }

@@ -50,7 +50,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     fn is_not_denied_v9(&self) -> Result<(), Stop> {
         match &self.entitlement.policy.deny_if {
-            Some(condition) if condition::ask(self.context, condition, self.request)? != Answer::Fails => {
+            Some(condition) if condition::ask(self.context, condition, self.request, None)? != Answer::Fails => {
                 Err(self.not_met(format!("not ({condition})"), String::new()))
             }
             Some(_) | None => Ok(()),

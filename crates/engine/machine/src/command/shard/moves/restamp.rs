@@ -120,6 +120,7 @@ fn of_elevation(put: &mut Put) -> Vec<&mut Revision> {
         | Put::Mirror(_)
         | Put::NoMirror(..)
         | Put::RequestKeepAlive(..)
+        | Put::RequestGroups(_)
         | Put::RequestTerms(_) => Vec::new(),
     }
 }

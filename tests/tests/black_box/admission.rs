@@ -1,0 +1,132 @@
+//! A restriction covers a caller by each of its names: itself, its API key, and the groups in its token.
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::credentials::{Issuer, write};
+use crate::secured::Secured;
+
+/// Starts a node with each of the two versions: in the first the node applies the gate, in the second the state machine.
+const VERSIONS: [&[&str]; 2] = [&["--active-version-max", "10"], &[]];
+
+/// Returns a node, and a token of `user:ann`, who administers the tenant and is in `group:vendors` only by that token.
+async fn with_ann(flags: &[&str]) -> anyhow::Result<(Secured, String, TempDir)> {
+    let (issuer, folder) = (Issuer::new(1), tempfile::tempdir()?);
+    let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
+    let node = Secured::start(&[&["--callers-file", &callers], flags].concat()).await?;
+    node.set_up(
+        "--tenant system grant user:ann admin tenant:default
+         role create operator --permission server#restart
+         entitlement create free --role operator --scope server:db --who user:ann --max 1h --max-total 4h
+         entitlement create slow --role operator --scope server:db --who user:ann user:olga --max 1h --approve 1~of~user:lena
+         entitlement create hers --role operator --scope server:db --who user:olga --max 1h --approve 1~of~user:ann
+         relationship create group:outside#member@group:vendors#member",
+    )
+    .await?;
+    Ok((node, issuer.token(3_600, &json!({"sub": "ann", "groups": ["vendors"]})), folder))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_administrator_does_not_escape_a_lock_on_a_group_in_her_token() -> anyhow::Result<()> {
+    for flags in VERSIONS {
+        let (node, ann, _folder) = with_ann(flags).await?;
+        node.by(&ann, "request create free --id own --for 10m").await?;
+        node.by(&node.key("user:olga").await?, "request create hers --id theirs").await?;
+        node.set_up("lock add --reason test group:outside#member --id l").await?;
+
+        let escapes = ["lock remove l", "relationship delete group:outside#member@group:vendors#member"];
+        for line in escapes {
+            node.run(&ann, line).await?.assert_refused(&["a restriction on itself"]);
+        }
+        let as_party = ["renew own --for 20m", "review approve theirs", "request create slow"];
+        for line in as_party {
+            node.run(&ann, line).await?.assert_refused(&["`user:ann` is locked"]);
+        }
+        node.set_up("lock remove l").await?;
+        for line in as_party {
+            node.by(&ann, line).await?;
+        }
+        node.cluster.finish()?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_keeps_the_token_groups_of_its_requester() -> anyhow::Result<()> {
+    let (node, ann, folder) = with_ann(&[]).await?;
+    let lena = node.holder("user:lena", "reviewer", "system").await?;
+    node.by(&ann, "request create slow --id r --beneficiary user:olga").await?;
+    let file = folder.path().join("export").display().to_string();
+    node.set_up(&format!(
+        "lock add --reason test group:vendors#member --id l
+         tenant export default {file}
+         tenant import {file} --name copy"
+    ))
+    .await?;
+    for tenant in ["default", "copy"] {
+        let approve = format!("--tenant {tenant} review approve r");
+        node.run(&lena, &approve).await?.assert_refused(&["the party `user:ann` is locked"]);
+        node.set_up(&format!("--tenant {tenant} lock remove l")).await?;
+        node.by(&lena, &approve).await?;
+    }
+    node.cluster.finish()
+}
+
+/// Returns the id of an API key.
+fn id_of(key: &str) -> &str {
+    &key[4..20]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restriction_on_the_id_of_a_key_stops_that_key_alone() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    let (leaked, other) = (node.holder("user:gina", "granter", "default").await?, node.key("user:gina").await?);
+    let name = format!("api_key:{}", id_of(&leaked));
+    for tenant in ["system", "default"] {
+        for (add, remove) in [
+            (format!("lock add --reason test {name} --id l"), "lock remove l".to_owned()),
+            (format!("deactivation add --reason test {name}"), format!("deactivation remove {name}")),
+        ] {
+            let call = "lock add --reason test document:plan";
+            node.by(&leaked, call).await?;
+            node.set_up(&format!("--tenant {tenant} {add}")).await?;
+            node.run(&leaked, call).await?.assert_refused(&["user:gina"]);
+            node.by(&other, call).await?;
+            node.set_up(&format!("--tenant {tenant} {remove}")).await?;
+        }
+    }
+    let own = format!("--tenant system lock add --reason test api_key:{}", id_of(&node.root));
+    node.run(&node.root, &own).await?.assert_refused(&["administrator"]);
+    let ada = node.holder("user:ada", "admin", "default").await?;
+    let takeover = format!("lock add --reason test api_key:{}", id_of(&ada));
+    node.run(&other, &takeover).await?.assert_refused(&["would suspend an administrator"]);
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approval_does_not_count_once_its_key_is_locked_in_system() -> anyhow::Result<()> {
+    for flags in VERSIONS {
+        let node = Secured::start(flags).await?;
+        let lena = node.holder("user:lena", "reviewer", "default").await?;
+        let leo = node.holder("user:leo", "reviewer", "default").await?;
+        node.set_up(
+            "role create operator --permission server#restart
+             entitlement create two --role operator --scope server:db --who user:olga --max 1h --approve 2~of~user:lena,user:leo",
+        )
+        .await?;
+        node.by(&node.key("user:olga").await?, "request create two --id r").await?;
+        node.by(&lena, "review approve r").await?;
+        node.set_up(&format!("--tenant system lock add --reason test api_key:{} --id l", id_of(&lena))).await?;
+
+        // Version 10 cannot discard the first approval, and refuses the second.
+        let second = node.run(&leo, "review approve r").await?;
+        assert_eq!(second.status, Some(if flags.is_empty() { 0 } else { 2 }), "{second:?}");
+        let check = "check user:olga restart server:db";
+        assert_eq!(node.run(&node.root, check).await?.status, Some(1));
+        node.set_up("--tenant system lock remove l").await?;
+        node.by(if flags.is_empty() { &lena } else { &leo }, "review approve r").await?;
+        node.by(&node.root, check).await?;
+        node.cluster.finish()?;
+    }
+    Ok(())
+}
