@@ -1873,7 +1873,7 @@ func (x *LookupPastSubjectsRequest) GetLast() *Consistency {
 // A batch of results of `Authorization.LookupPastSubjects`.
 type LookupPastSubjectsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The subjects. A subject appears once for each continuous interval in which it had the permission through one path.
+	// The subjects. A subject appears once for each continuous interval in which it had the permission through the same grants.
 	Subjects      []*PastSubject `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -138,7 +138,7 @@ func (Precondition_Expectation) EnumDescriptor() ([]byte, []int) {
 type Grant_State int32
 
 const (
-	// Not a valid state.
+	// Whether a lock suspends the grant cannot be decided. Treat it as suspended.
 	Grant_STATE_UNSPECIFIED Grant_State = 0
 	// The grant has not started yet.
 	Grant_STATE_SCHEDULED Grant_State = 1

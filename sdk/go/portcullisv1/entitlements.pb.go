@@ -701,7 +701,7 @@ type ListEntitlementsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant. Defaults to `default`.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// If set, lists only entitlements that this subject, such as `user:alice`, is currently eligible for, directly or
+	// If set, lists only entitlements that this subject, such as `user:alice`, is eligible for, directly or
 	// through a group.
 	Who string `protobuf:"bytes,2,opt,name=who,proto3" json:"who,omitempty"`
 	// The required consistency. Defaults to linearizable.

@@ -778,7 +778,7 @@ func (x *ReportPastAccessResponse) GetAccess() []*PastAccess {
 	return nil
 }
 
-// An interval in which a subject had a permission by one path.
+// An interval in which a subject had a permission through the same grants.
 type PastAccess struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The subject, the interval and the path.

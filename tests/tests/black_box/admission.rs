@@ -67,7 +67,10 @@ async fn a_request_keeps_the_token_groups_of_its_requester() -> anyhow::Result<(
         let approve = format!("--tenant {tenant} review approve r");
         node.run(&lena, &approve).await?.assert_refused(&["the party `user:ann` is locked"]);
         node.set_up(&format!("--tenant {tenant} lock remove l")).await?;
-        node.by(&lena, &approve).await?;
+        // The copy has no history to compare the role with.
+        let approved = node.run(&lena, &approve).await?;
+        assert_eq!(approved.status, Some(0), "{approved:?}");
+        assert_eq!(approved.stderr.contains("server#restart"), tenant == "copy", "{approved:?}");
     }
     node.cluster.finish()
 }
@@ -90,13 +93,18 @@ async fn a_restriction_on_the_id_of_a_key_stops_that_key_alone() -> anyhow::Resu
             let call = "lock add --reason test document:plan";
             node.by(&leaked, call).await?;
             node.set_up(&format!("--tenant {tenant} {add}")).await?;
-            node.run(&leaked, call).await?.assert_refused(&["user:gina"]);
+            node.run(&leaked, call).await?.assert_refused(&[if tenant == "system" { &name } else { "user:gina" }]);
             node.by(&other, call).await?;
             node.set_up(&format!("--tenant {tenant} {remove}")).await?;
         }
     }
-    let own = format!("--tenant system lock add --reason test api_key:{}", id_of(&node.root));
-    node.run(&node.root, &own).await?.assert_refused(&["administrator"]);
+    node.run(&node.root, &format!("lock add --reason test api_key:{leaked}")).await?.assert_refused(&[&name]);
+    let locked = node.run(&node.root, &format!("lock add --reason test {name}")).await?;
+    assert!(locked.stderr.contains("did you mean tenant `system`?"), "{locked:?}");
+    node.set_up(&format!("--tenant system lock add --reason test {name}")).await?;
+    let keys = node.by(&node.root, "--tenant system grants list --scope user:gina").await?;
+    assert_eq!((keys.matches("SUSPENDED").count(), keys.matches("ACTIVE").count()), (1, 1), "{keys}");
+
     let ada = node.holder("user:ada", "admin", "default").await?;
     let takeover = format!("lock add --reason test api_key:{}", id_of(&ada));
     node.run(&other, &takeover).await?.assert_refused(&["would suspend an administrator"]);

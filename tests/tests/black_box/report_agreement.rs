@@ -216,3 +216,24 @@ async fn a_past_read_of_a_review_outlives_its_tenant() -> anyhow::Result<()> {
     // This fails if the node has logged a panic.
     node.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn eligibility_in_the_past_follows_the_groups_of_that_time() -> anyhow::Result<()> {
+    let node = start().await?;
+    node.set_up(
+        "relationship create group:eng#member@user:eve
+         entitlement create a --role viewer --scope folder:a --who group:eng#member --max 1h
+         entitlement create b --role viewer --scope folder:a --who group:ops#member --max 1h",
+    )
+    .await?;
+    let client = node.cluster.client(1);
+    let then = client.list_roles(v1::ListRolesRequest::default()).await?.position.unwrap_or_default().token;
+    node.set_up("relationship delete group:eng#member@user:eve\nrelationship create group:ops#member@user:eve").await?;
+    for (mode, expected) in [(Some(v1::consistency::Mode::AtExact(then)), "a"), (None, "b")] {
+        let consistency = Some(v1::Consistency { mode });
+        let list = v1::ListEntitlementsRequest { who: "user:eve".to_owned(), consistency, ..<_>::default() };
+        let listed = client.list_entitlements(list).await?.entitlements;
+        assert_eq!(listed.iter().map(|one| one.id.as_str()).collect::<Vec<_>>(), [expected]);
+    }
+    node.cluster.finish()
+}

@@ -78,7 +78,7 @@ async fn reviewers_see_what_they_approve_and_renewals_are_reviewed() -> anyhow::
     office.run("ada", "role edit viewer --add-permission document#edit").await?.done();
     let approved = office.run("lena", "review approve r").await?;
     assert_has(&approved.stderr, &["the approval of `user:leo` no longer counts"]);
-    assert_has(&approved.done(), &["PENDING"]);
+    assert_has(&approved.stdout, &["PENDING"]);
     let approved = office.run("leo", "review approve r").await?;
     assert_has(&approved.stderr, &["document#edit"]);
     assert_has(&approved.stdout, &["APPROVED"]);

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use portcullis_identity::api_key;
 use portcullis_model::{
-    GrantFilter, KeyId, LockTarget, Object, RelationName, Subject, SubjectFilter, TenantId, Tuple, TupleFilter, Which,
+    GrantFilter, KeyId, LockTarget, Object, RelationName, Right, Subject, SubjectFilter, TenantId, Tuple, TupleFilter,
+    Which,
 };
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, v1};
@@ -89,12 +90,30 @@ impl Reach<'_> {
             covered.extend(counted(others.len(), "other name", "of its SCIM user"));
         }
         let system = TenantId::system();
-        if *self.tenant != system && self.call.may_read(&system).await {
+        if *self.tenant == system {
+            let calls = self.calls(target, !covered.is_empty())?;
+            covered = calls.into_iter().chain(covered).collect();
+        } else if self.call.may_read(&system).await {
             let scope = Some(wire::field("tenant", &format!("tenant:{}", self.tenant))?);
             let rights = GrantFilter { subject: Some(target.clone()), role: None, scope };
             covered.extend(counted(Reach { tenant: &system, ..self }.grants(&rights)?, "role", "over the tenant"));
         }
         Ok(covered)
+    }
+
+    /// Describes the calls that a restriction in `system` blocks. A caller may have no grant but its keys.
+    fn calls(self, target: &Subject, is_named: bool) -> Result<Option<String>, Error> {
+        let Subject::Object(object) = target else {
+            return Ok(is_named.then(|| "all calls by its members".to_owned()));
+        };
+        if object.object_type == Right::object_type() {
+            let Some(tenant) = object.key.as_str().parse().ok().filter(|_| !self.subject_only) else { return Ok(None) };
+            let exists = self.call.node.reads().tenant(self.source, &tenant)?.found.is_some()
+                || self.call.node.shards().placement(&tenant)?.is_some();
+            return Ok(exists.then(|| "all calls to that tenant".to_owned()));
+        }
+        let keys = self.grants(&GrantFilter { scope: Some(object.clone()), ..GrantFilter::default() })?;
+        Ok((is_named || keys > 0).then(|| "all calls by it".to_owned()))
     }
 
     /// Describes the live grants and the relationships that have exactly this name.
@@ -125,15 +144,22 @@ impl Reach<'_> {
         if key.object_type.as_str() != api_key::OBJECT_TYPE || !covered.is_empty() {
             return Ok(None);
         }
-        let answer = |covers_nothing, summary| {
-            Ok(Some(v1::GetCoverageResponse { covers_nothing, summary, near_misses: Vec::new() }))
+        let answer = |covers_nothing: bool, summary| {
+            let kept = if self.subject_only { "" } else { " the rights `check` and `read`," };
+            let warning = format!(
+                "did you mean tenant `system`? Only there is a key stopped. It keeps its rights over other tenants,{kept} \
+                 and those granted on `tenant:system`"
+            );
+            let near_misses =
+                Vec::from_iter((!covers_nothing && *self.tenant != TenantId::system()).then_some(warning));
+            Ok(Some(v1::GetCoverageResponse { covers_nothing, summary, near_misses }))
         };
         let unknown = "nothing is covered, because no valid API key has this id: see `key list`".to_owned();
         if !key.key.as_str().parse().is_ok_and(|id: KeyId| api_key::object_of_id(id) == *key) {
             return answer(true, unknown);
         }
         let (tenant, system) = (self.tenant, TenantId::system());
-        let place = if *tenant == system { "all calls".to_owned() } else { format!("the rights over `{tenant}`") };
+        let place = if *tenant == system { "all calls".to_owned() } else { format!("rights over `{tenant}`") };
         let covers = format!("it covers {place} of the API key `{}`", key.key);
         let keys = Reach { tenant: &system, ..self };
         let secrets = if self.call.may_read(&system).await { keys.search(&format!("{key}.")).await } else { None };

@@ -46,7 +46,7 @@ pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use expansion::{Holdings, expansion};
 pub use invariant::Invariant;
-pub use invariant::administrators::key_object;
+pub use invariant::administrators::{key_object, key_of_secret};
 pub use invariant::escaped_ids::escaped_id;
 pub use invariant::observed::{Fact, Observed};
 pub use invariant::precondition::{Precondition, Target};

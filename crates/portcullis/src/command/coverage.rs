@@ -57,8 +57,15 @@ pub(super) async fn report_lock_in(client: &Client, tenants: &[&str], target: &s
 }
 
 async fn read(client: &Client, request: v1::GetCoverageRequest, deadline: Instant) -> Option<v1::GetCoverageResponse> {
-    let why = match timeout_at(deadline, client.get_coverage(request)).await {
-        Ok(Ok(coverage)) => return Some(coverage),
+    let coverage = async {
+        // A refused call would be recorded against an operator who may only revoke.
+        let caller = client.who_am_i(v1::WhoAmIRequest { tenant: request.tenant.clone() }).await?;
+        let may_read = caller.rights.iter().any(|right| right == "read");
+        if may_read { client.get_coverage(request).await.map(Some) } else { Ok(None) }
+    };
+    let why = match timeout_at(deadline, coverage).await {
+        Ok(Ok(Some(coverage))) => return Some(coverage),
+        Ok(Ok(None)) => "that needs the right `read`".to_owned(),
         Ok(Err(error)) if may_be_unknown_method(&error) => "the server is of an earlier release".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the search took too long".to_owned(),

@@ -61,10 +61,13 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
         return result;
     }
     output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
-    if result.is_ok() && ended.rows.iter().all(|row| ["deactivation", "tokens"].contains(&row[1].as_str())) {
-        eprintln!("warning: `{}` had no grants, relationships, requests or keys: check its spelling", ended.rows[0][2]);
-        let request =
-            v1::GetCoverageRequest { skip_other_tenants: all_tenants, ..coverage::of_subject(&ended.rows[0][2]) };
+    // Keys belong to no tenant, so they do not show that the right one was given.
+    if result.is_ok() && ended.rows.iter().all(|row| ["deactivation", "tokens", "key"].contains(&row[1].as_str())) {
+        let subject = &ended.rows[0][2];
+        eprintln!(
+            "warning: `{subject}` had no grants, relationships or requests left: check its spelling and the tenant"
+        );
+        let request = v1::GetCoverageRequest { skip_other_tenants: all_tenants, ..coverage::of_subject(subject) };
         coverage::report_near_misses(client, request).await;
     }
     if dry_run {

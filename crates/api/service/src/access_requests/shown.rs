@@ -32,7 +32,10 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, request) = readable(&call, &tenant).await?;
         let (present, modified) = role_permissions(&call, &source, &tenant, &request)?;
-        let earlier = if request.state == RequestState::Pending && modified > request.created {
+        let is_pending = request.state == RequestState::Pending;
+        let earlier = if is_pending && !call.node.reads().is_original(&tenant, &request)? {
+            None
+        } else if is_pending && modified > request.created {
             let source = call.fresh_source(Freshness::Exactly(call.token(request.created))).await.ok();
             source.and_then(|source| role_permissions(&call, &source, &tenant, &request).ok()).map(|found| found.0)
         } else {

@@ -24,7 +24,8 @@ const REVEALING_REASONS: [&str; 9] = [
 ];
 
 /// The reason and message that callers without `read` get instead of the details of a lock.
-pub(crate) const LOCKED: (&str, &str) = ("LOCKED", "a lock denies this operation: retry once the lock is lifted");
+pub(crate) const LOCKED: (&str, &str) =
+    ("LOCKED", "a lock or a deactivation denies this operation: retry once it is lifted");
 
 impl CallContext {
     /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.

@@ -128,7 +128,7 @@ async fn lacks_people(
         Members { found, .. } if !found.is_empty() => {}
         Members { failure: Some(error), .. } => problems.push(format!("the members of {who} are unknown: {error}")),
         Members { has_locked: true, .. } => {
-            problems.push(format!("every eligible subject of {who} is locked or deactivated"))
+            problems.push(format!("every eligible subject of {who} is locked or deactivated"));
         }
         Members { .. } => problems.push(format!("{who} is empty, so no subject is eligible")),
     }

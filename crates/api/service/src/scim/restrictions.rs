@@ -26,6 +26,11 @@ const STEM_CHARS_MAX: usize = 90;
 pub(crate) async fn assume_right(call: &CallContext, tenant: &TenantId, target: &Subject) -> Result<(), Error> {
     call.assume(Premise::Restricts(tenant.clone(), target.clone()));
     let Subject::Object(subject) = target.clone() else { return Ok(()) };
+    // A restriction under this name would stop nothing, and publish the secret.
+    if let Ok(key) = portcullis_identity::api_key::ApiKey::parse(subject.key.as_str()) {
+        let problem = format!("this is a whole API key, with its secret: name it as `api_key:{}`", key.id());
+        return Err(crate::error::invalid("target", &problem));
+    }
     for name in read_local(call, tenant, move |rows, tenant| names_beside(rows, tenant, &subject)).await? {
         call.assume(Premise::Restricts(tenant.clone(), Subject::Object(name)));
     }

@@ -439,7 +439,7 @@ impl<S: Snapshot> Authorizer<'_, S> {
                         match self.lacks(&key_object(*id), &[], &[], &request.tenant)? {
                             Lacks::Nothing => {}
                             Lacks::Unclear => return Ok(None),
-                            Lacks::Everything(_) | Lacks::This(..) => return Ok(Some(Finding::Locked(subject))),
+                            Lacks::Everything(key) | Lacks::This(key, _) => return Ok(Some(Finding::Locked(key))),
                         }
                     }
                     (subject, [].as_slice(), Verified::ApiKey(*id))

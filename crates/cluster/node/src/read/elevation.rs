@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_machine::elevation::{
     Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, approved_renewals, current_reviewers,
 };
-use portcullis_machine::{IdempotencyRecordKey, Outcome, since};
+use portcullis_machine::membership::{Bound, Graph};
+use portcullis_machine::{Command, IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
-    AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
+    AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
     RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
 };
-use portcullis_storage::state::{HistoricalReader, HistoryError, LatestReader, Page, StoreError};
+use portcullis_storage::state::{HistoryError, LatestReader, Page, StoreError};
 
 use crate::facets::Reads;
 use crate::read::list::{Listed, Source};
@@ -86,7 +87,7 @@ impl Reads<'_> {
                 }
                 let renewals = approved_renewals(
                     id,
-                    |id| self.strict_request(source, tenant, id),
+                    |id| strict_request(source, tenant, id),
                     |id| Ok(self.access_request(source, tenant, id)?.found),
                 )?;
                 Ok(renewals.iter().any(|renewal| has_part_in(renewal, who)))
@@ -147,16 +148,7 @@ impl Reads<'_> {
 
     /// Returns the grant that a request extends, if it is a renewal.
     pub fn renewed_by(self, source: &Source, tenant: &TenantId, id: &RequestId) -> Result<Option<GrantId>, ViewError> {
-        Ok(self.strict_request(source, tenant, id)?.and_then(|state| state.renews))
-    }
-
-    fn strict_request(
-        self,
-        source: &Source,
-        tenant: &TenantId,
-        id: &RequestId,
-    ) -> Result<Option<StrictRequest>, ViewError> {
-        Ok(source.read(|past| past.strict_request(tenant, id), |present| present.strict_request(tenant, id))?.found)
+        Ok(strict_request(source, tenant, id)?.and_then(|state| state.renews))
     }
 
     pub fn request_terms(
@@ -178,7 +170,7 @@ impl Reads<'_> {
         source.read(|past| past.entitlements(tenant, after, max), |present| present.entitlements(tenant, after, max))
     }
 
-    /// Lists the entitlements that `who` may request. Always reads the latest state, even for a historical `source`.
+    /// Lists the entitlements that `who` may request.
     pub fn entitlements_of(
         self,
         source: &Source,
@@ -187,12 +179,29 @@ impl Reads<'_> {
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Listed<Page<Entitlement>>, ViewError> {
-        let groups = self.memberships(tenant, who)?;
-        let found = |present: &LatestReader| present.entitlements_of(tenant, groups.iter(), after, max);
-        let now = |_: &HistoricalReader| {
-            self.node.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from)
-        };
-        source.read(now, found)
+        if !source.is_historical() {
+            let groups = self.memberships(tenant, who)?;
+            let page = source.read_latest(|present| present.entitlements_of(tenant, groups.iter(), after, max))?;
+            return Ok(source.listed(page));
+        }
+        // The index has no history. Without a time, every relationship that was stored at the revision counts.
+        let holdings = self.node.reader.holdings_at(source.revision());
+        let graph = Graph::new(&holdings, tenant, Clock { reading: source.time.unwrap_or_default(), error_ms: 0 });
+        let graph = graph.map_err(|error| ViewError::failed(&error))?;
+        let mut page = Page { items: Vec::new(), next: after.map(<[u8]>::to_vec) };
+        loop {
+            // One at a time, so that the page token names no entitlement that is not listed.
+            let Page { items, next } = self.entitlements(source, tenant, page.next.as_deref(), 1)?.found;
+            for one in items {
+                if graph.is_among(who, &one.policy.who, Bound::Lower).map_err(|error| ViewError::failed(&error))? {
+                    page.items.push(one);
+                }
+            }
+            page.next = next;
+            if page.next.is_none() || page.items.len() >= max {
+                return Ok(source.listed(page));
+            }
+        }
     }
 
     pub fn access_request(
@@ -326,6 +335,16 @@ impl Reads<'_> {
         }
     }
 
+    /// Returns whether a request was certainly made at the revision that it names. A move or an import gives it another.
+    pub fn is_original(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
+        let change = self.node.reader.change(request.created).map_err(|error| ViewError::failed(&error))?;
+        Ok(change.is_some_and(|change| {
+            change.tenant == *tenant
+                && change.at == request.requested_at
+                && matches!(change.command, Command::Elevate(_))
+        }))
+    }
+
     /// Returns the objects whose locks may cover a resource, other than itself, using the latest state.
     pub fn ancestors(self, tenant: &TenantId, resource: &Object) -> Result<BTreeSet<Object>, ViewError> {
         self.node.reader.ancestors(tenant, resource, self.node.wall()).map_err(|error| ViewError::failed(&error))
@@ -357,6 +376,10 @@ impl Reviewer {
         let Ok(terms) = terms.transpose().map(Option::flatten) else { return false };
         current_reviewers(request, entitlement.as_ref(), terms.as_ref()).any(|reviewer| self.groups.contains(reviewer))
     }
+}
+
+fn strict_request(source: &Source, tenant: &TenantId, id: &RequestId) -> Result<Option<StrictRequest>, ViewError> {
+    Ok(source.read(|past| past.strict_request(tenant, id), |present| present.strict_request(tenant, id))?.found)
 }
 
 /// Returns whether `who` is the requester or beneficiary, or has reviewed the request.

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use portcullis_eval as eval;
-use portcullis_model::{Grant, GrantId, GrantState, TenantId};
+use portcullis_machine::key_of_secret;
+use portcullis_model::{Grant, GrantId, GrantState, Subject, TenantId};
 use tokio::time::Instant;
 
 use crate::facets::Checks;
@@ -39,11 +40,18 @@ impl Checks<'_> {
         {
             return Ok(BTreeMap::new());
         }
+        let is_system = *tenant == TenantId::system();
         self.evaluate_at(source, tenant, deadline, move |stored, now, budget| {
             let mut suspended = BTreeMap::new();
             for Grant { id, subject, scope, .. } in active {
-                let locked: Result<_, CheckError> =
-                    over!(stored, None, |snapshot| eval::grant_locked(snapshot, (&subject, &scope), now, budget));
+                let is_locked = |holder: &Subject| -> Result<_, CheckError> {
+                    over!(stored, None, |snapshot| eval::grant_locked(snapshot, (holder, &scope), now, budget))
+                };
+                let mut locked = is_locked(&subject);
+                // The grant of an API key names one of its secrets, and a lock names the key.
+                if is_system && let Some(key) = key_of_secret(&subject) {
+                    locked = locked.and_then(|locked| Ok(locked.or(is_locked(&Subject::Object(key))?)));
+                }
                 let suspension = match locked {
                     Ok(locked) if locked.lower => Suspension::Certain,
                     Ok(locked) if !locked.upper => continue,

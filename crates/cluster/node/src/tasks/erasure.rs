@@ -137,11 +137,11 @@ impl History<'_> {
             }
             if blockers.is_empty() {
                 // A resumed erasure drops any older not-before time, and one may have been set behind the scan.
-                let begins = !erasing.erases
+                let is_first = !erasing.erases
                     && found.next.is_none()
                     && self.resumes_erasures()
                     && (forgets_not_before || self.node.auth().not_before(None, &subject).is_none());
-                let begin = begins.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
+                let begin = is_first.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
                 let step = erasing.then(subject, found);
                 return Ok(ErasureStep { command: step.command.or(begin), ..step });
             }

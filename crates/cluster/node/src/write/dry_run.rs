@@ -57,7 +57,8 @@ impl Writes<'_> {
         }
         let failed = |error: &dyn std::fmt::Display| WriteError::Failed(error.to_string());
         let source = self.node.reads().source(Freshness::Linearizable, deadline).await;
-        let revision = source.map_err(|error| failed(&error))?.revision();
+        let unproven = |error| if let ViewError::NotFresh(_) = error { WriteError::NoLeader } else { failed(&error) };
+        let revision = source.map_err(unproven)?.revision();
         let mut envelope = request.clone().stamp(version, self.node.wall(), [0; 16], [0; 16]);
         envelope.preconditions.extend(groups);
         let reader = self.node.reader.clone();

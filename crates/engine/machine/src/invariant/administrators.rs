@@ -136,7 +136,7 @@ pub fn key_object(id: KeyId) -> Object {
 }
 
 /// Returns the [`key_object`] of a subject that represents one secret of an API key.
-pub(crate) fn key_of_secret(secret: &Subject) -> Option<Object> {
+pub fn key_of_secret(secret: &Subject) -> Option<Object> {
     let Subject::Object(object) = secret else { return None };
     let (id, _hash) = object.key.as_str().split_once('.').filter(|_| is_key(secret))?;
     id.parse().ok().map(key_object)
