@@ -7,7 +7,7 @@
 //!
 //! The generator runs between the steps of the simulation ([`session`]). It reads each change record as soon as any node
 //! shows it, and keeps the facts of every revision ([`ledger`]). An answer is right if the naive [`model`] gives it at some
-//! revision between its call and its return. [`checks`] lists all rules.
+//! revision between its call and its return. [`checks`] lists the rules, and [`replay`] has those that no call shows.
 
 mod api;
 mod call;
@@ -17,10 +17,12 @@ pub mod coverage;
 mod erasure;
 mod export_edit;
 mod features;
+mod idp;
 mod ledger;
 mod model;
 mod port;
 mod probes;
+mod replay;
 mod replicas;
 mod request;
 mod restore;
@@ -31,5 +33,5 @@ mod values;
 mod workload;
 
 pub(crate) use port::Port;
-pub use run::{Report, run};
+pub use run::{Mutant, Report, run};
 pub use session::Finding;

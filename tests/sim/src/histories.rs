@@ -1,5 +1,7 @@
 //! Runs generated histories, each seed in its own process, and reports their findings and their coverage.
 
+pub(crate) mod mutants;
+
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Mutex, MutexGuard};
@@ -7,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use portcullis_sim::generator::coverage::Coverage;
-use portcullis_sim::generator::{self, Finding};
+use portcullis_sim::generator::{self, Finding, Mutant};
 
 use crate::sweep::{Seeds, on_every_processor};
 
@@ -33,8 +35,8 @@ struct Outcome {
 }
 
 /// Runs one seed, and prints its history.
-pub(crate) fn run_one(seed: u64, is_quiet: bool) -> Result<ExitCode> {
-    let report = generator::run(seed, !is_quiet)?;
+pub(crate) fn run_one(seed: u64, is_quiet: bool, mutant: Mutant) -> Result<ExitCode> {
+    let report = generator::run(seed, !is_quiet, mutant)?;
     if is_quiet {
         println!("{RESULT}{}", serde_json::to_string(&(&report.findings, &report.coverage))?);
         return Ok(ExitCode::SUCCESS);
@@ -53,7 +55,7 @@ pub(crate) fn run(seeds: &Seeds) -> Result<ExitCode> {
         loop {
             let Some(seed) = lock(&outcome).next_seed(seeds, began) else { return Ok(()) };
             let began = Instant::now();
-            let (findings, coverage) = run_apart(seed)?;
+            let (findings, coverage) = run_apart(seed, &[])?;
             lock(&outcome).add(seed, began.elapsed(), findings, coverage);
         }
     })?;
@@ -101,9 +103,9 @@ fn lock(outcome: &Mutex<Outcome>) -> MutexGuard<'_, Outcome> {
     outcome.lock().expect("INVARIANT: nothing panics while holding the outcome")
 }
 
-fn run_apart(seed: u64) -> Result<(Vec<Finding>, Coverage)> {
+fn run_apart(seed: u64, flags: &[&str]) -> Result<(Vec<Finding>, Coverage)> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--histories", "--quiet", "--seed", &seed.to_string()]).stdin(Stdio::null());
+    command.args(["--histories", "--quiet", "--seed", &seed.to_string()]).args(flags).stdin(Stdio::null());
     let output = command.output().context("a seed cannot be run")?;
     if let Some(result) = String::from_utf8_lossy(&output.stdout).lines().find_map(|line| line.strip_prefix(RESULT)) {
         return Ok(serde_json::from_str(result)?);

@@ -293,8 +293,8 @@ impl Host {
             client: format!("{}:{}", self.name(), PEER_PORT + 1),
             max_clock_error_ms: world.shape.clock_error_ms,
             clock_sync: ClockSync::Ignore,
+            active_version_max: world.shape.version_max,
             // A run without clients is a measurement, so it has no background compaction.
-            active_version_max: None,
             history_retention: if world.shape.clients > 0 { HISTORY_RETENTION } else { Duration::MAX },
             is_history_retention_set: false,
             disk_reserve_bytes: 0,

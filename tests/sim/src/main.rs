@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use portcullis_sim::generator::Mutant;
 use portcullis_sim::run::{Report, run};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -26,7 +27,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[expect(clippy::struct_excessive_bools, reason = "they are flags of the command line")]
 struct Flags {
     /// Send generated histories through the public API, on single nodes and on clusters under faults.
-    #[arg(long, conflicts_with_all = ["regions", "mutants", "fault", "seconds"])]
+    #[arg(long, conflicts_with_all = ["regions", "seconds"])]
     histories: bool,
     /// Check that a connected majority makes progress, whatever the other links and disks do.
     #[arg(long, conflicts_with_all = ["histories", "regions", "mutants", "seconds"])]
@@ -46,12 +47,15 @@ struct Flags {
     /// Measure how long revocations take between regions, and print tables.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "from"])]
     regions: bool,
-    /// Enable lease mutants one at a time and check that each is detected.
+    /// Enable mutants one at a time and check that each is detected; with `--histories`, only those of the generator.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "from", "regions"])]
     mutants: bool,
-    /// Enable the lease mutant with this name.
+    /// Enable the mutant with this name.
     #[arg(long, requires = "seed")]
     fault: Option<String>,
+    /// Hold the cluster at this version, while the checks expect the rules of the newest.
+    #[arg(long, requires_all = ["histories", "seed"])]
+    cluster_version: Option<u32>,
     /// How many seeds to run.
     #[arg(long, default_value_t = 60)]
     seeds: u64,
@@ -84,7 +88,8 @@ fn main() -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if flags.mutants {
-        return mutants::run(flags.seconds);
+        let of_leases = if flags.histories { ExitCode::SUCCESS } else { mutants::run(flags.seconds)? };
+        return Ok(if histories::mutants::run()? { of_leases } else { ExitCode::FAILURE });
     }
     let Some(seed) = flags.seed else {
         let seeds = sweep::Seeds { from: flags.from, least: flags.seeds, budget: Duration::from_secs(flags.budget) };
@@ -99,10 +104,10 @@ fn main() -> Result<ExitCode> {
     if flags.shards {
         return sharded::run_one(seed, flags.seconds);
     }
-    if flags.histories {
-        return histories::run_one(seed, flags.quiet);
-    }
     let faults = mutants::named(flags.fault.as_deref())?;
+    if flags.histories {
+        return histories::run_one(seed, flags.quiet, Mutant { faults, version_max: flags.cluster_version });
+    }
     if flags.topologies {
         return Ok(topologies::run_one(seed, faults));
     }

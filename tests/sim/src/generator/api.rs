@@ -7,6 +7,8 @@ use portcullis_wire::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, SerializeOptions};
 use serde_json::Value;
 
+use super::idp;
+
 /// The methods that are never sent, each with the reason.
 const EXCLUDED: [(&str, &str); 9] = [
     ("Webhooks/TestWebhook", "connects to a real network"),
@@ -48,17 +50,21 @@ pub(super) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             methods.extend(service.methods().map(Method::new));
         }
     }
+    methods.extend(idp::descriptors().services().flat_map(|it| it.methods().map(Method::new).collect::<Vec<_>>()));
     methods.retain(|method| EXCLUDED.iter().all(|(name, _)| *name != method.path));
     methods
 });
 
-/// An RPC.
+/// An RPC, or an operation of an identity provider.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent properties")]
 pub(super) struct Method {
     pub(super) descriptor: MethodDescriptor,
     /// `Service/Method`.
     pub(super) path: String,
     pub(super) is_write: bool,
     pub(super) is_authzed: bool,
+    /// Whether it is an operation of [`idp`], which is sent as plain HTTP.
+    pub(super) is_http: bool,
     /// Whether the request names a tenant, and needs rights over it.
     pub(super) has_tenant: bool,
 }
@@ -68,10 +74,12 @@ impl Method {
         let (service, has) =
             (descriptor.parent_service(), |field| descriptor.input().get_field_by_name(field).is_some());
         let is_authzed = service.package_name().starts_with("authzed");
+        let is_http = service.package_name() == idp::PACKAGE;
         Self {
             path: format!("{}/{}", service.name(), descriptor.name()),
-            is_write: has("options") || WRITES.iter().any(|verb| descriptor.name().starts_with(verb)),
+            is_write: is_http || has("options") || WRITES.iter().any(|verb| descriptor.name().starts_with(verb)),
             is_authzed,
+            is_http,
             has_tenant: is_authzed || has("tenant") || (has("store_id") && descriptor.name() != "DeleteStore"),
             descriptor,
         }

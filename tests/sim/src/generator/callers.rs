@@ -7,6 +7,7 @@ use std::rc::Rc;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+use portcullis_model::{Actor, Verified};
 use portcullis_server::Trusted;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -18,8 +19,8 @@ use crate::clocks::Clocks;
 
 /// The administrator of the cluster. Requests rarely name it, so it can usually prepare the next episode.
 pub(super) const ROOT: &str = "user:root";
-/// The user whose tokens list a group, and that group.
-const IN_GROUP: (&str, &str) = ("user:cy", "ops");
+/// The users whose tokens list a group, each with that group.
+const IN_GROUP: [(&str, &str); 2] = [("user:cy", "ops"), ("user:dee", "ops")];
 /// Nothing connects to this name: nodes read the issuer's key from a file.
 const ISSUER: &str = "https://issuer.invalid";
 /// The number of API keys in use. Older ones are forgotten.
@@ -50,16 +51,23 @@ pub(super) struct Callers {
 impl Caller {
     /// Returns a user with a token that was issued at `issued_ms`, rounded up to a second.
     pub(super) fn with_token(user: &str, issued_ms: i64) -> Self {
-        let (issued, groups) = ((issued_ms + 999) / 1_000, Vec::from_iter((user == IN_GROUP.0).then_some(IN_GROUP.1)));
+        let (issued, groups) = ((issued_ms + 999) / 1_000, Vec::from_iter(token_groups(user)));
         let claims = json!({
             "iss": ISSUER, "aud": "portcullis", "sub": user.strip_prefix("user:"), "groups": groups,
             "iat": issued, "exp": issued + TOKEN_LIFETIME_S,
         });
-        let signed = format!("{}.{}", BASE64.encode(r#"{"alg":"EdDSA"}"#), BASE64.encode(claims.to_string()));
-        let bearer = format!("{signed}.{}", BASE64.encode(signing_key().sign(signed.as_bytes())));
-        let groups = groups.iter().map(|group| format!("group:{group}#member"));
-        let subjects = std::iter::once(user.to_owned()).chain(groups).collect();
-        Self { subjects, proof: Proof::Token { issued_ms: issued * 1_000 }, bearer }
+        let subjects = std::iter::once(user.to_owned()).chain(usersets(user)).collect();
+        Self { subjects, proof: Proof::Token { issued_ms: issued * 1_000 }, bearer: sign("JWT", &claims) }
+    }
+
+    /// Returns the name by which a lock covers its API key.
+    pub(super) fn key_name(&self) -> Option<String> {
+        if let Proof::Key { id, .. } = &self.proof { Some(format!("api_key:{id}")) } else { None }
+    }
+
+    /// Returns every name by which a lock covers it.
+    pub(super) fn names(&self) -> Vec<String> {
+        self.subjects.iter().cloned().chain(self.key_name()).collect()
     }
 
     /// Returns whether the credential has been neither revoked nor invalidated.
@@ -129,6 +137,22 @@ impl fmt::Display for Caller {
     }
 }
 
+/// Returns the names by which a lock covers an actor, each with the usersets of the groups in its token.
+pub(super) fn names(actor: &Actor) -> Vec<(String, Vec<String>)> {
+    let caller = actor.caller.to_string();
+    let groups = usersets(&caller).filter(|_| actor.verified == Verified::Token).collect();
+    let key = if let Verified::ApiKey(id) = actor.verified { Some(format!("api_key:{id}")) } else { None };
+    let others = actor.on_behalf_of.iter().map(ToString::to_string).chain(key);
+    std::iter::once((caller, groups)).chain(others.map(|name| (name, Vec::new()))).collect()
+}
+
+/// Returns a token of this type, signed by the issuer.
+pub(super) fn sign(kind: &str, claims: &Value) -> String {
+    let [header, claims] = [&json!({"alg": "EdDSA", "typ": kind}), claims].map(|part| BASE64.encode(part.to_string()));
+    let signed = format!("{header}.{claims}");
+    format!("{signed}.{}", BASE64.encode(signing_key().sign(signed.as_bytes())))
+}
+
 /// Returns the issuer's public key as a JSON Web Key Set.
 pub(super) fn key_set() -> String {
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(signing_key().public_key())}]}).to_string()
@@ -142,6 +166,14 @@ pub(super) fn trusted(file: &Path) -> Result<Trusted> {
         "subject": "user:{sub}", "groups": {"claim": "groups", "object": "group:{}"},
     });
     Ok(serde_json::from_value(json!({"issuers": [issuer]}))?)
+}
+
+fn token_groups(user: &str) -> impl Iterator<Item = &'static str> {
+    IN_GROUP.into_iter().filter(move |(member, _)| *member == user).map(|(_, group)| group)
+}
+
+fn usersets(user: &str) -> impl Iterator<Item = String> {
+    token_groups(user).map(|group| format!("group:{group}#member"))
 }
 
 fn signing_key() -> Ed25519KeyPair {

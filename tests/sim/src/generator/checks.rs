@@ -3,6 +3,9 @@
 mod admission;
 mod decisions;
 mod elevation;
+mod lifetime;
+mod parties;
+mod reports;
 mod rights;
 mod stores;
 mod writes;
@@ -20,7 +23,9 @@ type ChangeRule = (&'static str, fn(&Applied<'_>) -> Result<()>);
 const OF_CALLS: &[CallRule] = &[
     ("no call fails internally", writes::is_not_internal),
     ("decisions and their errors are the model's", decisions::match_the_model),
+    ("lists and reports agree with the model", reports::match_the_model),
     ("only valid callers with rights are admitted", admission::admits_rightly),
+    ("a lock in `system` stops an API key", admission::locked_key_is_refused),
     ("valid callers with rights are admitted", admission::refuses_rightly),
     ("a write does what it says", writes::does_what_it_says),
     ("a store shows what was written, and only that", stores::shows_the_state),
@@ -48,6 +53,18 @@ const OF_CHANGES: &[ChangeRule] = &[
     ("only a request's own reviewers review it", elevation::is_reviewed_by_reviewers),
     ("an approval covers the role's permissions", elevation::approvals_cover_role),
     ("nobody certifies their own grant", elevation::is_not_self_certified),
+    ("nobody lifts or leaves their own restriction", parties::own_restriction_stays),
+    ("a locked party cannot act", parties::locked_party_cannot_act),
+    ("a locked requester's request is not approved", parties::locked_requester_stops_request),
+    ("a locked requester's renewal is not approved", parties::locked_requester_stops_renewal),
+    ("a locked author's approval is discarded", parties::locked_approval_is_discarded),
+    ("a security event ends what its rule says", lifetime::event_ends_access),
+    ("an inactive SCIM user is deactivated", lifetime::inactive_user_is_deactivated),
+    ("a renewal obeys `deny_if`", lifetime::renewal_obeys_conditions),
+    ("a keep-alive obeys `deny_if`", lifetime::keep_alive_obeys_conditions),
+    ("narrowing obeys `deny_if`", lifetime::narrowing_obeys_conditions),
+    ("every party can relinquish", lifetime::party_can_relinquish),
+    ("an unused booking starts no cool-down", lifetime::unused_booking_starts_no_cool_down),
 ];
 
 /// A call that has returned.

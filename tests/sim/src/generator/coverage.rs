@@ -125,7 +125,9 @@ fn expected() -> BTreeSet<String> {
         ("Idp.", variants::<idp::Put>()),
         ("OpenFga.", variants::<openfga::Put>()),
     ];
-    let mut names = BTreeSet::from(["check Erasure", "check Restore"].map(str::to_owned));
+    let mut names = BTreeSet::from(
+        ["Erasure", "LockBounds", "LockReach", "Reapply", "Restore"].map(|name| format!("check {name}")),
+    );
     for (kind, enums) in [("refusal", &refusals[..]), ("effect", &effects[..])] {
         let all = enums
             .iter()

@@ -98,7 +98,8 @@ fn is_open(record: &Value) -> bool {
 fn find_places(value: &Value, pointer: &str, found: &mut Vec<Place>) {
     let weight = match value {
         Value::Object(fields) => {
-            for (name, field) in fields.iter().filter(|(name, _)| *name != "type") {
+            // A transmitter keeps its keys, or an event would make a node fetch them.
+            for (name, field) in fields.iter().filter(|(name, _)| *name != "type" && !name.starts_with("jwks")) {
                 find_places(field, &format!("{pointer}/{name}"), found);
             }
             return;

@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use super::api::{METHODS, Method};
+use super::idp;
 use super::model::SYSTEM;
 
 /// The tenant of most calls. Its name is also valid for an OpenFGA store.
@@ -42,10 +43,56 @@ const IN_STORE: [(&str, f64); 13] = [
     ("Offboarding/ReactivateSubject", 0.5),
     ("Tenants/ImportTenant", 0.5),
 ];
+/// The weights of methods in an episode about parties. Any other is disabled.
+const ABOUT_PARTIES: [(&str, f64); 28] = [
+    ("CreateEntitlement", 2.0),
+    ("EditEntitlement", 0.4),
+    ("DeleteEntitlement", 0.15),
+    ("CreateAccessRequest", 8.0),
+    ("CreateAccessRequestWithKeepAlive", 0.4),
+    ("ReviewAccessRequest", 12.0),
+    ("ApproveAccessRequest", 0.5),
+    ("RetractReview", 0.3),
+    ("WithdrawAccessRequest", 0.3),
+    ("CancelAccessRequest", 0.4),
+    ("RenewGrant", 6.0),
+    ("KeepGrantAlive", 1.5),
+    ("RelinquishGrant", 3.5),
+    ("RevokeGrants", 0.4),
+    ("CreateLock", 5.0),
+    ("DeleteLock", 9.0),
+    ("DeactivateSubject", 0.6),
+    ("ReactivateSubject", 5.0),
+    ("CreateApiKey", 0.2),
+    ("Relationships/WriteRelationships", 1.5),
+    ("Check", 0.5),
+    ("PushEvent", 1.2),
+    ("ProvisionUser", 0.5),
+    ("ReplaceUser", 0.3),
+    ("PatchUser", 0.3),
+    ("DeprovisionUser", 0.1),
+    ("ProvisionGroup", 0.2),
+    ("PatchGroup", 0.4),
+];
+/// The share of those episodes that are about the rights over tenants, in `system`, and their weights.
+const OVER_TENANTS_SHARE: f64 = 0.12;
+const OVER_TENANTS: [(&str, f64); 9] = [
+    ("CreateEntitlement", 3.0),
+    ("DeleteEntitlement", 0.5),
+    ("CreateAccessRequest", 5.0),
+    ("ReviewAccessRequest", 2.0),
+    ("RenewGrant", 1.0),
+    ("RelinquishGrant", 0.5),
+    ("Relationships/WriteRelationships", 2.0),
+    ("CreateTenant", 1.5),
+    ("DeleteTenant", 1.0),
+];
 /// The probability that an enabled optional field is set is drawn from these.
 const DENSITIES: [f64; 2] = [0.3, 0.8];
 
 pub(super) struct Features {
+    /// Whether the calls are about the parties to temporary access, and the restrictions on them.
+    pub(super) is_about_parties: bool,
     /// The creations of the services that the enabled ones refer to.
     pub(super) prerequisites: Vec<&'static Method>,
     /// The probability that a call is sent together with a second one.
@@ -106,8 +153,13 @@ impl Features {
         // Every tenant begins with roles and grants.
         referred.retain(|service| !["Roles", "Grants", "Shards"].contains(service));
         let creates = |service| METHODS.iter().find(|it| it.service() == service && it.name().starts_with("Create"));
+        let mut prerequisites: Vec<_> = referred.into_iter().filter_map(creates).collect();
+        if chosen.contains(&idp::SERVICE) {
+            prerequisites.extend(["SetScim", "SetTransmitter"].map(Method::named));
+        }
         Self {
-            prerequisites: referred.into_iter().filter_map(creates).collect(),
+            is_about_parties: false,
+            prerequisites,
             are_rights_limited: rng.random_bool(0.15),
             has_store,
             leaver: None,
@@ -121,6 +173,30 @@ impl Features {
             system_share: pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.1, 0.9]),
             weights,
             salt: rng.random(),
+        }
+    }
+
+    /// Makes the episode one about parties.
+    pub(super) fn about_parties(mut self, rng: &mut StdRng) -> Self {
+        let is_over_tenants = rng.random_bool(OVER_TENANTS_SHARE);
+        let (weights, prerequisites): (&[_], &[_]) = if is_over_tenants {
+            (&OVER_TENANTS, &[])
+        } else {
+            (&ABOUT_PARTIES, &["CreateEntitlement", "CreateApiKey", "SetScim", "SetTransmitter"])
+        };
+        self.weights.iter_mut().for_each(|(_, weight)| *weight = DISABLED_WEIGHT / 2.0);
+        self.weights.extend(weights.iter().map(|(name, weight)| (Method::named(name), *weight)));
+        Self {
+            is_about_parties: true,
+            prerequisites: prerequisites.iter().map(|name| Method::named(name)).collect(),
+            are_rights_limited: true,
+            overlaps: pick(rng, &[0.0, 0.1]),
+            imports: 0.0,
+            pauses: 0.0,
+            impersonations: if is_over_tenants { 0.0 } else { pick(rng, &[0.0, 0.15]) },
+            extremes: 0.0,
+            system_share: if is_over_tenants { 1.0 } else { 0.0 },
+            ..self
         }
     }
 
@@ -144,14 +220,22 @@ impl Features {
         *failures = if has_failed { *failures + 1.0 } else { 0.0 };
     }
 
-    pub(super) fn tenant(&self, rng: &mut StdRng) -> &'static str {
-        if rng.random_bool(self.system_share) {
+    pub(super) fn tenant(&self, method: &Method, rng: &mut StdRng) -> &'static str {
+        let restricts_party = self.is_about_parties && ["Locks", "Offboarding"].contains(&method.service());
+        // A restriction in `system` stops every call of its subject, so it is lifted sooner.
+        let restricts_in_system = if method.creates() { 0.3 } else { 0.55 };
+        if rng.random_bool(if restricts_party { restricts_in_system } else { self.system_share }) {
             SYSTEM
         } else if rng.random_bool(0.01) {
             OTHER_TENANT
         } else {
             TENANT
         }
+    }
+
+    /// Returns the probability that the administrator of the cluster makes a call in a tenant.
+    pub(super) fn root_share(&self) -> f64 {
+        if self.is_about_parties { 0.5 } else { 0.05 }
     }
 
     /// Returns the probability that an optional field with this name is set.

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use portcullis_machine::elevation::Put;
 use portcullis_machine::shard::{self, Progress, moves};
-use portcullis_machine::{Change, Effect, openfga};
-use portcullis_model::{AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, TenantId, Terms};
+use portcullis_machine::{Change, Effect, idp, openfga};
+use portcullis_model::{
+    AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, RequestState, TenantId, Terms,
+};
 
 use super::model::{self, Edge, Facts, Moment, SYSTEM};
 
@@ -32,6 +34,16 @@ pub(super) struct Records {
     pub(super) entitlements: BTreeMap<String, Arc<Entitlement>>,
     pub(super) requests: BTreeMap<String, Request>,
     pub(super) terms: BTreeMap<String, Arc<Terms>>,
+    /// Every grant, also if it has ended.
+    pub(super) issued: BTreeMap<String, Arc<Grant>>,
+    /// The strict entitlements.
+    pub(super) strict: BTreeSet<String>,
+    /// For each request to renew a grant, that grant.
+    pub(super) renews: BTreeMap<String, String>,
+    pub(super) has_scim: bool,
+    /// The ids of the users and groups that SCIM has provisioned.
+    pub(super) scim: BTreeSet<(idp::Kind, String)>,
+    pub(super) transmitters: BTreeMap<String, Arc<idp::Transmitter>>,
     /// The access reviews, and whether each is open.
     pub(super) reviews: BTreeMap<String, bool>,
     /// Each access review with each of its grants.
@@ -150,7 +162,8 @@ impl State {
             }
             Effect::PutLock { tenant, lock } => {
                 let (target, end) = (lock.target.to_string(), lock.end.map(|end| end.0));
-                self.edit(tenant).locks.insert(lock.id.to_string(), model::Lock { target, end });
+                let by = [lock.locked_by.caller.to_string(), lock.locked_by.person().to_string()];
+                self.edit(tenant).locks.insert(lock.id.to_string(), model::Lock { target, end, by });
             }
             Effect::DeleteLock { tenant, id, .. } => drop(self.edit(tenant).locks.remove(id.as_str())),
             Effect::PutRisk { tenant, risk } => {
@@ -170,8 +183,9 @@ impl State {
             }
             Effect::Elevation { tenant, put } => {
                 let facts = self.tenant(tenant.as_str());
-                Arc::make_mut(self.records.entry(tenant.to_string()).or_default()).apply(put, &facts);
+                self.edit_records(tenant).apply(put, &facts);
             }
+            Effect::Idp { tenant, put } => self.edit_records(tenant).apply_idp(put),
             // If decisions depend on a new effect, they differ from the model's until it is added here.
             _ => {}
         }
@@ -189,7 +203,12 @@ impl State {
         )
     }
 
+    fn edit_records(&mut self, tenant: &TenantId) -> &mut Records {
+        Arc::make_mut(self.records.entry(tenant.to_string()).or_default())
+    }
+
     fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) {
+        self.edit_records(tenant).issued.insert(grant.id.to_string(), Arc::new(grant.clone()));
         let grants = &mut self.edit(tenant).grants;
         if !matches!(grant.state, GrantState::Scheduled | GrantState::Active | GrantState::Dormant) {
             grants.remove(grant.id.as_str());
@@ -219,10 +238,36 @@ impl Records {
         self.requests.values().any(|request| request.record.is_open()) || self.reviews.values().any(|is_open| *is_open)
     }
 
+    /// Returns whether a request is pending that was made for a subject, or by it under either name.
+    pub(super) fn has_pending_of(&self, who: &str) -> bool {
+        self.requests.values().any(|Request { record, .. }| {
+            let by = &record.requested_by;
+            let involved = [record.beneficiary.to_string(), by.caller.to_string(), by.person().to_string()];
+            record.state == RequestState::Pending && involved.iter().any(|name| name == who)
+        })
+    }
+
+    fn apply_idp(&mut self, put: &idp::Put) {
+        match put {
+            idp::Put::ScimSettings(_) => self.has_scim = true,
+            idp::Put::NoScimSettings => self.has_scim = false,
+            idp::Put::ScimResource(entry) => _ = self.scim.insert((entry.kind(), entry.id.to_string())),
+            idp::Put::NoScimResource { kind, id } => _ = self.scim.remove(&(*kind, id.to_string())),
+            idp::Put::Transmitter(new) => drop(self.transmitters.insert(new.id.to_string(), Arc::from(new.clone()))),
+            idp::Put::NoTransmitter(id) => drop(self.transmitters.remove(id.as_str())),
+            _ => {}
+        }
+    }
+
     fn apply(&mut self, put: &Put, facts: &model::Tenant) {
         match put {
             Put::Entitlement(new) => drop(self.entitlements.insert(new.id.to_string(), Arc::from(new.clone()))),
             Put::NoEntitlement(id) => drop(self.entitlements.remove(id.as_str())),
+            Put::Strict(id, _) => _ = self.strict.insert(id.to_string()),
+            Put::NotStrict(id) => _ = self.strict.remove(id.as_str()),
+            Put::StrictRequest(row) => {
+                self.renews.extend(row.renews.iter().map(|it| (row.request.to_string(), it.to_string())))
+            }
             Put::Terms(terms) => drop(self.terms.insert(terms.grant.to_string(), Arc::from(terms.clone()))),
             Put::AccessReview(review) => _ = self.reviews.insert(review.id.to_string(), review.is_open()),
             Put::ReviewedGrant(item) => _ = self.reviewed.insert((item.review.to_string(), item.grant.to_string())),

@@ -68,6 +68,8 @@ pub(super) struct Edge {
 pub(super) struct Lock {
     pub(super) target: String,
     pub(super) end: Option<i64>,
+    /// The caller that made it, and the subject that it acted as.
+    pub(super) by: [String; 2],
 }
 
 #[derive(Clone, Debug, Default)]
@@ -154,12 +156,22 @@ impl Moment<'_> {
 
     /// Returns whether `subject` is `set` or one of its members.
     pub(super) fn is_in(self, tenant: &str, subject: &str, set: &str) -> Decision {
-        self.walk(tenant, subject, "", &|walk| walk.is(set))
+        self.is_in_with(tenant, subject, &[], set)
+    }
+
+    /// Like [`Self::is_in`], for a subject whose token makes it a member of the usersets in `groups`.
+    pub(super) fn is_in_with(self, tenant: &str, subject: &str, groups: &[String], set: &str) -> Decision {
+        self.walk(tenant, &Question::about(subject, groups, ""), &|walk| walk.is(set))
+    }
+
+    /// Returns whether a lock or a deactivation covers a subject with the groups of its token.
+    pub(super) fn is_locked_with(self, tenant: &str, subject: &str, groups: &[String]) -> Decision {
+        self.walk(tenant, &Question::about(subject, groups, ""), &|walk| walk.locked())
     }
 
     /// Returns whether a lock or a deactivation covers the subject, or a lock the resource.
     pub(super) fn is_locked(self, tenant: &str, subject: &str, resource: &str) -> Decision {
-        self.walk(tenant, subject, resource, &|walk| walk.locked())
+        self.walk(tenant, &Question::about(subject, &[], resource), &|walk| walk.locked())
     }
 
     /// Returns whether a caller, with the groups of its credential, is blocked by a lock in `system`.
@@ -185,10 +197,16 @@ impl Moment<'_> {
         self.ends_late || end.is_none_or(|end| self.now < end)
     }
 
-    fn walk(self, tenant: &str, subject: &str, resource: &str, ask: &dyn Fn(&mut Walk<'_>) -> Decision) -> Decision {
+    fn walk(self, tenant: &str, question: &Question, ask: &dyn Fn(&mut Walk<'_>) -> Decision) -> Decision {
         let Some(tenant) = self.facts.tenants.get(tenant) else { return Decision::Deny };
-        let question = Question { subject: subject.to_owned(), resource: resource.to_owned(), ..Question::default() };
-        ask(&mut Walk::new(self, tenant, &question))
+        ask(&mut Walk::new(self, tenant, question))
+    }
+}
+
+impl Question {
+    fn about(subject: &str, groups: &[String], resource: &str) -> Self {
+        let contextual = groups.iter().map(|group| format!("{group}@{subject}")).collect();
+        Self { subject: subject.to_owned(), resource: resource.to_owned(), contextual, ..Self::default() }
     }
 }
 

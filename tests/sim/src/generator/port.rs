@@ -1,6 +1,7 @@
 //! Carries the generator's calls into a simulated machine, where an HTTP/2 client sends them to the node's listener.
 //!
-//! Each credential has its own connection, which lasts as long as the node, so the listener's auth cache is in use.
+//! Each credential has its own connection, which lasts as long as the node, so the listener's auth cache is in use. The
+//! calls of identity providers go to the HTTP handler without a connection.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,7 @@ use h2::client::SendRequest;
 use http::HeaderMap;
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_service::{Callers, Service};
-use portcullis_transport::{Connection, Dispatcher, GrpcTransport, Services, serve_local_clients};
+use portcullis_transport::{Connection, Dispatcher, GrpcTransport, HttpHandler, Services, serve_local_clients};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -23,6 +24,7 @@ use tonic_types::StatusExt;
 
 use super::call::Failure;
 use super::callers::{self, Caller, ROOT};
+use super::idp;
 use super::replicas::Served;
 use super::restore::Image;
 use crate::clocks::Clocks;
@@ -94,7 +96,8 @@ impl Port {
             stopped,
         );
         host.port.queues().calls.clear();
-        tokio::spawn(forward(Arc::clone(host), listener).map(move |()| drop(served)));
+        let http = dispatcher.http(Arc::clone(&handlers.http));
+        tokio::spawn(forward(Arc::clone(host), listener, http).map(move |()| drop(served)));
         Ok(())
     }
 
@@ -121,7 +124,7 @@ fn await_issuer_key(service: &Service) -> Result<()> {
     }
 }
 
-async fn forward(host: Arc<Host>, listener: mpsc::UnboundedSender<Box<dyn Connection>>) {
+async fn forward(host: Arc<Host>, listener: mpsc::UnboundedSender<Box<dyn Connection>>, http: Arc<dyn HttpHandler>) {
     let mut connections = BTreeMap::new();
     loop {
         pass(TICK).await;
@@ -135,6 +138,10 @@ async fn forward(host: Arc<Host>, listener: mpsc::UnboundedSender<Box<dyn Connec
         }
         let calls = std::mem::take(&mut host.port.queues().calls);
         for call in calls {
+            if call.head.uri().path().starts_with(idp::PATH_PREFIX) {
+                tokio::spawn(send_http(Arc::clone(&host), Arc::clone(&http), call));
+                continue;
+            }
             let credential = call.head.headers().get(http::header::AUTHORIZATION).cloned();
             let known: Option<SendRequest<Bytes>> = connections.get(&credential).cloned();
             let connection = if let Some(Ok(open)) = known.and_then(|known| known.ready().now_or_never()) {
@@ -172,6 +179,32 @@ async fn send(host: Arc<Host>, connection: SendRequest<Bytes>, call: Outgoing) {
     if let Ok(Err(error)) = tokio::time::timeout(patience, exchange(connection, call, &mut reply)).await {
         reply.error = Some(Failure::unanswered(error.to_string()));
     }
+    hand_back(&host, reply);
+}
+
+async fn send_http(host: Arc<Host>, http: Arc<dyn HttpHandler>, call: Outgoing) {
+    let (head, body) = http.call(call.head.map(|()| call.body.into())).await.into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await.expect("INVARIANT: the response is not a stream");
+    let mut reply = Incoming { id: call.id, is_complete: true, ..Incoming::default() };
+    let code = match head.status.as_u16() {
+        200..300 => Code::Ok,
+        401 => Code::Unauthenticated,
+        403 => Code::PermissionDenied,
+        429 => Code::ResourceExhausted,
+        400..499 => Code::InvalidArgument,
+        499 | 503 | 504 => Code::Unavailable,
+        _ => Code::Internal,
+    };
+    if code == Code::Ok {
+        reply.body = body.into();
+    } else {
+        let (reason, message) = (format!("HTTP_{}", head.status.as_u16()), String::from_utf8_lossy(&body).into_owned());
+        reply.error = Some(Failure { code, reason, message, quota: String::new() });
+    }
+    hand_back(&host, reply);
+}
+
+fn hand_back(host: &Host, mut reply: Incoming) {
     if let Some(node) = host.node().filter(|_| !host.trap.is_dead()) {
         reply.visible = node.visible().0;
         host.port.queues().replies.push(reply);

@@ -59,8 +59,9 @@ impl Session {
         for caller in self.callers.users().into_iter().filter(|_| concerns_callers && !nodes.is_empty()) {
             let standing = |state: &State| {
                 let is_deactivated = state.tenant(TENANT).deactivated.contains(&caller.subjects[0]);
+                let is_key_locked = state.at(now).is_blocked(caller.key_name().as_slice(), SYSTEM);
                 let may_read = changed.contains(&SYSTEM) && state.at(now).has_right(&caller.subjects, "read", TENANT);
-                (caller.is_valid(state.at(now)), is_deactivated, may_read)
+                (caller.is_valid(state.at(now)) && !is_key_locked, is_deactivated, may_read)
             };
             let (before, after) = (standing(before), standing(after));
             let reads =

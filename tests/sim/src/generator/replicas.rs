@@ -1,4 +1,4 @@
-//! Gives each replica of a simulated node its gRPC services, as the server does.
+//! Gives each replica of a simulated node its services, as the server does.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -49,10 +49,11 @@ impl Served {
             stopped: self.stopped.clone(),
         };
         let service = Service::new(node, dependencies).with_router(self.this.clone());
+        let hosts = portcullis_api_http::Hosts::new(([127, 0, 0, 1], 0).into(), true, &[]);
         let handlers = Handlers {
             grpc: portcullis_api_grpc::apis(&service, None).prepare(),
             inline: portcullis_api_grpc::inline_methods(&service, None),
-            http: Arc::new(axum::Router::new()),
+            http: portcullis_api_http::handler(axum::Router::new(), service.clone(), <_>::default(), hosts),
         };
         (service, Arc::new(handlers))
     }

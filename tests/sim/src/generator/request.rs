@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::api::Method;
 use super::call::{Call, Reply, each_field, text};
-use super::callers::Callers;
+use super::callers::{self, Callers};
 use super::erasure;
 use super::features::{Features, pick};
 use super::ledger::State;
@@ -26,7 +26,7 @@ const USUALLY_SET: &str = "id ids tenant subject role roles scope item items per
     caveat_name token update_mask definition_name permission_name relation_name comparison_schema enabled first period \
     subjects permissions_digest";
 /// The fields whose probability is fixed: those that make most calls fail, and those that must be frequent in every episode.
-const FIXED: [(&str, f64); 21] = [
+const FIXED: [(&str, f64); 22] = [
     ("created_revision", 0.005),
     ("modified_revision", 0.005),
     ("page_token", 0.02),
@@ -42,6 +42,7 @@ const FIXED: [(&str, f64); 21] = [
     ("validate_only", 0.08),
     ("dry_run", 0.15),
     ("steps", 0.85),
+    ("rules", 0.5),
     ("denials", 0.7),
     ("length", 0.95),
     ("max_duration", 0.7),
@@ -71,6 +72,8 @@ pub(super) struct Draw<'a> {
     pub(super) tenant: &'a str,
     /// The subject that the request is about, which is a likely caller.
     pub(super) owner: Option<String>,
+    /// The subjects that could make the request succeed, if they are known.
+    pub(super) likely: Vec<String>,
     /// Whether the request refers to a kind of thing of which none exists.
     pub(super) is_vain: bool,
 }
@@ -129,6 +132,9 @@ impl Memory {
 
 impl Draw<'_> {
     pub(super) fn request(&mut self) -> Value {
+        if self.method.is_http {
+            return self.idp_request();
+        }
         let input = self.method.descriptor.input();
         let mut request = self.message(&input);
         if self.method.is_openfga() {
@@ -136,6 +142,16 @@ impl Draw<'_> {
         }
         if input.get_field_by_name("update_mask").is_some() {
             self.mask(&input, &mut request);
+        }
+        if self.features.is_about_parties && self.chance(0.95) {
+            self.suit_parties(&mut request);
+        }
+        // INVARIANT: every transmitter has its keys. Otherwise an event would make the node fetch them from a real network.
+        if let Some(transmitter) = request.get_mut("transmitter").and_then(Value::as_object_mut) {
+            transmitter.remove("jwks_url");
+            if transmitter.get("jwks").is_none_or(|keys| keys == "") {
+                transmitter.insert("jwks".to_owned(), callers::key_set().into());
+            }
         }
         request
     }

@@ -1,5 +1,6 @@
 //! Restores a dump of a node, replays the later changes onto it, and compares the state hash with the cluster's.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,8 +44,7 @@ impl Image {
     /// Fails unless the image and the changes after it, up to `revision`, give a state with this hash.
     pub(super) fn check(self, changes: &[(GroupId, ArchivedChange)], revision: u64, hash: [u8; 32]) -> Result<()> {
         let folder = crate::run::folder()?;
-        let options = Options { wal_bytes: 64 * 1_024, opening_threads: 1, ..Options::new(GroupId::FIRST) };
-        let mut store = Store::open(&folder.path().join("state"), &options, &mut |_| ())?;
+        let mut store = open_store(&folder.path().join("state"), GroupId::FIRST)?;
         let received = store.inbox().load(&self.header, &mut self.chunks.into_iter())?;
         store.install(&received)?;
         let dumped = store.applied().map_or(0, |applied| applied.index);
@@ -55,4 +55,9 @@ impl Image {
         ensure!(store.state_hash() == hash, "a dump of revision {dumped}, replayed up to {revision}, has another hash");
         Ok(())
     }
+}
+
+pub(super) fn open_store(folder: &Path, group: GroupId) -> Result<Store> {
+    let options = Options { wal_bytes: 64 * 1_024, opening_threads: 1, ..Options::new(group) };
+    Ok(Store::open(folder, &options, &mut |_| ())?)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::FutureExt;
+use portcullis_lease::Faults;
 use portcullis_model::Revision;
 use rand::Rng;
 
@@ -19,6 +20,10 @@ use crate::world::{Phase, Shape};
 
 /// Each seed's remainder by this decides the kind of its run.
 const KINDS: u64 = 6;
+/// The remainder of the seeds whose episodes are all about the parties to temporary access.
+const ABOUT_PARTIES: u64 = 5;
+/// The share of such episodes in other histories.
+const PARTIES_SHARE: f64 = 0.08;
 /// The number of episodes on a single node.
 const EPISODES: usize = 8;
 /// How long a cluster is under faults.
@@ -30,6 +35,15 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 /// The probability that a probe is repeated in a step.
 const PROBES_PER_STEP: f64 = 0.015;
 
+/// What is wrong with the nodes on purpose. The default is nothing.
+#[derive(Clone, Copy, Default)]
+pub struct Mutant {
+    /// The enabled mutant.
+    pub faults: Faults,
+    /// The cluster version at which the nodes stay, although the checks expect the rules of the newest.
+    pub version_max: Option<u32>,
+}
+
 /// The result of a history.
 pub struct Report {
     /// The broken rules.
@@ -38,16 +52,23 @@ pub struct Report {
     pub coverage: Coverage,
 }
 
+impl Mutant {
+    /// Returns the seeds whose episodes are all about the parties to temporary access.
+    pub fn seeds() -> impl Iterator<Item = u64> {
+        (0..u64::MAX / KINDS).map(|nth| nth * KINDS + ABOUT_PARTIES)
+    }
+}
+
 /// Runs the history of a seed. With `prints`, every call, reply, change and fault goes to standard output.
 ///
 /// # Panics
 ///
 /// If a node does.
-pub fn run(seed: u64, prints: bool) -> Result<Report> {
+pub fn run(seed: u64, prints: bool, mutant: Mutant) -> Result<Report> {
     let mode = Mode { prints, inverts_metadata: false, has_shards: seed % KINDS == 3 };
-    let mut session = run_once(seed, mode)?;
+    let mut session = run_once(seed, mode, mutant)?;
     if seed % KINDS == 1 && session.findings.is_empty() {
-        let mut twin = run_once(seed, Mode { inverts_metadata: true, ..mode })?;
+        let mut twin = run_once(seed, Mode { inverts_metadata: true, ..mode }, mutant)?;
         // When one change closes several streams, their order varies. Each result names its call or its revision.
         session.results.sort();
         twin.results.sort();
@@ -57,17 +78,21 @@ pub fn run(seed: u64, prints: bool) -> Result<Report> {
             session.found("metadata changes no result", "any", detail);
         }
     }
+    if let Err(error) = session.replay() {
+        session.found("a history can be replayed", "any", format!("{error:#}"));
+    }
     let Session { findings, coverage, .. } = session;
     Ok(Report { findings, coverage })
 }
 
-fn run_once(seed: u64, mode: Mode) -> Result<Session> {
+fn run_once(seed: u64, mode: Mode, Mutant { faults, version_max }: Mutant) -> Result<Session> {
     let is_cluster = seed.is_multiple_of(KINDS);
     let single = Shape { voters: 1, clock_error_ms: EXACT_CLOCK_ERROR_MS, ..Shape::plain() };
     // Most clusters are small, because each node costs as much as a whole run on a single one.
     let cluster =
         Shape { clients: 1, ..if seed.is_multiple_of(4 * KINDS) { Shape::draw(seed) } else { Shape::plain() } };
-    let mut run = Run::new(seed, Shape { serves_api: true, ..if is_cluster { cluster } else { single } })?;
+    let mut run =
+        Run::new(seed, Shape { serves_api: true, faults, version_max, ..if is_cluster { cluster } else { single } })?;
     if !is_cluster {
         run.world.hosts[&1].clocks.run_at(0);
     }
@@ -87,7 +112,8 @@ fn run_once(seed: u64, mode: Mode) -> Result<Session> {
 
 fn send_history(run: &mut Run, session: &RefCell<Session>) -> Result<()> {
     let (seed, is_cluster) = (run.world.seed, run.world.hosts.len() > 1);
-    let workload = Workload { session, is_large: seed % (4 * KINDS) == 2 };
+    let parties_share = if seed % KINDS == ABOUT_PARTIES { 1.0 } else { PARTIES_SHARE };
+    let workload = Workload { session, is_large: seed % (4 * KINDS) == 2, parties_share };
     let episodes = if is_cluster {
         usize::MAX
     } else if workload.is_large {

@@ -25,6 +25,7 @@ use super::call::{Call, Failure, Reply, text};
 use super::callers::Callers;
 use super::coverage::Coverage;
 use super::features::Features;
+use super::idp;
 use super::ledger::{Ledger, State};
 use super::model::SYSTEM;
 use super::port::{Incoming, Outgoing};
@@ -166,7 +167,19 @@ impl Session {
     pub(super) fn draw<'a>(&'a mut self, method: &'static Method, tenant: &'a str) -> Draw<'a> {
         let now_ms = self.now_ms();
         let Self { rng, features, memory, callers, latest, .. } = self;
-        Draw { rng, features, memory, callers, state: latest, now_ms, method, tenant, owner: None, is_vain: false }
+        Draw {
+            rng,
+            features,
+            memory,
+            callers,
+            state: latest,
+            now_ms,
+            method,
+            tenant,
+            owner: None,
+            likely: Vec::new(),
+            is_vain: false,
+        }
     }
 
     /// Returns the nodes that clients can call.
@@ -240,8 +253,14 @@ impl Session {
     fn encode(&self, id: u64, call: &Call) -> Result<Outgoing> {
         let Call { method, caller, on_behalf_of, tenant, request } = call;
         let service = method.descriptor.parent_service();
-        let mut head = http::Request::post(format!("http://node/{}/{}", service.full_name(), method.name()))
-            .header("content-type", "application/grpc")
+        let (head, plain) = if method.is_http {
+            let (head, body) = idp::encode(request);
+            (head, Some(body))
+        } else {
+            let head = http::Request::post(format!("http://node/{}/{}", service.full_name(), method.name()));
+            (head.header("content-type", "application/grpc"), None)
+        };
+        let mut head = head
             .header("grpc-timeout", format!("{}m", TIMEOUT.as_millis()))
             .header("authorization", format!("Bearer {}", caller.bearer));
         if let Some(other) = on_behalf_of {
@@ -263,14 +282,16 @@ impl Session {
             *metadata = if metadata.is_null() { METADATA } else { "" }.into();
         }
         let read_bytes_max = if method.name() == "ExportTenant" { usize::MAX } else { READ_BYTES_MAX };
-        Ok(Outgoing { id, head: head.body(())?, body: method.encode(&request)?.into(), read_bytes_max })
+        let body = plain.map_or_else(|| method.encode(&request), Ok)?;
+        Ok(Outgoing { id, head: head.body(())?, body: body.into(), read_bytes_max })
     }
 
     fn land(&mut self, incoming: Incoming) {
         let Incoming { id, body, error, is_complete, visible } = incoming;
         let Some(flight) = self.in_flight.remove(&id) else { return };
         let Call { method, .. } = &flight.call;
-        let messages = method.decode(&body).unwrap_or_else(|problem| {
+        let decoded = if method.is_http && error.is_none() { idp::decode(&body) } else { method.decode(&body) };
+        let messages = decoded.unwrap_or_else(|problem| {
             self.found("every response has a JSON form", &method.path, format!("{problem}: call {id}"));
             Vec::new()
         });

@@ -1,6 +1,7 @@
 //! The values of fields, by their names and types. Pools are small, so that calls collide. A field that is not named here
 //! gets a general value of its type.
 
+mod parties;
 pub(super) mod stores;
 
 use std::cmp::Reverse;
@@ -16,11 +17,14 @@ use serde_json::{Value, json};
 
 use super::callers::{self, Proof, ROOT};
 use super::features::{OTHER_TENANT, SHARD, TENANT, pick};
+use super::idp;
 use super::model::{Question, SYSTEM, type_of};
 use super::request::Draw;
 
 /// The users that have credentials.
 pub(super) const USERS: [&str; 4] = ["user:ann", "user:bob", "user:cy", "user:dee"];
+/// The users that administer the tenant in an episode about parties. The others only review.
+pub(super) const ADMINISTRATORS: [&str; 2] = ["user:ann", "user:cy"];
 /// A user that few requests name, so that it can be erased.
 const STRANGER: &str = "user:eve";
 pub(super) const RESOURCES: [&str; 4] = ["document:a", "document:b", "folder:x", "folder:y"];
@@ -35,6 +39,10 @@ pub(super) const METADATA: &str = r#"{"ticket":"OPS-1"}"#;
 /// The conditions of entitlements that depend only on the duration. The checks of temporary access evaluate these.
 pub(super) const LONG: &str = r#"duration > duration("5s")"#;
 pub(super) const SHORT: &str = r#"duration <= duration("5s")"#;
+/// The conditions that a grant can come to meet after it was given, and the age from which it meets the first.
+pub(super) const AGED: &str = r#"now - start > duration("100ms")"#;
+pub(super) const AGED_MS: i64 = 100;
+pub(super) const FOR_BOB: &str = r#"beneficiary == "user:bob""#;
 
 /// The range of lease lengths. A cluster that is healed has time for the longest to end.
 const LEASE_MIN: Duration = Duration::from_millis(600);
@@ -50,6 +58,11 @@ impl Draw<'_> {
                 self.pick(&[SHARD, SHARD, SHARD, "us", "root"])
             }
             (_, "caller") if self.chance(0.3) => self.key(),
+            ("CreateLockRequest", "target") | ("DeactivateSubjectRequest", "subject")
+                if !self.callers.keys.is_empty() && self.chance(0.1) =>
+            {
+                format!("api_key:{}", self.key())
+            }
             ("DecideAccessReviewRequest", "grants") if self.chance(0.95) => {
                 let records = self.state.records(self.tenant);
                 let reviewed = records.reviewed.iter().filter(|(review, _)| records.reviews.get(review) == Some(&true));
@@ -73,7 +86,7 @@ impl Draw<'_> {
             (_, "grant" | "grants" | "grant_id") => self.grant(),
             (_, "who") if self.chance(0.3) => "user:*".to_owned(),
             (_, "who" | "reviewers") if self.chance(0.65) => GROUPS[0].to_owned(),
-            ("Transmitter", "subject") => self.pick(&["user:{sub}", "scim"]),
+            ("Transmitter", "subject") => self.pick(&["user:{sub}", "user:{sub}", "scim"]),
             ("EraseSubjectRequest", "subject") if self.chance(0.7) => STRANGER.to_owned(),
             ("CreateGrantRequest" | "GrantFilter" | "RelationshipFilter", "subject") | (_, "who" | "reviewers") => {
                 self.subject()
@@ -417,7 +430,7 @@ fn pool(field: &str) -> &'static [&'static str] {
         "context" => &[r#"{"open":true}"#, r#"{"open":false}"#],
         "metadata" => &[METADATA],
         "approve_if" => &[SHORT, "true", r#"requester == "user:ann""#, "subject_risk < 50"],
-        "deny_if" => &[LONG, LONG, "false", r#"beneficiary == "user:bob""#, "nonsense"],
+        "deny_if" => &[LONG, LONG, AGED, "false", FOR_BOB, "nonsense"],
         "require" => &[SHORT, SHORT, "true", r#"ticket != """#],
         "justification" => &["none", "text", "ticket:OPS-[0-9]+"],
         "ticket" => &["OPS-1", "OPS-1", "other"],
@@ -426,7 +439,7 @@ fn pool(field: &str) -> &'static [&'static str] {
         "regions" => &["region-0", "region-1"],
         "url" | "issuer" => &["https://example.invalid/a"],
         "events" => &["grant.created", "grant.revoked", "lock.created"],
-        "rules" => &["session-revoked=lock"],
+        "rules" => &idp::RULES,
         "user" => &["user:{userName}"],
         "group" => &["group:{displayName}"],
         "host" => &["example.invalid"],

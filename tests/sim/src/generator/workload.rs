@@ -23,8 +23,9 @@ use super::callers::{Caller, ROOT};
 use super::export_edit;
 use super::features::{Features, OTHER_TENANT, SHARD, TENANT, is_step, pick};
 use super::model::{Decision, SYSTEM};
+use super::request::Draw;
 use super::session::{Flight, Session};
-use super::values::{ROLES, USERS, schema, stores};
+use super::values::{ADMINISTRATORS, ROLES, USERS, schema, stores};
 
 /// The number of calls that are drawn in an episode.
 const EPISODE_CALLS: usize = 120;
@@ -50,6 +51,8 @@ pub(super) struct Workload<'a> {
     pub(super) session: &'a RefCell<Session>,
     /// Whether the first episode has more relationships than any one command may read.
     pub(super) is_large: bool,
+    /// The share of episodes that are about the parties to temporary access.
+    pub(super) parties_share: f64,
 }
 
 impl Workload<'_> {
@@ -59,8 +62,11 @@ impl Workload<'_> {
         let has_shards = self.session.borrow().mode.has_shards;
         for episode in 0..episodes {
             let is_cluster = self.session.borrow().world.hosts.len() > 1;
-            let features =
+            let mut features =
                 self.roll(|rng| Features::draw(rng, if is_cluster { &UNDER_FAULTS } else { &[] }, has_shards));
+            if self.chance(self.parties_share) {
+                features = self.roll(|rng| features.about_parties(rng));
+            }
             self.session.borrow_mut().features = features;
             self.session.borrow().note(format_args!("episode {episode}"));
             if !self.prepare(self.is_large && episode == 0).await {
@@ -85,10 +91,10 @@ impl Workload<'_> {
     }
 
     async fn client(self, calls: usize) {
-        let Features { imports, overlaps, pauses, .. } = self.session.borrow().features;
+        let Features { imports, overlaps, pauses, is_about_parties, .. } = self.session.borrow().features;
         let is_cluster = self.session.borrow().world.hosts.len() > 1;
         // Seldom, because a few take as many calls as an episode.
-        let mut sweeps_left = if !is_cluster && calls == EPISODE_CALLS { SWEEPS_MAX } else { 0 };
+        let mut sweeps_left = if !is_cluster && !is_about_parties && calls == EPISODE_CALLS { SWEEPS_MAX } else { 0 };
         for _ in 0..calls {
             let call = self.draw_any();
             let state = self.session.borrow().latest.clone();
@@ -130,6 +136,9 @@ impl Workload<'_> {
     /// Replaces the tenant or the users' rights, if calls have removed them.
     async fn repair(self) {
         let state = self.session.borrow().latest.clone();
+        if self.session.borrow().features.is_about_parties {
+            self.session.borrow_mut().callers.sign_in_again(&state.facts);
+        }
         if state.facts.tenants.contains_key(TENANT) {
             self.give_rights().await;
         } else {
@@ -154,18 +163,23 @@ impl Workload<'_> {
     /// Draws a request and its caller. Also returns whether it is in vain.
     pub(super) fn draw(self, method: &'static Method) -> (Call, bool) {
         let session = &mut *self.session.borrow_mut();
-        let (tenant, now) = (session.features.tenant(&mut session.rng), session.now_ms());
+        let (tenant, now) = (session.features.tenant(method, &mut session.rng), session.now_ms());
         let mut draw = session.draw(method, tenant);
-        let (request, owner, is_vain) = (draw.request(), draw.owner, draw.is_vain);
+        let (request, Draw { owner, likely, is_vain, .. }) = (draw.request(), draw);
         let Session { rng, callers, features, latest, .. } = session;
         let (tenant, mut users) = (if method.has_tenant { tenant } else { SYSTEM }, callers.users());
         let owns = |user: &Rc<Caller>| Some(&user.subjects[0]) == owner.as_ref();
-        if users.iter().any(owns) && rng.random_bool(0.7) {
+        let mut on_behalf_of = rng.random_bool(features.impersonations).then(|| pick(rng, &USERS).to_owned());
+        if let Some(who) = likely.choose(rng) {
+            let caller = if on_behalf_of.is_some() && who != ROOT { pick(rng, &ADMINISTRATORS) } else { who.as_str() };
+            on_behalf_of = (caller != who).then(|| who.clone());
+            users.retain(|user| user.subjects[0] == caller && user.is_valid(latest.at(now)));
+        } else if users.iter().any(owns) && rng.random_bool(0.7) {
             // A review is by someone else, and any other call about a request, a grant or a key by its subject.
             users.retain(|user| {
                 owns(user) != (method.name().contains("Review") || method.name().starts_with("Approve"))
             });
-        } else if rng.random_bool(if tenant == SYSTEM { 0.8 } else { 0.05 }) {
+        } else if rng.random_bool(if tenant == SYSTEM { 0.8 } else { features.root_share() }) {
             users.clear();
         } else if rng.random_bool(0.85) {
             let (moment, subject) = (latest.at(now), |user: &Rc<Caller>| user.subjects[0].clone());
@@ -173,7 +187,6 @@ impl Workload<'_> {
                 .retain(|user| user.is_valid(moment) && moment.is_locked(tenant, &subject(user), "") == Decision::Deny);
         }
         let caller = Rc::clone(users.choose(rng).unwrap_or(&callers.root));
-        let on_behalf_of = rng.random_bool(features.impersonations).then(|| pick(rng, &USERS).to_owned());
         let on_behalf_of = features.leaver.filter(|_| rng.random_bool(0.1)).map(str::to_owned).or(on_behalf_of);
         (Call { method, caller, on_behalf_of, tenant: tenant.to_owned(), request }, is_vain)
     }
@@ -228,7 +241,8 @@ impl Workload<'_> {
             self.by_root("ReactivateSubject", json!({"tenant": SYSTEM, "subject": subject})).await;
         }
         let is_other_kind = state.tenant(TENANT).is_store != self.session.borrow().features.has_store;
-        if state.tenant(TENANT).roles.is_empty() || is_other_kind || self.chance(0.85) {
+        let is_about_parties = self.session.borrow().features.is_about_parties;
+        if state.tenant(TENANT).roles.is_empty() || is_other_kind || is_about_parties || self.chance(0.85) {
             self.by_root("DeleteTenant", json!({"id": TENANT})).await;
             self.furnish(is_large).await;
         }
@@ -307,11 +321,15 @@ impl Workload<'_> {
 
     async fn give_rights(self) {
         let (system, scope) = (self.session.borrow().latest.tenant(SYSTEM), format!("tenant:{TENANT}"));
-        let are_limited = self.session.borrow().features.are_rights_limited;
+        let Features { are_rights_limited: are_limited, is_about_parties, .. } = self.session.borrow().features;
         for &user in if are_limited { &USERS[..] } else { &["user:*"] } {
             if !system.grants.values().any(|grant| grant.subject == user && grant.scope == scope) {
                 let role = self.roll(|rng| pick(rng, &["admin", "granter", "reviewer", "reader"]));
-                let role = if are_limited { role } else { "admin" };
+                let role = match (are_limited, is_about_parties) {
+                    (true, false) => role,
+                    (true, true) if !ADMINISTRATORS.contains(&user) => "reviewer",
+                    _ => "admin",
+                };
                 self.by_root("CreateGrant", json!({"tenant": SYSTEM, "subject": user, "role": role, "scope": scope}))
                     .await;
             }

@@ -5,6 +5,7 @@ use tonic::Code;
 
 use super::{Answered, Applied};
 use crate::generator::call::{Call, text};
+use crate::generator::idp;
 use crate::generator::model::{Decision, Moment, SYSTEM};
 
 /// Which built-in role may call which method.
@@ -24,21 +25,30 @@ const GIVEN: [&str; 9] =
 const FOR_OWN: [&str; 3] = ["GetGrant", "ListGrants", "GetGrantTargets"];
 
 pub(super) fn admits_rightly(answered: &Answered<'_>) -> Result<()> {
-    let Answered { call, reply, .. } = answered;
-    let has_result =
-        reply.error.is_none() && !reply.messages.is_empty() && reply.message().get("error_reason").is_none();
-    if has_result && call.method.name() != "Init" {
+    let call = answered.call;
+    if was_admitted(answered) {
         ensure!(answered.ever(&|moment| call.caller.is_valid(moment)), "the credential was invalid");
         ensure!(answered.ever(&|moment| may_call(moment, call)), "the caller was locked out, or lacked the rights");
     }
     Ok(())
 }
 
+pub(super) fn locked_key_is_refused(answered: &Answered<'_>) -> Result<()> {
+    let Some(key) = answered.call.caller.key_name().filter(|_| was_admitted(answered)) else { return Ok(()) };
+    ensure!(answered.ever(&|moment| moment.is_locked(SYSTEM, &key, "") == Decision::Deny), "{key} is locked");
+    Ok(())
+}
+
+fn was_admitted(Answered { call, reply, .. }: &Answered<'_>) -> bool {
+    let has_result = !reply.messages.is_empty() && reply.message().get("error_reason").is_none();
+    reply.error.is_none() && has_result && call.method.name() != "Init"
+}
+
 pub(super) fn refuses_rightly(answered: &Answered<'_>) -> Result<()> {
     let Answered { call, reply, .. } = answered;
     if reply.code() == Code::Unauthenticated || reply.reason() == "TOO_MANY_FAILURES" {
         let may_refuse =
-            |moment: Moment<'_>| !call.caller.is_valid(moment) || moment.is_blocked(&call.caller.subjects, SYSTEM);
+            |moment: Moment<'_>| !call.caller.is_valid(moment) || moment.is_blocked(&call.caller.names(), SYSTEM);
         ensure!(answered.ever(&may_refuse), "the credential was valid");
     }
     let is_plain_check = call.method.name() == "Check" && call.request.get("contextual_tuples").is_none();
@@ -48,7 +58,7 @@ pub(super) fn refuses_rightly(answered: &Answered<'_>) -> Result<()> {
                 .facts
                 .tenants
                 .get(&call.tenant)
-                .is_some_and(|tenant| tenant.deactivated.contains(&call.subjects()[0]))
+                .is_some_and(|tenant| call.caller.names().iter().any(|name| tenant.deactivated.contains(name)))
         };
         let may_refuse = |moment: Moment<'_>| {
             !holds(moment, call, "check", &call.tenant) || is_deactivated(moment) || !call.caller.is_valid(moment)
@@ -73,7 +83,9 @@ pub(super) fn holds_at_commit(applied: &Applied<'_>) -> Result<()> {
 }
 
 pub(super) fn holds(moment: Moment<'_>, call: &Call, right: &str, tenant: &str) -> bool {
-    call.caller.covers(moment.facts, right) && moment.has_right(call.subjects(), right, tenant)
+    !moment.is_blocked(call.caller.key_name().as_slice(), tenant)
+        && call.caller.covers(moment.facts, right)
+        && moment.has_right(call.subjects(), right, tenant)
 }
 
 /// Returns whether the caller has any right over a tenant.
@@ -83,8 +95,8 @@ pub(super) fn holds_any(moment: Moment<'_>, subjects: &[String], tenant: &str) -
 
 /// Returns `false` if the caller is locked out, or has no more rights than a built-in role that may not call the method.
 fn may_call(moment: Moment<'_>, call: &Call) -> bool {
-    let mut involved = call.caller.subjects.iter().chain(&call.on_behalf_of);
-    if involved.any(|subject| moment.is_locked(SYSTEM, subject, "") == Decision::Allow) {
+    let mut involved = call.caller.names().into_iter().chain(call.on_behalf_of.clone());
+    if involved.any(|subject| moment.is_locked(SYSTEM, &subject, "") == Decision::Allow) {
         return false;
     }
     // A tenant's administrators manage the rights over it in `system`, by rules of their own.
@@ -102,6 +114,9 @@ fn may_call(moment: Moment<'_>, call: &Call) -> bool {
         && !moment.has_right(&call.caller.subjects, "impersonate", tenant)
     {
         return false;
+    }
+    if call.method.is_http {
+        return holds(moment, call, if call.method.name() == idp::PUSH_EVENT { "signal" } else { "provision" }, tenant);
     }
     if holds(moment, call, GIVEN[0], tenant) {
         return true;

@@ -21,10 +21,10 @@ const SHORT_MS: i64 = 5_000;
 const FAR_AHEAD_MS: i64 = 86_400_000;
 
 /// A live grant that was requested.
-struct Held {
-    id: String,
-    grant: Arc<Grant>,
-    entitlement: String,
+pub(super) struct Held {
+    pub(super) id: String,
+    pub(super) grant: Arc<Grant>,
+    pub(super) entitlement: String,
     /// The time until which it can be kept without a renewal.
     until: i64,
     /// Its request, which knows the entitlement unless it was imported.
@@ -32,7 +32,7 @@ struct Held {
 }
 
 impl Held {
-    fn all(state: &State, tenant: &str) -> Vec<Self> {
+    pub(super) fn all(state: &State, tenant: &str) -> Vec<Self> {
         let records = state.records(tenant);
         let held = |(id, grant): (&String, &Arc<Grant>)| {
             let terms = records.terms.get(id)?;
@@ -50,7 +50,7 @@ impl Held {
     }
 
     /// Returns whether it was requested under this entitlement, and not under another with the same id.
-    fn is_under(&self, entitlement: &Entitlement) -> bool {
+    pub(super) fn is_under(&self, entitlement: &Entitlement) -> bool {
         self.request
             .as_ref()
             .and_then(|request| request.made_under.as_ref())
@@ -277,12 +277,7 @@ pub(super) fn is_not_self_certified(applied: &Applied<'_>) -> Result<()> {
 pub(super) fn offboarding_leaves_no_request(answered: &Answered<'_>) -> Result<()> {
     let Answered { call, reply, .. } = answered;
     let is_done = call.method.name() == "OffboardSubject" && reply.message().get("more").is_none();
-    let is_left = |Request { record, .. }: &Request| {
-        let by = &record.requested_by;
-        let involved = [record.beneficiary.to_string(), by.caller.to_string(), by.person().to_string()];
-        record.state == RequestState::Pending && involved.iter().any(|who| call.request["subject"] == *who)
-    };
-    let has_none = |state: &State| !state.records(&call.tenant).requests.values().any(is_left);
+    let has_none = |state: &State| !state.records(&call.tenant).has_pending_of(text(&call.request["subject"]));
     ensure!(!is_done || answered.leaves(&has_none), "a request is still pending");
     Ok(())
 }

@@ -67,8 +67,12 @@ pub(super) fn hides_predecessor(answered: &Answered<'_>) -> Result<()> {
 pub(super) fn suspended_caller_is_inert(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, before, call: Some(call), .. } = applied else { return Ok(()) };
     let (tenant, who) = (before.tenant(change.tenant.as_str()), &call.subjects()[0]);
-    let is_locked = tenant.locks.values().any(|lock| lock.target == *who && lock.end.is_none());
-    if !(is_locked || tenant.deactivated.contains(who)) || holds_any(applied.facts_before(), call.subjects(), SYSTEM) {
+    let is_suspended = |name: &String| {
+        tenant.deactivated.contains(name) || tenant.locks.values().any(|it| it.target == *name && it.end.is_none())
+    };
+    if !call.caller.key_name().iter().chain([who]).any(is_suspended)
+        || holds_any(applied.facts_before(), call.subjects(), SYSTEM)
+    {
         return Ok(());
     }
     for effect in &change.effects {
