@@ -26,8 +26,9 @@ if [ "$part" != test ]; then
     cd "$here/../.."
     ruff check --quiet --no-cache sdk/python examples/python tests/interop/sdk
     ruff format --quiet --no-cache --diff --line-length 120 sdk/python/*.py sdk/python/src sdk/python/tests
+    python sdk/python/generate.py --check
     cd "$scratch"
-    mypy --strict --cache-dir "$cache/mypy" portcullis_client "$here/hatch_build.py"
+    mypy --strict --cache-dir "$cache/mypy" portcullis_client "$here"/*.py
 fi
 if [ "$part" != lint ]; then
     cd "$scratch"

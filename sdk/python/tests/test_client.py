@@ -1,16 +1,13 @@
 """What the shared scenarios do not cover, against a real node."""
 
 import asyncio
-import inspect
 import pickle
 import threading
 from datetime import UTC, datetime, timedelta
 
 import pytest
 from portcullis_client import (
-    AsyncClient,
     Check,
-    Client,
     NotFoundError,
     Outcome,
     RefusedError,
@@ -22,15 +19,6 @@ from portcullis_client.v1.authorization_pb2_grpc import AuthorizationStub
 from portcullis_client.v1.relationships_pb2_grpc import RelationshipsStub
 
 CONDITIONAL = 'document:b#viewer@user:alice[before:{"end":"2100-01-01T00:00:00Z"}]'
-
-
-def test_both_clients_have_the_same_methods():
-    def methods(cls):
-        public = inspect.getmembers(cls, inspect.isfunction)
-        return {name: inspect.signature(function).parameters for name, function in public if not name.startswith("_")}
-
-    assert methods(Client) == methods(AsyncClient)
-    assert inspect.signature(Client).parameters.keys() == inspect.signature(AsyncClient).parameters.keys()
 
 
 def test_only_an_allow_is_true(client):
@@ -136,3 +124,11 @@ def test_an_async_watch_ends_by_cancelling_and_by_closing(portcullis_async):
             await closed
 
     asyncio.run(main())
+
+
+def test_none_still_matches_everything_in_a_read_but_is_deprecated(client):
+    client.write_relationships(touch=["document:a#viewer@user:alice"])
+    with pytest.deprecated_call(match="subject=None"):
+        assert len(client.read_relationships(resource_type="document", subject=None)) == 1
+    with pytest.deprecated_call(match="within=None"):
+        assert len(client.lookup_resources("user:alice", "view", "document", within=None)) == 1

@@ -21,6 +21,7 @@ def service(client):
         ("/documents/{id}", guard.require("view", "document")),
         ("/numbers/{id}", guard.require("view", "document", number)),
         ("/timed/{id}", guard.require("view", "document", context=lambda: {"at": "2030-01-01T00:00:00Z"})),
+        ("/contextual/{id}", guard.require("view", "document", relationships=lambda: ["document:c#viewer@user:bob"])),
         ("/misspelt/{id}", guard.require("veiw", "document")),
         ("/misnamed/{name}", guard.require("view", "document")),
     ]:
@@ -48,7 +49,9 @@ def test_statuses(documents, portcullis_async, kind):
         ("/numbers/007", "alice", 200),
         ("/numbers/x", None, 401),
         ("/numbers/x", "alice", 422),
-        ("/misspelt/7", "alice", 503),
+        ("/misspelt/7", "alice", 500),
+        ("/contextual/c", "bob", 200),
+        ("/contextual/c", "carol", 403),
     ]:
         assert get(path, user) == status, (path, user)
     with pytest.raises(UsageError, match="no path parameter `id`"):

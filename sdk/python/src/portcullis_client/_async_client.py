@@ -1,4 +1,4 @@
-"""The client for asyncio. It mirrors `_client.py`, and a test compares their signatures."""
+"""The client for asyncio. `generate.py` makes `_client.py` from it."""
 
 import copy
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
@@ -14,7 +14,7 @@ from . import _results as results
 from ._async_transport import AsyncTransport
 from ._awaited import must_be_awaited
 from ._channel import Channel
-from ._requests import Check, Json, WriteOptions
+from ._requests import Check, Json, Selector, WriteOptions
 from ._results import Decision, FoundResource, FoundSubject
 from ._security import File
 from ._settings import Seconds, Settings
@@ -30,7 +30,18 @@ from .v1.watch_pb2 import ChangeKind, WatchResponse
 
 
 class AsyncClient:
-    """Like `Client`, for asyncio. It can be created outside an event loop, and `token` may be a coroutine function."""
+    """A client for a cluster, for asyncio. It can be created outside an event loop, and `token` may be a coroutine function.
+
+    `endpoints` are `host:port`, nearest first, as a list or separated by commas. `ca_file` enables TLS, which `api_key`,
+    `token`, `server_name` and a client certificate require. `token` is called for every call, so it should cache.
+    `timeout` covers all attempts of a call, and defaults to 5 s. While it has that value, a removal is repeated for 20 s,
+    unless `removal_timeout` is set. Durations are seconds or a `timedelta`.
+
+    Subjects and resources are strings such as `user:alice`. Build them from an application's IDs with `object_ref`.
+    The `relationships` of a check or a lookup are contextual: they hold for that call only, such as the groups in a token.
+
+    It works after a fork, unless a call or a stream was in progress. Its calls in the child then raise `UsageError`.
+    """
 
     def __init__(
         self,
@@ -87,9 +98,18 @@ class AsyncClient:
         return cast(aio.Channel, Channel(self._transport, self._settings))
 
     @must_be_awaited
-    async def is_allowed(self, subject: str, permission: str, resource: str, *, context: Json | None = None) -> bool:
+    async def is_allowed(
+        self,
+        subject: str,
+        permission: str,
+        resource: str,
+        *,
+        context: Json | None = None,
+        relationships: Iterable[str] = (),
+    ) -> bool:
         """Returns whether the subject has the permission. A conditional decision is false, and a failure raises."""
-        return (await self.check(subject, permission, resource, context=context)).allowed
+        decision = await self.check(subject, permission, resource, context=context, relationships=relationships)
+        return decision.allowed
 
     @must_be_awaited
     async def check(
@@ -99,16 +119,19 @@ class AsyncClient:
         resource: str,
         *,
         context: Json | None = None,
+        relationships: Iterable[str] = (),
         consistency: Consistency | None = None,
     ) -> Decision:
         """Returns the full decision. `context` has the parameters of caveats."""
-        request = requests.check(Check(subject, permission, resource, context), consistency)
+        request = requests.check(Check(subject, permission, resource, context), relationships, consistency)
         return results.decision(await self._transport.unary(self._settings, *request))
 
     @must_be_awaited
-    async def check_batch(self, checks: Iterable[Check], *, consistency: Consistency | None = None) -> list[Decision]:
+    async def check_batch(
+        self, checks: Iterable[Check], *, relationships: Iterable[str] = (), consistency: Consistency | None = None
+    ) -> list[Decision]:
         """Evaluates up to 10,000 checks at one revision. One that fails has the outcome `ERROR`."""
-        method, request = requests.check_batch(checks, consistency)
+        method, request = requests.check_batch(checks, relationships, consistency)
         return results.decisions(await self._transport.unary(self._settings, method, request), len(request.items))
 
     async def lookup_resources(
@@ -117,8 +140,9 @@ class AsyncClient:
         permission: str,
         resource_type: str,
         *,
-        within: str | None = None,
+        within: Selector = ...,
         context: Json | None = None,
+        relationships: Iterable[str] = (),
         include_conditional: bool = False,
         strict: bool = True,
         consistency: Consistency | None = None,
@@ -132,6 +156,7 @@ class AsyncClient:
             self._settings.tenant,
             within,
             context,
+            relationships,
             subject=subject,
             permission=permission,
             resource_type=resource_type,
@@ -150,6 +175,7 @@ class AsyncClient:
         subject_type: str,
         *,
         context: Json | None = None,
+        relationships: Iterable[str] = (),
         include_conditional: bool = False,
         strict: bool = True,
         consistency: Consistency | None = None,
@@ -158,6 +184,7 @@ class AsyncClient:
         cursor = requests.lookup_subjects(
             self._settings.tenant,
             context,
+            relationships,
             resource=resource,
             permission=permission,
             subject_type=subject_type,
@@ -183,8 +210,9 @@ class AsyncClient:
         **options: Unpack[WriteOptions],
     ) -> Grant:
         """Grants a role on an object and its descendants. Without `duration` or `end`, the grant is permanent."""
-        request = requests.grant(duration, start, end, tags, options, subject=subject, role=role, scope=scope, id=id)
-        return cast(Grant, (await self._transport.unary(self._settings, *request)).grant)
+        request = requests.grant(duration, start, end, tags, id, options, subject=subject, role=role, scope=scope)
+        response = await self._transport.unary(self._settings, *request)
+        return cast(Grant, response.grant)
 
     async def revoke(self, *ids: str, **options: Unpack[WriteOptions]) -> RevokeGrantsResponse:
         """Revokes grants. Once this returns, no node allows access through them."""
@@ -208,15 +236,16 @@ class AsyncClient:
     async def read_relationships(
         self,
         *,
-        resource: str | None = None,
-        resource_type: str | None = None,
-        relation: str | None = None,
-        subject: str | None = None,
+        resource: Selector = ...,
+        resource_type: Selector = ...,
+        relation: Selector = ...,
+        subject: Selector = ...,
         consistency: Consistency | None = None,
     ) -> AsyncGenerator[str, None]:
         """Yields the relationships that match every given field, in order. Each page of 1,000 has its own revision."""
-        selected = requests.relationship_filter(resource, resource_type, relation, subject)
-        method, request = requests.read(selected, consistency)
+        method, request = requests.read(
+            consistency, resource=resource, resource_type=resource_type, relation=relation, subject=subject
+        )
         while True:
             page = await self._transport.unary(self._settings, method, request)
             for relationship in page.relationships:
@@ -273,13 +302,13 @@ class AsyncClient:
 
     async def write_schema(self, schema: str, **options: Unpack[WriteOptions]) -> Position:
         """Replaces the tenant's schema."""
-        return cast(
-            Position, (await self._transport.unary(self._settings, *requests.write_schema(schema, options))).position
-        )
+        response = await self._transport.unary(self._settings, *requests.write_schema(schema, options))
+        return cast(Position, response.position)
 
     async def create_role(
         self, id: str, permissions: Iterable[str], *, inherits: Iterable[str] = (), **options: Unpack[WriteOptions]
     ) -> Role:
         """Creates a role with permissions such as `document#view`."""
         request = requests.create_role(id, permissions, inherits, options)
-        return cast(Role, (await self._transport.unary(self._settings, *request)).role)
+        response = await self._transport.unary(self._settings, *request)
+        return cast(Role, response.role)

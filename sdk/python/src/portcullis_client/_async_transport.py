@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterable
 from contextlib import AsyncExitStack
@@ -12,6 +11,7 @@ from weakref import WeakKeyDictionary
 
 from grpc import aio
 
+from . import _fork
 from ._cursors import Cursor
 from ._errors import UnavailableError, UsageError
 from ._failover import LOOKUP_SHARE, Attempt, Call
@@ -27,24 +27,43 @@ class AsyncTransport:
         # A channel works only in the event loop that created it, and test clients start a loop for each request.
         self._shared: dict[asyncio.AbstractEventLoop, WeakKeyDictionary[Node, aio.Channel]] = {}
         # Closing a channel does not end its streams.
-        self._streams: WeakKeyDictionary[Any, asyncio.AbstractEventLoop] = WeakKeyDictionary()
+        self._rpcs: WeakKeyDictionary[Any, asyncio.AbstractEventLoop] = WeakKeyDictionary()
         self._is_closed = False
-        self._lock = threading.Lock()
+        with _fork.lock:
+            _fork.transports.add(self)
 
     async def close(self) -> None:
+        if _fork.is_unusable:
+            return
         loop = asyncio.get_running_loop()
-        with self._lock:
+        with _fork.lock:
             self._is_closed = True
             channels = [*self._shared.pop(loop, {}).values()]
-            streams = [rpc for rpc, owner in self._streams.items() if owner is loop]
+            rpcs = [rpc for rpc, owner in self._rpcs.items() if owner is loop]
             # Those of other loops close when they are collected.
             self._shared.clear()
-        for rpc in streams:
+        for rpc in rpcs:
             rpc.cancel()
         for channel in channels:
             await channel.close(None)
 
+    def disconnect(self) -> None:
+        # A channel closes when it is collected.
+        self._shared.clear()
+
     async def unary(self, settings: Settings, method: Method, request: Any) -> Any:
+        with _fork.call():
+            return await self._unary(settings, method, request)
+
+    def stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any, None]:
+        return _fork.async_stream(self._stream(settings, cursor))
+
+    def exchange(
+        self, settings: Settings, method: Method, requests: Iterable[Any] | AsyncIterable[Any]
+    ) -> AsyncGenerator[Any, None]:
+        return _fork.async_stream(self._exchange(settings, method, requests))
+
+    async def _unary(self, settings: Settings, method: Method, request: Any) -> Any:
         method, request = method.prepare(request, settings.tenant)
         call, payload = await _begin(settings, method, request), request.SerializeToString()
         running: dict[asyncio.Task[tuple[Any, Headers] | Failure], Attempt] = {}
@@ -54,6 +73,7 @@ class AsyncTransport:
                     channel = self._channel(settings, attempt.node)
                     send: Any = channel.unary_unary(method.path, None, method.response_class.FromString)
                     rpc = send(payload, timeout=attempt.timeout, metadata=attempt.metadata)
+                    self._track(rpc)
                     task = asyncio.create_task(_response(rpc))
                     # A task that is cancelled before it starts would leave its RPC running.
                     task.add_done_callback(lambda _, rpc=rpc: rpc.cancel())  # type: ignore[misc]
@@ -75,7 +95,7 @@ class AsyncTransport:
             for task in running:
                 task.cancel()
 
-    async def stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any, None]:
+    async def _stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any, None]:
         while not cursor.is_complete:
             async with AsyncExitStack() as stack:
                 node, rpc, message = await self._open(settings, cursor, stack)
@@ -91,7 +111,7 @@ class AsyncTransport:
                 cursor.interrupt(message)
                 settings.cluster.record_failure(node, time.monotonic())
 
-    async def exchange(
+    async def _exchange(
         self, settings: Settings, method: Method, requests: Iterable[Any] | AsyncIterable[Any]
     ) -> AsyncGenerator[Any, None]:
         """Streams in both directions at one node. The requests can be read only once, so nothing is repeated."""
@@ -142,13 +162,14 @@ class AsyncTransport:
             call.fail(attempt, first, time.monotonic())
 
     def _track(self, rpc: Any) -> None:
-        with self._lock:
-            self._streams[rpc] = asyncio.get_running_loop()
+        with _fork.lock:
+            self._rpcs[rpc] = asyncio.get_running_loop()
+            _fork.async_objects.add(rpc)
 
     def _channel(self, settings: Settings, node: Node, owner: AsyncExitStack | None = None) -> aio.Channel:
         """Returns the node's channel, or a new one that `owner` closes."""
         loop = asyncio.get_running_loop()
-        with self._lock:
+        with _fork.lock:
             if self._is_closed:
                 raise UsageError("the client is closed")
             if loop not in self._shared:
@@ -161,6 +182,7 @@ class AsyncTransport:
                 channel = aio.secure_channel(target, settings.tls, options)
             else:
                 channel = aio.insecure_channel(target, options)
+            _fork.async_objects.add(channel)
             if owner is None:
                 self._shared[loop][node] = channel
             else:

@@ -1,4 +1,4 @@
-"""The blocking client."""
+"""The blocking client. Do not edit it: `generate.py` makes it from `_async_client.py`."""
 
 import copy
 from collections.abc import Callable, Generator, Iterable
@@ -12,7 +12,7 @@ import grpc
 from . import _requests as requests
 from . import _results as results
 from ._channel import Channel
-from ._requests import Check, Json, WriteOptions
+from ._requests import Check, Json, Selector, WriteOptions
 from ._results import Decision, FoundResource, FoundSubject
 from ._security import File
 from ._settings import Seconds, Settings
@@ -29,7 +29,7 @@ from .v1.watch_pb2 import ChangeKind, WatchResponse
 
 
 class Client:
-    """A client for a cluster. Threads can share it. It connects on first use, so it can be created before a fork.
+    """A client for a cluster. Threads can share it. It connects on first use.
 
     `endpoints` are `host:port`, nearest first, as a list or separated by commas. `ca_file` enables TLS, which `api_key`,
     `token`, `server_name` and a client certificate require. `token` is called for every call, so it should cache.
@@ -37,6 +37,9 @@ class Client:
     unless `removal_timeout` is set. Durations are seconds or a `timedelta`.
 
     Subjects and resources are strings such as `user:alice`. Build them from an application's IDs with `object_ref`.
+    The `relationships` of a check or a lookup are contextual: they hold for that call only, such as the groups in a token.
+
+    It works after a fork, unless a call or a stream was in progress. Its calls in the child then raise `UsageError`.
     """
 
     def __init__(
@@ -93,9 +96,18 @@ class Client:
         """
         return cast(grpc.Channel, Channel(self._transport, self._settings))
 
-    def is_allowed(self, subject: str, permission: str, resource: str, *, context: Json | None = None) -> bool:
+    def is_allowed(
+        self,
+        subject: str,
+        permission: str,
+        resource: str,
+        *,
+        context: Json | None = None,
+        relationships: Iterable[str] = (),
+    ) -> bool:
         """Returns whether the subject has the permission. A conditional decision is false, and a failure raises."""
-        return self.check(subject, permission, resource, context=context).allowed
+        decision = self.check(subject, permission, resource, context=context, relationships=relationships)
+        return decision.allowed
 
     def check(
         self,
@@ -104,15 +116,18 @@ class Client:
         resource: str,
         *,
         context: Json | None = None,
+        relationships: Iterable[str] = (),
         consistency: Consistency | None = None,
     ) -> Decision:
         """Returns the full decision. `context` has the parameters of caveats."""
-        request = requests.check(Check(subject, permission, resource, context), consistency)
+        request = requests.check(Check(subject, permission, resource, context), relationships, consistency)
         return results.decision(self._transport.unary(self._settings, *request))
 
-    def check_batch(self, checks: Iterable[Check], *, consistency: Consistency | None = None) -> list[Decision]:
+    def check_batch(
+        self, checks: Iterable[Check], *, relationships: Iterable[str] = (), consistency: Consistency | None = None
+    ) -> list[Decision]:
         """Evaluates up to 10,000 checks at one revision. One that fails has the outcome `ERROR`."""
-        method, request = requests.check_batch(checks, consistency)
+        method, request = requests.check_batch(checks, relationships, consistency)
         return results.decisions(self._transport.unary(self._settings, method, request), len(request.items))
 
     def lookup_resources(
@@ -121,8 +136,9 @@ class Client:
         permission: str,
         resource_type: str,
         *,
-        within: str | None = None,
+        within: Selector = ...,
         context: Json | None = None,
+        relationships: Iterable[str] = (),
         include_conditional: bool = False,
         strict: bool = True,
         consistency: Consistency | None = None,
@@ -136,6 +152,7 @@ class Client:
             self._settings.tenant,
             within,
             context,
+            relationships,
             subject=subject,
             permission=permission,
             resource_type=resource_type,
@@ -153,6 +170,7 @@ class Client:
         subject_type: str,
         *,
         context: Json | None = None,
+        relationships: Iterable[str] = (),
         include_conditional: bool = False,
         strict: bool = True,
         consistency: Consistency | None = None,
@@ -161,6 +179,7 @@ class Client:
         cursor = requests.lookup_subjects(
             self._settings.tenant,
             context,
+            relationships,
             resource=resource,
             permission=permission,
             subject_type=subject_type,
@@ -185,8 +204,9 @@ class Client:
         **options: Unpack[WriteOptions],
     ) -> Grant:
         """Grants a role on an object and its descendants. Without `duration` or `end`, the grant is permanent."""
-        request = requests.grant(duration, start, end, tags, options, subject=subject, role=role, scope=scope, id=id)
-        return cast(Grant, self._transport.unary(self._settings, *request).grant)
+        request = requests.grant(duration, start, end, tags, id, options, subject=subject, role=role, scope=scope)
+        response = self._transport.unary(self._settings, *request)
+        return cast(Grant, response.grant)
 
     def revoke(self, *ids: str, **options: Unpack[WriteOptions]) -> RevokeGrantsResponse:
         """Revokes grants. Once this returns, no node allows access through them."""
@@ -210,15 +230,16 @@ class Client:
     def read_relationships(
         self,
         *,
-        resource: str | None = None,
-        resource_type: str | None = None,
-        relation: str | None = None,
-        subject: str | None = None,
+        resource: Selector = ...,
+        resource_type: Selector = ...,
+        relation: Selector = ...,
+        subject: Selector = ...,
         consistency: Consistency | None = None,
     ) -> Generator[str, None, None]:
         """Yields the relationships that match every given field, in order. Each page of 1,000 has its own revision."""
-        selected = requests.relationship_filter(resource, resource_type, relation, subject)
-        method, request = requests.read(selected, consistency)
+        method, request = requests.read(
+            consistency, resource=resource, resource_type=resource_type, relation=relation, subject=subject
+        )
         while True:
             page = self._transport.unary(self._settings, method, request)
             yield from page.relationships
@@ -274,11 +295,13 @@ class Client:
 
     def write_schema(self, schema: str, **options: Unpack[WriteOptions]) -> Position:
         """Replaces the tenant's schema."""
-        return cast(Position, self._transport.unary(self._settings, *requests.write_schema(schema, options)).position)
+        response = self._transport.unary(self._settings, *requests.write_schema(schema, options))
+        return cast(Position, response.position)
 
     def create_role(
         self, id: str, permissions: Iterable[str], *, inherits: Iterable[str] = (), **options: Unpack[WriteOptions]
     ) -> Role:
         """Creates a role with permissions such as `document#view`."""
         request = requests.create_role(id, permissions, inherits, options)
-        return cast(Role, self._transport.unary(self._settings, *request).role)
+        response = self._transport.unary(self._settings, *request)
+        return cast(Role, response.role)

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Sequence
 
+from . import _fork
 from ._failure import Headers
 from ._node import Endpoint, Node
 
@@ -28,13 +29,12 @@ class Cluster:
         self._names = [endpoint for endpoint in self.endpoints if endpoint.is_name]
         self._looked_up = -math.inf
         self._hedge_debt = 0
-        self._lock = threading.Lock()
         if not self._names:
             self.resolved.set()
 
     def refresh(self, age: float = LOOKUP_EVERY_S) -> None:
         """Looks up the names in the background, unless that began less than `age` seconds ago."""
-        with self._lock:
+        with _fork.lock:
             if not self._names or time.monotonic() - self._looked_up < age:
                 return
             self._looked_up = time.monotonic()
@@ -47,7 +47,7 @@ class Cluster:
         # One IPv4 and one IPv6 address, as `localhost` has, are the same host.
         if ipv6 <= 1 and len(addresses) - ipv6 <= 1:
             addresses = [name]
-        with self._lock:
+        with _fork.lock:
             known = {node.address: node for node in self.nodes if node.endpoint == name}
             nodes = [node for node in self.nodes if node.endpoint != name]
             nodes += [known.get(address) or Node(name, address) for address in addresses]
@@ -61,17 +61,17 @@ class Cluster:
         """Adopts the first identity that a node reports, and another only once all nodes report it."""
         reported = headers.get(CLUSTER_HEADER)
         if isinstance(reported, str) and reported != node.cluster_id:
-            with self._lock:
+            with _fork.lock:
                 node.cluster_id = reported
                 if self.id == "any" or all(other.cluster_id == reported for other in self.nodes):
                     self.id = reported
 
     def earn_hedge(self) -> None:
-        with self._lock:
+        with _fork.lock:
             self._hedge_debt = max(self._hedge_debt - 1, 0)
 
     def spend_hedge(self) -> bool:
-        with self._lock:
+        with _fork.lock:
             if self._hedge_debt + HEDGE_COST > HEDGE_COST * HEDGE_BURST:
                 return False
             self._hedge_debt += HEDGE_COST

@@ -16,9 +16,9 @@ READS_BY_NAME = ("CreateBackup", "ValidateSchema", "Watch", "WatchCheck", "Watch
 NOT_REPEATABLE = ("CreateJoinToken", "EraseSubject", "ImportAuthority", "RotateAuthority", "RotateSigningKey")
 # How the names of the writes that can remove access begin.
 REMOVALS = (
-    *("Approve", "Block", "Cancel", "Complete", "CreateLock", "Deactivate", "Decide", "Delete", "Drop", "Edit"),
-    *("Offboard", "Relinquish", "Replace", "Retract", "Review", "Revoke", "SetNotBefore", "SetRiskScore", "SetScim"),
-    *("SetTransmitter", "Update", "Withdraw", "WriteRoutes", "WriteSchema"),
+    *("Apply", "Approve", "Block", "Cancel", "Complete", "CreateLock", "Deactivate", "Decide", "Delete", "Drop"),
+    *("Edit", "Offboard", "Relinquish", "Replace", "Retract", "Review", "Revoke", "SetNotBefore", "SetRiskScore"),
+    *("SetScim", "SetTransmitter", "Update", "Withdraw", "WriteRoutes", "WriteSchema"),
 )
 ENDLESS = ("StreamCheck", "Watch", "WatchCheck", "WatchInParts")
 STREAM_TIMEOUT_S = 300.0

@@ -1,10 +1,11 @@
 """Builds the requests of the typed methods, for both clients."""
 
 import json
+import warnings
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from types import EllipsisType
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, NamedTuple, TypedDict, cast
 
 from ._cursors import Cursor, LookupCursor, WatchCursor
 from ._errors import UsageError
@@ -14,6 +15,7 @@ from ._settings import Seconds, unless_empty
 from .v1 import (
     authorization_pb2,
     common_pb2,
+    contextual_pb2,
     grants_pb2,
     lookups_pb2,
     relationships_pb2,
@@ -25,6 +27,8 @@ from .v1.common_pb2 import Consistency, RelationshipFilter
 
 Json = Mapping[str, Any]
 Request = tuple[Method, Any]
+# An argument that narrows a read. `...` leaves it out. So does `None`, which is deprecated.
+Selector = str | EllipsisType | None
 
 
 class Check(NamedTuple):
@@ -45,22 +49,34 @@ class WriteOptions(TypedDict, total=False):
     metadata: Json
 
 
-def check(item: Check, consistency: Consistency | None) -> Request:
-    return _method("Authorization/Check"), authorization_pb2.CheckRequest(item=_item(*item), consistency=consistency)
+def check(item: Check, relationships: Iterable[str], consistency: Consistency | None) -> Request:
+    fields: dict[str, Any] = {"item": _item(*item), "consistency": consistency}
+    # The contextual methods need another right, even without relationships.
+    if contextual := _list("relationships", relationships):
+        request = contextual_pb2.CheckContextualRequest(relationships=contextual, **fields)
+        return _method("ContextualAuthorization/CheckContextual"), request
+    return _method("Authorization/Check"), authorization_pb2.CheckRequest(**fields)
 
 
-def check_batch(checks: Iterable[Check], consistency: Consistency | None) -> Request:
-    request = authorization_pb2.BatchCheckRequest(items=[_item(*item) for item in checks], consistency=consistency)
-    return _method("Authorization/BatchCheck"), request
+def check_batch(checks: Iterable[Check], relationships: Iterable[str], consistency: Consistency | None) -> Request:
+    fields: dict[str, Any] = {"items": [_item(*item) for item in checks], "consistency": consistency}
+    if contextual := _list("relationships", relationships):
+        request = contextual_pb2.BatchCheckContextualRequest(relationships=contextual, **fields)
+        return _method("ContextualAuthorization/BatchCheckContextual"), request
+    return _method("Authorization/BatchCheck"), authorization_pb2.BatchCheckRequest(**fields)
 
 
-def lookup_resources(tenant: str, within: str | None, context: Json | None, **fields: Any) -> Cursor:
-    scope = unless_empty("within", within)
+def lookup_resources(
+    tenant: str, within: Selector, context: Json | None, relationships: Iterable[str], **fields: Any
+) -> Cursor:
+    scope = unless_empty("within", _selected("within", within))
+    fields["relationships"] = _list("relationships", relationships)
     request = lookups_pb2.ListResourcesRequest(tenant=tenant, within=scope, context=_json(context), **fields)
     return LookupCursor(_method("Lookups/ListResources"), request)
 
 
-def lookup_subjects(tenant: str, context: Json | None, **fields: Any) -> Cursor:
+def lookup_subjects(tenant: str, context: Json | None, relationships: Iterable[str], **fields: Any) -> Cursor:
+    fields["relationships"] = _list("relationships", relationships)
     request = lookups_pb2.ListSubjectsRequest(tenant=tenant, context=_json(context), **fields)
     return LookupCursor(_method("Lookups/ListSubjects"), request)
 
@@ -70,9 +86,11 @@ def grant(
     start: datetime | None,
     end: datetime | None,
     tags: Iterable[str],
+    id: str | None,
     options: WriteOptions,
     **fields: Any,
 ) -> Request:
+    fields["id"] = unless_empty("id", id)
     request = grants_pb2.CreateGrantRequest(tags=_list("tags", tags), options=_options(**options), **fields)
     if duration is not None and end is not None:
         raise UsageError("give either `duration` or `end`")
@@ -115,7 +133,10 @@ def relationship_filter(
     return selected
 
 
-def read(selected: RelationshipFilter, consistency: Consistency | None) -> Request:
+def read(consistency: Consistency | None, **fields: Selector) -> Request:
+    for name, value in fields.items():
+        fields[name] = _selected(name, value)
+    selected = relationship_filter(**cast(dict[str, str | None], fields))
     request = relationships_pb2.ReadRelationshipsRequest(filter=selected, consistency=consistency)
     return _method("Relationships/ReadRelationships"), request
 
@@ -187,9 +208,17 @@ def _options(
     )
 
 
+def _selected(name: str, value: Selector) -> str | None:
+    if value is None:
+        message = f"`{name}=None` matches everything, and is deprecated: give a value, or leave it out"
+        # The levels between are the request's builder and the client's method.
+        warnings.warn(message, DeprecationWarning, stacklevel=4)
+    return None if value is ... else value
+
+
 def _list(name: str, values: Iterable[str]) -> list[str]:
-    if isinstance(values, str):
-        raise UsageError(f"`{name}` must be a list of strings, not a string")
+    if isinstance(values, str) or values is None:
+        raise UsageError(f"`{name}` must be a list of strings, not `{type(values).__name__}`")
     return list(values)
 
 

@@ -1,7 +1,6 @@
 """Runs calls on blocking gRPC channels."""
 
 import queue
-import threading
 import time
 from collections.abc import Generator, Iterable
 from contextlib import ExitStack
@@ -11,6 +10,7 @@ from weakref import WeakKeyDictionary
 
 import grpc
 
+from . import _fork
 from ._cursors import Cursor
 from ._errors import UnavailableError, UsageError
 from ._failover import LOOKUP_SHARE, Attempt, Call
@@ -27,16 +27,33 @@ class Transport:
         self._shared: WeakKeyDictionary[Node, grpc.Channel] = WeakKeyDictionary()
         self._exclusive: set[grpc.Channel] = set()
         self._is_closed = False
-        self._lock = threading.Lock()
+        with _fork.lock:
+            _fork.transports.add(self)
 
     def close(self) -> None:
-        with self._lock:
+        if _fork.is_unusable:
+            return
+        with _fork.lock:
             self._is_closed = True
             channels = [*self._shared.values(), *self._exclusive]
         for channel in channels:
             channel.close()
 
+    def disconnect(self) -> None:
+        while self._shared:
+            self._shared.popitem()[1].close()
+
     def unary(self, settings: Settings, method: Method, request: Any) -> Any:
+        with _fork.call():
+            return self._unary(settings, method, request)
+
+    def stream(self, settings: Settings, cursor: Cursor) -> Generator[Any, None, None]:
+        return _fork.stream(self._stream(settings, cursor))
+
+    def exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any, None, None]:
+        return _fork.stream(self._exchange(settings, method, requests))
+
+    def _unary(self, settings: Settings, method: Method, request: Any) -> Any:
         method, request = method.prepare(request, settings.tenant)
         call, payload = _begin(settings, method, request), request.SerializeToString()
         ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
@@ -63,7 +80,7 @@ class Transport:
             for rpc in running:
                 rpc.cancel()
 
-    def stream(self, settings: Settings, cursor: Cursor) -> Generator[Any, None, None]:
+    def _stream(self, settings: Settings, cursor: Cursor) -> Generator[Any, None, None]:
         while not cursor.is_complete:
             with ExitStack() as stack:
                 node, rpc, watchdog, message = self._open(settings, cursor, stack)
@@ -87,7 +104,7 @@ class Transport:
             cursor.interrupt(failure)
             settings.cluster.record_failure(node, time.monotonic())
 
-    def exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any, None, None]:
+    def _exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any, None, None]:
         """Streams in both directions at one node. The requests can be read only once, so nothing is repeated."""
         attempt = _begin(settings, method, None).start_if_due(time.monotonic())
         assert attempt is not None
@@ -136,7 +153,7 @@ class Transport:
 
     def _channel(self, settings: Settings, node: Node, owner: ExitStack | None = None) -> grpc.Channel:
         """Returns the node's channel, or a new one that `owner` closes."""
-        with self._lock:
+        with _fork.lock:
             if self._is_closed:
                 raise UsageError("the client is closed")
             if owner is None and node in self._shared:
