@@ -47,7 +47,8 @@ type BatchResult struct {
 type ReadOption func(*readOptions)
 
 type readOptions struct {
-	consistency *pb.Consistency
+	consistency   *pb.Consistency
+	relationships []string
 }
 
 // WithConsistency selects another mode than linearizable. A weaker one can allow access that has been revoked.
@@ -55,12 +56,22 @@ func WithConsistency(consistency *pb.Consistency) ReadOption {
 	return func(options *readOptions) { options.consistency = consistency }
 }
 
-func consistencyOf(options []ReadOption) *pb.Consistency {
+// WithContextualRelationships adds up to 100 relationships that hold for this check or lookup only, such as the groups in
+// a user's token. In a batch, they apply to every check. Giving any requires the right `contextualize`.
+func WithContextualRelationships(relationships ...Relationship) ReadOption {
+	return func(options *readOptions) {
+		for _, relationship := range relationships {
+			options.relationships = append(options.relationships, string(relationship))
+		}
+	}
+}
+
+func readOptionsOf(options []ReadOption) readOptions {
 	var read readOptions
 	for _, option := range options {
 		option(&read)
 	}
-	return read.consistency
+	return read
 }
 
 // IsAllowed reports whether a subject has a permission on a resource. It returns false for a conditional decision, and
@@ -76,7 +87,14 @@ func (c *Client) Check(ctx context.Context, check Check, options ...ReadOption) 
 	if err != nil {
 		return Decision{}, err
 	}
-	response, err := pb.NewAuthorizationClient(c).Check(ctx, &pb.CheckRequest{Item: item, Consistency: consistencyOf(options)})
+	var response *pb.CheckResponse
+	// The contextual methods need another right, even without relationships.
+	if read := readOptionsOf(options); len(read.relationships) > 0 {
+		request := &pb.CheckContextualRequest{Item: item, Consistency: read.consistency, Relationships: read.relationships}
+		response, err = pb.NewContextualAuthorizationClient(c).CheckContextual(ctx, request)
+	} else {
+		response, err = pb.NewAuthorizationClient(c).Check(ctx, &pb.CheckRequest{Item: item, Consistency: read.consistency})
+	}
 	if err != nil {
 		return Decision{}, err
 	}
@@ -85,15 +103,15 @@ func (c *Client) Check(ctx context.Context, check Check, options ...ReadOption) 
 
 // CheckBatch evaluates up to 10,000 checks at one revision, and returns their results in the same order.
 func (c *Client) CheckBatch(ctx context.Context, checks []Check, options ...ReadOption) ([]BatchResult, error) {
-	request := &pb.BatchCheckRequest{Consistency: consistencyOf(options)}
+	var items []*pb.CheckItem
 	for _, check := range checks {
 		item, err := check.item()
 		if err != nil {
 			return nil, err
 		}
-		request.Items = append(request.Items, item)
+		items = append(items, item)
 	}
-	response, err := pb.NewAuthorizationClient(c).BatchCheck(ctx, request)
+	response, err := c.batchCheck(ctx, items, readOptionsOf(options))
 	if err != nil {
 		return nil, err
 	}
@@ -109,6 +127,14 @@ func (c *Client) CheckBatch(ctx context.Context, checks []Check, options ...Read
 		}
 	}
 	return results, nil
+}
+
+func (c *Client) batchCheck(ctx context.Context, items []*pb.CheckItem, read readOptions) (*pb.BatchCheckResponse, error) {
+	if len(read.relationships) == 0 {
+		return pb.NewAuthorizationClient(c).BatchCheck(ctx, &pb.BatchCheckRequest{Items: items, Consistency: read.consistency})
+	}
+	request := &pb.BatchCheckContextualRequest{Items: items, Consistency: read.consistency, Relationships: read.relationships}
+	return pb.NewContextualAuthorizationClient(c).BatchCheckContextual(ctx, request)
 }
 
 func (c Check) item() (*pb.CheckItem, error) {

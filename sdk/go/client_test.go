@@ -96,7 +96,7 @@ func TestAGrantAllowsUntilItIsRevoked(t *testing.T) {
 	equal(t, client.CreateRole(ctx, "viewer", []string{"document#view"}), nil)
 	fails(t, client.CreateRole(ctx, "viewer", []string{"document#view"}), portcullis.ErrAlreadyExists, "ROLE_EXISTS")
 
-	options := []portcullis.WriteOption{portcullis.WithIdempotencyKey("once"), portcullis.WithReason("audit")}
+	options := []portcullis.WriteOption{portcullis.IdempotencyKey("once"), portcullis.WithReason("audit")}
 	grant := must(client.Grant(ctx, request, options...))(t)
 	equal(t, must(client.Grant(ctx, request, options...))(t).Id, grant.Id)
 	equal(t, grant.Reason == "audit" && grant.End != nil, true)
@@ -144,16 +144,16 @@ func TestAnIDNeverChangesTheMeaningOfACall(t *testing.T) {
 		must(client.WriteRelationships(ctx, portcullis.Updates{Touch: []portcullis.Relationship{relationship}}))(t)
 		equal(t, must(client.IsAllowed(ctx, user, "view", document))(t), true)
 		equal(t, must(client.IsAllowed(ctx, "user:bob", "view", document))(t), false)
-		equal(t, must(collect(client.ReadRelationships(ctx, portcullis.Filter{Subject: user})))(t), []portcullis.Relationship{relationship})
+		equal(t, must(collect(client.ReadRelationships(ctx, portcullis.BySubject(user))))(t), []portcullis.Relationship{relationship})
 		resource, relation, subject := relationship.Parts()
 		equal(t, []any{resource, relation, subject}, []any{document, "viewer", user})
-		equal(t, must(client.DeleteRelationships(ctx, portcullis.Filter{Resource: document}))(t).Deleted, 1)
+		equal(t, must(client.DeleteRelationships(ctx, portcullis.ByResource(document)))(t).Deleted, 1)
 	}
 	for _, id := range []string{"", "\xff", strings.Repeat(" ", 342)} {
 		document, user := portcullis.Object("document", id), portcullis.Object("user", id)
 		fails(t, errorOf(client.IsAllowed(ctx, user, "view", "document:plan")), portcullis.ErrInvalid, "INVALID_FIELD")
-		fails(t, errorOf(client.DeleteRelationships(ctx, portcullis.Filter{Resource: document})), portcullis.ErrInvalid, "")
-		fails(t, errorOf(client.DeleteRelationships(ctx, portcullis.Filter{Subject: user})), portcullis.ErrInvalid, "INVALID_FIELD")
+		fails(t, errorOf(client.DeleteRelationships(ctx, portcullis.ByResource(document))), portcullis.ErrInvalid, "")
+		fails(t, errorOf(client.DeleteRelationships(ctx, portcullis.BySubject(user))), portcullis.ErrInvalid, "INVALID_FIELD")
 	}
 	equal(t, must(client.IsAllowed(ctx, "user:alice", "view", "document:plan"))(t), true)
 }
@@ -168,8 +168,11 @@ func TestWrongInputIsInvalid(t *testing.T) {
 		errorOf(client.Check(ctx, portcullis.Check{Context: unencodable})),
 		errorOf(collect(client.LookupResources(ctx, portcullis.ResourceLookup{Context: unencodable}))),
 		errorOf(collect(client.LookupSubjects(ctx, portcullis.SubjectLookup{}))),
-		errorOf(collect(client.Watch(ctx, portcullis.Watch{Since: "yesterday"}))),
+		errorOf(collect(client.Watch(ctx, portcullis.Watch{}.After("yesterday")))),
 		errorOf(client.DeleteRelationships(ctx, portcullis.Filter{})),
+		errorOf(client.DeleteRelationships(ctx, portcullis.ByResource("").AndRelation("viewer"))),
+		errorOf(collect(client.Watch(ctx, portcullis.Watch{Relationships: []portcullis.Filter{portcullis.BySubject("")}}))),
+		errorOf(collect(client.ReadRelationships(ctx, portcullis.ByRelation("viewer"), portcullis.WithContextualRelationships("a:b#c@d:e")))),
 		errorOf(client.DeleteRelationships(ctx, portcullis.Filter{Resource: "document:plan", ResourceType: "folder"})),
 		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: new(-time.Hour)})),
 		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: new(time.Duration(0))})),
@@ -190,7 +193,7 @@ func TestIteratorsCoverEveryPageAndCanBeLeft(t *testing.T) {
 	}
 	client, ctx := withSchema(t, relationships...), t.Context()
 	lookup := portcullis.ResourceLookup{Subject: "user:alice", Permission: "view", ResourceType: "document"}
-	resources, stored := client.LookupResources(ctx, lookup), client.ReadRelationships(ctx, portcullis.Filter{Subject: "user:alice"})
+	resources, stored := client.LookupResources(ctx, lookup), client.ReadRelationships(ctx, portcullis.BySubject("user:alice"))
 	for range resources {
 		break
 	}
@@ -218,7 +221,7 @@ func TestAWatchDeliversCommitsUntilItsContextEnds(t *testing.T) {
 	defer cancel()
 	var touched []string
 	isFirst := true
-	for message, err := range client.Watch(ctx, portcullis.Watch{Relationships: []portcullis.Filter{{Relation: "viewer"}}}) {
+	for message, err := range client.Watch(ctx, portcullis.Watch{Relationships: []portcullis.Filter{portcullis.ByRelation("viewer")}}) {
 		if err != nil {
 			fails(t, err, context.Canceled, "")
 			continue
@@ -276,7 +279,7 @@ func TestAnEmptyNameDoesNotSelectTheDefaultTenant(t *testing.T) {
 	unnamed := client.ForTenant("")
 	fails(t, errorOf(unnamed.IsAllowed(ctx, "user:alice", "view", "document:plan")), portcullis.ErrInvalid, "")
 	fails(t, errorOf(unnamed.DeleteObject(ctx, "document:plan")), portcullis.ErrInvalid, "")
-	fails(t, errorOf(collect(unnamed.ReadRelationships(ctx, portcullis.Filter{Relation: "viewer"}))), portcullis.ErrInvalid, "")
+	fails(t, errorOf(collect(unnamed.ReadRelationships(ctx, portcullis.ByRelation("viewer")))), portcullis.ErrInvalid, "")
 	fails(t, errorOf(pb.NewRelationshipsClient(unnamed).LoadRelationships(ctx)), portcullis.ErrInvalid, "")
 	equal(t, errorOf(unnamed.ForTenant(client.Tenant()).IsAllowed(ctx, "user:alice", "view", "document:plan")), nil)
 }
@@ -307,4 +310,10 @@ func TestALateDecisionIsDiscarded(t *testing.T) {
 	equal(t, isAllowed, false)
 	fails(t, err, portcullis.ErrTooOld, "")
 	fails(t, err, portcullis.ErrUnavailable, "")
+}
+
+func TestEmptyFieldsKeepTheirReleasedMeaning(t *testing.T) {
+	client, ctx := withSchema(t, "document:a#viewer@user:alice", "document:b#viewer@user:bob"), t.Context()
+	filter := portcullis.Filter{ResourceType: "document", Subject: ""}
+	equal(t, must(client.DeleteRelationships(ctx, filter, portcullis.WithIdempotencyKey("")))(t).Deleted, 2)
 }

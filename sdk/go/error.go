@@ -32,7 +32,7 @@ var (
 // Special cases of [ErrUnavailable].
 var (
 	// ErrOutcomeUnknown means that a write may have been applied. Read the state, or repeat the write with the same
-	// [WithIdempotencyKey].
+	// [IdempotencyKey].
 	ErrOutcomeUnknown = errors.New("the outcome is unknown")
 	// ErrTooOld means that a decision arrived after [Options.MaxDecisionAge], and was discarded.
 	ErrTooOld = errors.New("the decision is too old")

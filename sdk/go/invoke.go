@@ -66,6 +66,11 @@ func prepare(request any, defaultTenant string) (message proto.Message, tenant s
 	if !ok {
 		return nil, "", invalid("the request is a %T, not a Protobuf message", request)
 	}
+	if write, ok := request.(writeRequest); ok {
+		if err := refuseEmpty("idempotency key", write.GetOptions().GetIdempotencyKey()); err != nil {
+			return nil, "", err
+		}
+	}
 	fields := original.ProtoReflect().New()
 	message = fields.Interface()
 	proto.Merge(message, original)

@@ -1,6 +1,7 @@
 package portcullis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -26,6 +27,8 @@ type ResourceLookup struct {
 	Permission   string
 	ResourceType string
 	// Within limits the results to an object and its descendants by the relation `parent`. It is optional.
+	//
+	// Deprecated: An empty value sets no limit. Use [ResourceLookup.LimitedTo].
 	Within Ref
 	// Context has the parameters of caveats. It is optional.
 	Context map[string]any
@@ -34,6 +37,13 @@ type ResourceLookup struct {
 	// NotStrict makes a type that the schema lacks give no results instead of `TYPE_NOT_FOUND`. A tenant without a schema
 	// needs it.
 	NotStrict bool
+}
+
+// LimitedTo returns the lookup limited to an object and its descendants by the relation `parent`. If the scope is empty,
+// the lookup fails with [ErrInvalid].
+func (l ResourceLookup) LimitedTo(scope Ref) ResourceLookup {
+	l.Within = cmp.Or(scope, givenEmpty)
+	return l
 }
 
 // FoundResource is a result of [Client.LookupResources].
@@ -68,16 +78,18 @@ type FoundSubject struct {
 // An error ends the iteration, and means that the list is incomplete.
 func (c *Client) LookupResources(ctx context.Context, lookup ResourceLookup, options ...ReadOption) iter.Seq2[FoundResource, error] {
 	encoded, err := encodeContext(lookup.Context)
-	if err != nil {
+	if err := cmp.Or(err, refuseEmpty("scope", lookup.Within)); err != nil {
 		return failing[FoundResource](err)
 	}
+	read := readOptionsOf(options)
 	open := func(ctx context.Context, token string, consistency *pb.Consistency) (grpc.ServerStreamingClient[pb.LookupResourcesResponse], error) {
 		return pb.NewLookupsClient(c).ListResources(ctx, &pb.ListResourcesRequest{
 			Subject: string(lookup.Subject), Permission: lookup.Permission, ResourceType: lookup.ResourceType,
 			Within: string(lookup.Within), Context: encoded, Strict: !lookup.NotStrict, PageToken: token, Consistency: consistency,
+			Relationships: read.relationships,
 		})
 	}
-	return resumable(ctx, consistencyOf(options), open, func(message *pb.LookupResourcesResponse) (results []FoundResource, token string) {
+	return resumable(ctx, read.consistency, open, func(message *pb.LookupResourcesResponse) (results []FoundResource, token string) {
 		for _, found := range message.Resources {
 			if lookup.IncludeConditional || len(found.Missing) == 0 {
 				results = append(results, FoundResource{Resource: Ref(found.Resource), Missing: found.Missing})
@@ -93,13 +105,15 @@ func (c *Client) LookupSubjects(ctx context.Context, lookup SubjectLookup, optio
 	if err != nil {
 		return failing[FoundSubject](err)
 	}
+	read := readOptionsOf(options)
 	open := func(ctx context.Context, token string, consistency *pb.Consistency) (grpc.ServerStreamingClient[pb.LookupSubjectsResponse], error) {
 		return pb.NewLookupsClient(c).ListSubjects(ctx, &pb.ListSubjectsRequest{
 			Resource: string(lookup.Resource), Permission: lookup.Permission, SubjectType: lookup.SubjectType,
 			Context: encoded, Strict: !lookup.NotStrict, PageToken: token, Consistency: consistency,
+			Relationships: read.relationships,
 		})
 	}
-	return resumable(ctx, consistencyOf(options), open, func(message *pb.LookupSubjectsResponse) (results []FoundSubject, token string) {
+	return resumable(ctx, read.consistency, open, func(message *pb.LookupSubjectsResponse) (results []FoundSubject, token string) {
 		for _, found := range message.Subjects {
 			if lookup.IncludeConditional || len(found.Missing) == 0 {
 				results = append(results, foundSubject(found))

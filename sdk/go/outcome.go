@@ -34,8 +34,8 @@ func afterUncertainAttempt(last *Error) *Error {
 	return &Error{
 		Code:   codes.Unavailable,
 		Reason: reasonOutcomeUnknown,
-		Message: "the outcome is unknown: an attempt may have been applied, so read the state or retry with the same " +
-			"idempotency key; the last attempt ended with: " + last.Message,
+		Message: "the outcome is unknown: an attempt may have been applied, so read the state or, if the write " +
+			"takes an idempotency key, retry with the same one; the last attempt ended with: " + last.Message,
 		RetryAfter: last.RetryAfter,
 		cause:      last.cause,
 	}

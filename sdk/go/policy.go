@@ -37,7 +37,7 @@ var (
 	unkeyedWrites = set("CreateApiKey", "RotateApiKey", "CreateJoinToken", "CreateWebhook", "CreateSlackWebhook",
 		"RotateWebhookSecret", "RotateSigningKey", "RotateAuthority", "ImportAuthority", "EraseSubject")
 
-	removalPrefixes = []string{"Delete", "Revoke", "Update", "Edit", "Replace"}
+	removalPrefixes = []string{"Apply", "Delete", "Revoke", "Update", "Edit", "Replace"}
 	otherRemovals   = set("WriteSchema", "WriteRoutes", "RelinquishGrant", "RetractReview", "ReviewAccessRequest",
 		"WithdrawAccessRequest", "CancelAccessRequest", "DecideAccessReview", "CompleteAccessReview", "CreateLock",
 		"OffboardSubject", "DeactivateSubject", "SetScim", "SetTransmitter", "SetRiskScore", "SetNotBefore",

@@ -55,31 +55,6 @@ type Updates struct {
 	Delete []Relationship
 }
 
-// Filter selects relationships. Every field that is set must match. The generated stubs have more fields.
-type Filter struct {
-	// Resource excludes ResourceType.
-	Resource     Ref
-	ResourceType string
-	Relation     string
-	Subject      Ref
-}
-
-func (f Filter) message() (*pb.RelationshipFilter, error) {
-	message := &pb.RelationshipFilter{ResourceType: f.ResourceType, Relation: f.Relation, Subject: string(f.Subject)}
-	if f.Resource == "" {
-		return message, nil
-	}
-	if f.ResourceType != "" {
-		return nil, invalid("a filter has a Resource or a ResourceType, not both")
-	}
-	// An empty ID would match every resource of the type.
-	if _, _, err := ParseObject(f.Resource); err != nil {
-		return nil, err
-	}
-	message.ResourceType, message.ResourceId, _ = strings.Cut(string(f.Resource), ":")
-	return message, nil
-}
-
 // WriteRelationships creates, touches and deletes relationships in one transaction.
 func (c *Client) WriteRelationships(ctx context.Context, updates Updates, options ...WriteOption) (*pb.WriteRelationshipsResponse, error) {
 	request := &pb.WriteRelationshipsRequest{Options: writeOptions(options)}
@@ -101,8 +76,12 @@ func (c *Client) ReadRelationships(ctx context.Context, filter Filter, options .
 	if err != nil {
 		return failing[Relationship](err)
 	}
+	read := readOptionsOf(options)
+	if len(read.relationships) > 0 {
+		return failing[Relationship](invalid("contextual relationships apply only to checks and lookups"))
+	}
 	return func(yield func(Relationship, error) bool) {
-		request := &pb.ReadRelationshipsRequest{Filter: message, Consistency: consistencyOf(options)}
+		request := &pb.ReadRelationshipsRequest{Filter: message, Consistency: read.consistency}
 		for {
 			page, err := pb.NewRelationshipsClient(c).ReadRelationships(ctx, request)
 			if err != nil {

@@ -23,6 +23,8 @@ const (
 // Watch selects changes. Its zero value selects all changes from now on.
 type Watch struct {
 	// Since is the token of a watch message, a write or a list. The changes after it are delivered.
+	//
+	// Deprecated: An empty value skips all changes until now. Use [Watch.After].
 	Since string
 	// Kinds are the kinds of records to watch.
 	Kinds []pb.ChangeKind
@@ -34,11 +36,18 @@ type Watch struct {
 	CheckpointEvery time.Duration
 }
 
+// After returns the watch starting after the token of a watch message, a write or a list. If the token is empty, the
+// watch fails with [ErrInvalid].
+func (w Watch) After(token string) Watch {
+	w.Since = cmp.Or(token, givenEmpty)
+	return w
+}
+
 // Watch yields each commit once, in order, and checkpoints between them. The first message is a checkpoint. If a node
 // fails or goes silent, the watch resumes on another.
 //
 // It ends only with an error, such as when the context ends or no node responds within the timeout. To continue after
-// [ErrUnavailable], watch again with Since set to the last message's Position.Token.
+// [ErrUnavailable], watch again with [Watch.After] and the last message's Position.Token.
 func (c *Client) Watch(ctx context.Context, watch Watch) iter.Seq2[*pb.WatchResponse, error] {
 	return func(yield func(*pb.WatchResponse, error) bool) {
 		request, err := watch.request(c.tenant)
@@ -67,6 +76,9 @@ func (c *Client) Watch(ctx context.Context, watch Watch) iter.Seq2[*pb.WatchResp
 }
 
 func (w Watch) request(tenant string) (*pb.WatchRequest, error) {
+	if err := refuseEmpty("token", w.Since); err != nil {
+		return nil, err
+	}
 	request := &pb.WatchRequest{Since: w.Since, Kinds: w.Kinds, ObjectTypes: w.ObjectTypes}
 	if w.CheckpointEvery != 0 {
 		request.CheckpointEvery = durationpb.New(w.CheckpointEvery)

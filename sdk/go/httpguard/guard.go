@@ -26,6 +26,10 @@ type Guard struct {
 // Resource names the object that a request is about. Build it with [portcullis.Object].
 type Resource func(*http.Request) portcullis.Ref
 
+// Relationships returns the contextual relationships of a request, such as the groups in its user's token. Build them
+// with [portcullis.Relate].
+type Relationships func(*http.Request) []portcullis.Relationship
+
 // PathValue takes a resource's ID from a wildcard of the route's pattern, such as `id` in `GET /documents/{id}`.
 func PathValue(resourceType, name string) Resource {
 	return func(request *http.Request) portcullis.Ref {
@@ -37,16 +41,22 @@ func PathValue(resourceType, name string) Resource {
 //
 //   - 401 if there is no user;
 //   - 403 if the decision is a denial or conditional, or the user or the resource cannot exist;
-//   - 503 if there is no decision, whatever the error.
+//   - 503 if no node can decide, or a limit is exceeded;
+//   - 500 after any other error, such as a misspelt permission or a rejected API key.
 //
 // It panics if a required field or the resource is nil.
 func (g Guard) Require(permission string, resource Resource) func(http.Handler) http.Handler {
-	if g.Client == nil || g.User == nil || resource == nil {
-		panic("httpguard: Client, User and the resource are required")
+	return g.RequireWith(permission, resource, func(*http.Request) []portcullis.Relationship { return nil })
+}
+
+// RequireWith is like [Guard.Require], and adds contextual relationships to each check. It also panics if that function is nil.
+func (g Guard) RequireWith(permission string, resource Resource, relationships Relationships) func(http.Handler) http.Handler {
+	if g.Client == nil || g.User == nil || resource == nil || relationships == nil {
+		panic("httpguard: Client, User, the resource and the relationships must not be nil")
 	}
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
-			if status := g.decide(request, permission, resource); status != http.StatusOK {
+			if status := g.decide(request, permission, resource, relationships); status != http.StatusOK {
 				http.Error(response, http.StatusText(status), status)
 				return
 			}
@@ -55,7 +65,7 @@ func (g Guard) Require(permission string, resource Resource) func(http.Handler) 
 	}
 }
 
-func (g Guard) decide(request *http.Request, permission string, resource Resource) int {
+func (g Guard) decide(request *http.Request, permission string, resource Resource, relationships Relationships) int {
 	user := g.User(request)
 	if user == "" {
 		return http.StatusUnauthorized
@@ -71,13 +81,16 @@ func (g Guard) decide(request *http.Request, permission string, resource Resourc
 	if g.Context != nil {
 		check.Context = g.Context(request)
 	}
-	decision, err := g.Client.Check(request.Context(), check)
+	decision, err := g.Client.Check(request.Context(), check, portcullis.WithContextualRelationships(relationships(request)...))
 	switch {
 	case err != nil:
 		if request.Context().Err() == nil {
 			g.log(request, slog.LevelError, check, err)
 		}
-		return http.StatusServiceUnavailable
+		if errors.Is(err, portcullis.ErrUnavailable) || errors.Is(err, portcullis.ErrResourceExhausted) {
+			return http.StatusServiceUnavailable
+		}
+		return http.StatusInternalServerError
 	case decision.Allowed():
 		return http.StatusOK
 	default:

@@ -53,6 +53,9 @@ func TestOnlyAnAllowReachesTheHandler(t *testing.T) {
 	mux.Handle("/inside/{id}", inside.Require("view", document)(handler))
 	mux.Handle("/groups/{id}", groups.Require("view", document)(handler))
 	mux.Handle("/misspelt/{id}", guard.Require("veiw", document)(handler))
+	mux.Handle("/contextual/{id}", guard.RequireWith("view", document, func(*http.Request) []portcullis.Relationship {
+		return []portcullis.Relationship{"group:eng#member@user:bob"}
+	})(handler))
 	mux.Handle("/unnamed/{other}", guard.Require("view", document)(handler))
 	expect := func(user, path string, status int) {
 		t.Helper()
@@ -76,7 +79,9 @@ func TestOnlyAnAllowReachesTheHandler(t *testing.T) {
 	expect("alice", "/documents/%FF", 403)
 	expect("alice", "/documents/"+strings.Repeat("a", 2_000), 403)
 	expect("alice", "/unnamed/plan", 403)
-	expect("alice", "/misspelt/plan", 503)
+	expect("alice", "/misspelt/plan", 500)
+	expect("bob", "/contextual/plan", 200)
+	expect("dan", "/contextual/plan", 403)
 	if !strings.Contains(log.String(), "veiw") {
 		t.Errorf("the error was not logged: %s", &log)
 	}

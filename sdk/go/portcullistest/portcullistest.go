@@ -81,11 +81,12 @@ func Start(tb testing.TB) *Node {
 func (n *Node) NewClient(tb testing.TB) *portcullis.Client {
 	tb.Helper()
 	tenant := "test-" + strings.ToLower(rand.Text())
-	client, err := portcullis.New(portcullis.Options{Endpoints: []string{n.Endpoint}, Tenant: tenant, Timeout: callTimeout, MaxDecisionAge: callTimeout})
+	client, err := portcullis.New(portcullis.Options{Endpoints: []string{n.Endpoint}, Timeout: callTimeout, MaxDecisionAge: callTimeout})
 	if err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { client.Close() })
+	client = client.ForTenant(tenant)
 	if _, err := pb.NewTenantsClient(client).CreateTenant(tb.Context(), &pb.CreateTenantRequest{Id: tenant}); err != nil {
 		tb.Fatalf("cannot create a tenant: %v", err)
 	}

@@ -17,10 +17,10 @@ type driver struct {
 }
 
 func (d *driver) execute(ctx context.Context, r request) (any, error) {
-	client, key := d.client, portcullis.WithIdempotencyKey(r.IdempotencyKey)
+	client, contextual := d.client, portcullis.WithContextualRelationships(r.Relationships...)
 	switch r.Op {
 	case "connect":
-		return nil, d.connect(r.options())
+		return nil, d.connect(r)
 	case "object":
 		// Object cannot fail. Its result is invalid instead, for every call and for ParseObject.
 		ref := portcullis.Object(r.Type, r.ID)
@@ -30,18 +30,15 @@ func (d *driver) execute(ctx context.Context, r request) (any, error) {
 		objectType, id, err := portcullis.ParseObject(r.Object)
 		return object{"type": objectType, "id": id}, err
 	case "check":
-		result, err := client.Check(ctx, r.Check)
+		result, err := client.Check(ctx, r.Check, contextual)
 		return decision(result), err
 	case "is_allowed":
-		return client.IsAllowed(ctx, r.Subject, r.Permission, r.Resource)
+		return client.IsAllowed(ctx, r.Subject, r.Permission, r.Resource, contextual)
 	case "check_batch":
-		results, err := client.CheckBatch(ctx, r.Items)
+		results, err := client.CheckBatch(ctx, r.Items, contextual)
 		return each(results, batchResult), err
 	case "lookup_resources":
-		found, err := collect(client.LookupResources(ctx, portcullis.ResourceLookup{
-			Subject: r.Subject, Permission: r.Permission, ResourceType: r.ResourceType, Within: r.Within, Context: r.Context,
-			NotStrict: r.isNotStrict(), IncludeConditional: true,
-		}))
+		found, err := collect(client.LookupResources(ctx, r.resourceLookup(), contextual))
 		return each(found, func(f portcullis.FoundResource) any {
 			return object{"resource": f.Resource, "missing": list(f.Missing)}
 		}), err
@@ -49,18 +46,18 @@ func (d *driver) execute(ctx context.Context, r request) (any, error) {
 		found, err := collect(client.LookupSubjects(ctx, portcullis.SubjectLookup{
 			Resource: r.Resource, Permission: r.Permission, SubjectType: r.SubjectType, Context: r.Context,
 			NotStrict: r.isNotStrict(), IncludeConditional: true,
-		}))
+		}, contextual))
 		return each(found, func(f portcullis.FoundSubject) any {
 			excluded := each(f.Excluded, func(f portcullis.FoundSubject) any { return f.Subject })
 			return object{"subject": f.Subject, "missing": list(f.Missing), "excluded": excluded}
 		}), err
 	case "grant":
-		grant, err := client.Grant(ctx, portcullis.Grant{Subject: r.Subject, Role: r.Role, Scope: r.Scope, Duration: r.duration()}, key)
+		grant, err := client.Grant(ctx, portcullis.Grant{Subject: r.Subject, Role: r.Role, Scope: r.Scope, Duration: r.duration()}, r.writeOptions()...)
 		return grant.GetId(), err
 	case "revoke":
 		return nil, client.Revoke(ctx, r.ID)
 	case "write":
-		written, err := client.WriteRelationships(ctx, r.Updates, key)
+		written, err := client.WriteRelationships(ctx, r.Updates, r.writeOptions()...)
 		return object{"token": written.GetPosition().GetToken(), "created": written.GetCreated(), "deleted": written.GetDeleted()}, err
 	case "read":
 		relationships, err := collect(client.ReadRelationships(ctx, r.filter()))
@@ -81,6 +78,16 @@ func (d *driver) execute(ctx context.Context, r request) (any, error) {
 	case "read_schema":
 		read, err := pb.NewSchemasClient(client).ReadSchema(ctx, &pb.ReadSchemaRequest{})
 		return read.GetSchema(), err
+	case "create_webhook":
+		_, err := pb.NewWebhooksClient(client).CreateWebhook(ctx, &pb.CreateWebhookRequest{Id: r.ID, Url: r.URL})
+		return nil, err
+	case "rotate_webhook_secret":
+		request := &pb.RotateWebhookSecretRequest{Id: r.ID}
+		if r.IdempotencyKey != nil {
+			request.Options = &pb.WriteOptions{IdempotencyKey: *r.IdempotencyKey}
+		}
+		_, err := pb.NewWebhooksClient(client).RotateWebhookSecret(ctx, request)
+		return nil, err
 	case "watch":
 		return d.watch(ctx, r)
 	case "load":
@@ -90,17 +97,20 @@ func (d *driver) execute(ctx context.Context, r request) (any, error) {
 	}
 }
 
-func (d *driver) connect(options portcullis.Options) (err error) {
+func (d *driver) connect(r request) (err error) {
 	if d.client != nil {
 		d.client.Close()
 	}
-	d.client, err = portcullis.New(options)
+	d.client, err = portcullis.New(r.options())
+	if err == nil && r.Tenant != nil {
+		d.client = d.client.ForTenant(*r.Tenant)
+	}
 	return err
 }
 
 func (d *driver) watch(ctx context.Context, r request) (any, error) {
 	commits := []object{}
-	for message, err := range d.client.Watch(ctx, portcullis.Watch{Since: r.Since}) {
+	for message, err := range d.client.Watch(ctx, portcullis.Watch{}.After(r.Since)) {
 		if err != nil {
 			return nil, err
 		}
