@@ -1,15 +1,19 @@
 #!/usr/bin/env bash
 # Installs the SDK from a git URL and from its built package, and writes CACHE_FOLDER/driver, which uses the former.
+# It tests the latter under Jest, against the node in PORTCULLIS_BIN.
 set -euo pipefail
 . "$(dirname "$0")/environment.sh"
 
 # npm 10, which comes with Node 20, cannot install a folder of a repository.
-npm_version=11.19.1
-if [ ! -e "$cache/npm-$npm_version/installed" ]; then
-    npm install --loglevel error --prefix "$cache/npm-$npm_version" "npm@$npm_version"
-    touch "$cache/npm-$npm_version/installed"
-fi
-PATH=$cache/npm-$npm_version/node_modules/.bin:$PATH
+# Jest is not a development dependency, because every installation from git would download it.
+for tool in npm@11.19.1 jest@29.7.0; do
+    folder=$cache/${tool/@/-}
+    if [ ! -e "$folder/installed" ]; then
+        npm install --loglevel error --prefix "$folder" "$tool"
+        touch "$folder/installed"
+    fi
+    PATH=$folder/node_modules/.bin:$PATH
+done
 
 install() {
     rm -rf "$1"
@@ -42,7 +46,16 @@ import { Grants } from "Portcullis-SDK/v1/grants";
 export { startTestServer } from "Portcullis-SDK/testing";
 export const { grants } = await new Client({ endpoints: [] }).stub(Grants).listGrants({ activeOnly: true });
 END
-node_modules/.bin/tsc --noEmit --strict --module nodenext --typeRoots node_modules/@types --types node "$cache/from-package/types.ts"
+commonjs=$cache/from-package/commonjs
+mkdir "$commonjs"
+echo '{"private": true}' >"$commonjs/package.json"
+sed 's/^export const .* await /void /' "$cache/from-package/types.ts" >"$commonjs/types.ts"
+tsc=(node_modules/.bin/tsc --noEmit --strict --typeRoots node_modules/@types --types node)
+"${tsc[@]}" --module node16 "$cache/from-package/types.ts" "$commonjs/types.ts"
+"${tsc[@]}" --module commonjs --target es2022 --skipLibCheck "$commonjs/types.ts"
+
+cp test/jest.cjs "$commonjs/client.test.js"
+(cd "$commonjs" && jest --no-watchman --cacheDirectory "$cache/jest-cache")
 
 cp "$repository/tests/interop/sdk/drivers/typescript/driver.js" "$cache/from-git"
 printf '#!/usr/bin/env bash\nexec node %q\n' "$cache/from-git/driver.js" >"$cache/driver"

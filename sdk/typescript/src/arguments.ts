@@ -18,6 +18,11 @@ export function text(name: string, value: unknown): string {
   throw usage(`\`${name}\` must be a string that is not empty`);
 }
 
+/** Returns the field for an optional argument. An empty one would silently mean the default. */
+export function optionalText(name: string, value: unknown): string {
+  return value === undefined ? "" : text(name, value);
+}
+
 export function list<T>(name: string, values: readonly T[]): T[] {
   const given: unknown = values;
   if (Array.isArray(given)) return [...values];

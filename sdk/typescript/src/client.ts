@@ -7,12 +7,14 @@ import {
   type MessageShape,
 } from "@bufbuild/protobuf";
 import { type Client as Stub, createClient } from "@connectrpc/connect";
-import { known, list, text } from "./arguments.js";
+import { deprecate } from "node:util";
+import { known, list, optionalText, text } from "./arguments.js";
 import { Cluster } from "./cluster.js";
 import { type Decision, decisionOf, type FailedCheck, resultOf } from "./decisions.js";
 import { PortcullisError, usage } from "./errors.js";
 import { Authorization } from "./gen/portcullis/v1/authorization_pb.js";
 import type { Position } from "./gen/portcullis/v1/common_pb.js";
+import { ContextualAuthorization } from "./gen/portcullis/v1/contextual_pb.js";
 import { type CreateGrantRequest, Grants } from "./gen/portcullis/v1/grants_pb.js";
 import { Lookups } from "./gen/portcullis/v1/lookups_pb.js";
 import { RelationshipUpdate_Operation as Operation, Relationships } from "./gen/portcullis/v1/relationships_pb.js";
@@ -22,6 +24,8 @@ import { type ChangeKind, WatchRequestSchema } from "./gen/portcullis/v1/watch_p
 import { lookUp } from "./lookups.js";
 import { type ClientOptions, parseOptions } from "./options.js";
 import {
+  BATCH_OPTIONS,
+  type BatchOptions,
   type CallOptions,
   CHECK_OPTIONS,
   type CheckOptions,
@@ -35,6 +39,7 @@ import {
   toDuration,
   toFilter,
   toJson,
+  toRelationships,
   toTimestamp,
   toWriteOptions,
   WRITE_OPTIONS,
@@ -42,6 +47,11 @@ import {
 } from "./requests.js";
 import { ClusterTransport } from "./transport.js";
 import { watch, type WatchEvent } from "./watch.js";
+
+const warnOfUndefinedScope = deprecate(
+  () => undefined,
+  "portcullis: `within: undefined` sets no limit, and is deprecated: give a value, or leave it out",
+);
 
 export interface Check {
   subject: string;
@@ -152,20 +162,29 @@ export class Client {
     known(options, CHECK_OPTIONS);
     const item = { subject, permission, resource, context: toJson("context", options.context) };
     const consistency = toConsistency(options.consistency);
-    return decisionOf(await this.#call(Authorization.method.check, { item, consistency }, options));
+    const relationships = toRelationships(options);
+    // The contextual methods need another right, even without relationships.
+    return decisionOf(
+      await (relationships.length > 0
+        ? this.#call(ContextualAuthorization.method.checkContextual, { item, consistency, relationships }, options)
+        : this.#call(Authorization.method.check, { item, consistency }, options)),
+    );
   }
 
   /** Evaluates up to 10,000 checks at one revision, and returns their results in order. One may fail without the others. */
-  async getDecisions(checks: readonly Check[], options: ReadOptions = {}): Promise<(Decision | FailedCheck)[]> {
-    known(options, READ_OPTIONS);
+  async getDecisions(checks: readonly Check[], options: BatchOptions = {}): Promise<(Decision | FailedCheck)[]> {
+    known(options, BATCH_OPTIONS);
     const items = list("checks", checks).map((check) => {
       known(check, ["subject", "permission", "resource", "context"]);
       const { subject, permission, resource, context } = check;
       return { subject, permission, resource, context: toJson("context", context) };
     });
     const consistency = toConsistency(options.consistency);
+    const relationships = toRelationships(options);
     if (items.length === 0) return [];
-    const { results, evaluation } = await this.#call(Authorization.method.batchCheck, { items, consistency }, options);
+    const { results, evaluation } = await (relationships.length > 0
+      ? this.#call(ContextualAuthorization.method.batchCheckContextual, { items, consistency, relationships }, options)
+      : this.#call(Authorization.method.batchCheck, { items, consistency }, options));
     if (results.length !== items.length)
       throw new PortcullisError("internal", "the node did not send one result for each check");
     return results.map((result) => resultOf(result, evaluation?.position?.token ?? ""));
@@ -182,7 +201,8 @@ export class Client {
     options: LookupOptions & { within?: string } = {},
   ): AsyncGenerator<FoundResource, void> {
     known(options, [...LOOKUP_OPTIONS, "within"]);
-    const within = options.within === undefined ? "" : text("within", options.within);
+    if (Object.hasOwn(options, "within") && options.within === undefined) warnOfUndefinedScope();
+    const within = optionalText("within", options.within);
     const request = { subject, permission, resourceType, within, ...lookupFields(options) };
     for await (const { resources } of lookUp(this.#transport, Lookups.method.listResources, request, options.signal)) {
       for (const { resource, missing } of resources) {
@@ -211,7 +231,8 @@ export class Client {
   /** Grants a role on an object and its descendants, and returns the grant's ID. */
   async grant(subject: string, role: string, scope: string, options: GrantOptions = {}): Promise<string> {
     known(options, [...WRITE_OPTIONS, "id", "start", "end", "durationMs", "session", "tags"]);
-    const { id, session } = options;
+    const id = optionalText("id", options.id);
+    const session = optionalText("session", options.session);
     const start = options.start === undefined ? undefined : toTimestamp("start", options.start);
     const tags = list("tags", options.tags ?? []);
     const request = {
@@ -317,7 +338,7 @@ export class Client {
     known(options, ["signal", "since", "kinds", "objectTypes", "relationships", "checkpointEveryMs"]);
     const { since, checkpointEveryMs } = options;
     const request = create(WatchRequestSchema, {
-      since: since === undefined ? "" : text("since", since),
+      since: optionalText("since", since),
       kinds: list("kinds", options.kinds ?? []),
       objectTypes: list("objectTypes", options.objectTypes ?? []),
       relationships: list("relationships", options.relationships ?? []).map(toFilter),
@@ -354,13 +375,20 @@ export class Client {
   }
 }
 
-function lookupFields({ consistency, context, strict = true }: LookupOptions): {
+function lookupFields(options: LookupOptions): {
   consistency: ReturnType<typeof toConsistency>;
   context: string;
+  relationships: string[];
   strict: boolean;
 } {
+  const { consistency, context, strict = true } = options;
   if (typeof strict !== "boolean") throw usage("`strict` must be true or false");
-  return { consistency: toConsistency(consistency), context: toJson("context", context), strict };
+  return {
+    consistency: toConsistency(consistency),
+    context: toJson("context", context),
+    relationships: toRelationships(options),
+    strict,
+  };
 }
 
 function until({ end, durationMs }: GrantOptions): CreateGrantRequest["until"] {

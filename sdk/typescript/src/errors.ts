@@ -1,4 +1,5 @@
 import type { Code } from "@connectrpc/connect";
+import { types } from "node:util";
 
 /** The category of an error, which determines how to handle it. */
 export type ErrorKind =
@@ -54,7 +55,9 @@ export function usage(message: string, cause?: unknown): PortcullisError {
 }
 
 export function messageOf(error: unknown): string {
+  // Under Jest, Node's own errors are not instances of the global `Error`.
+  if (!types.isNativeError(error) && !(error instanceof Error)) return String(error);
   // Node reports the failure of every address of a host as one error without a message.
-  if (error instanceof AggregateError) return error.errors.map(messageOf).join(", ");
-  return error instanceof Error ? error.message.trim() : String(error);
+  if (error.name === "AggregateError") return (error as AggregateError).errors.map(messageOf).join(", ");
+  return error.message.trim();
 }

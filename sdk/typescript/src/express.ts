@@ -1,7 +1,7 @@
 // Middleware for Express 4 and 5. It imports only the types of Express.
 
 import type { Request, RequestHandler, Response } from "express";
-import { known, text } from "./arguments.js";
+import { known, list, text } from "./arguments.js";
 import type { Client } from "./client.js";
 import { PortcullisError, usage } from "./errors.js";
 import { type Id, objectRef, typeName } from "./ids.js";
@@ -20,6 +20,8 @@ export interface GuardOptions {
   resourceId: FromRequest<Id | string[] | undefined>;
   /** Returns the parameters of caveats. */
   context?: FromRequest<Context>;
+  /** Returns contextual relationships, such as the groups in the user's token. Build them with `objectRef`. */
+  relationships?: FromRequest<readonly string[]>;
   /** Receives the cause of a 503. By default, it is written to the console. */
   onUnavailable?: (error: PortcullisError, request: Request) => unknown;
 }
@@ -27,11 +29,20 @@ export interface GuardOptions {
 /**
  * Returns middleware that passes a request on only if its user has the permission. Otherwise it answers 401 without a
  * user, 403 on a denial, and 503 if no node can decide. Other errors, such as a misspelt permission or a rejected API key,
- * go to the application's error handler.
+ * go to the application's error handler, which by default answers 500.
  */
 export function guard(client: Client, options: GuardOptions): RequestHandler {
-  known(options, ["user", "userType", "permission", "resourceType", "resourceId", "context", "onUnavailable"]);
-  const { user, resourceId, context, onUnavailable = log } = options;
+  known(options, [
+    "user",
+    "userType",
+    "permission",
+    "resourceType",
+    "resourceId",
+    "context",
+    "relationships",
+    "onUnavailable",
+  ]);
+  const { user, resourceId, context, relationships = () => [], onUnavailable = log } = options;
   if (typeof user !== "function" || typeof resourceId !== "function")
     throw usage("`user` and `resourceId` must be functions");
   const userType = typeName(options.userType ?? "user");
@@ -43,7 +54,10 @@ export function guard(client: Client, options: GuardOptions): RequestHandler {
     if (subject === undefined) return 401;
     const resource = refOrNothing(resourceType, await resourceId(request, response));
     if (resource === undefined) return 403;
-    const checkOptions = { context: await context?.(request, response) };
+    const checkOptions = {
+      context: await context?.(request, response),
+      relationships: list("relationships", await relationships(request, response)),
+    };
     try {
       return (await client.isAllowed(subject, permission, resource, checkOptions)) ? undefined : 403;
     } catch (error) {

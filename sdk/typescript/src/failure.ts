@@ -88,8 +88,8 @@ export function afterUncertainAttempt(last: PortcullisError): PortcullisError {
     ["OUTCOME_UNKNOWN", "SHARD_UNCONFIRMED"].includes(last.reason);
   if (stands) return last;
   const message =
-    "the outcome is unknown: an attempt may have been applied, so read the state or retry with the same idempotency " +
-    `key; the last attempt ended with: ${messageOf(last)}`;
+    "the outcome is unknown: an attempt may have been applied, so read the state or, if the write takes an " +
+    `idempotency key, retry with the same one; the last attempt ended with: ${messageOf(last)}`;
   return new PortcullisError("unavailable", message, {
     reason: "OUTCOME_UNKNOWN",
     retryAfterMs: last.retryAfterMs,

@@ -15,6 +15,7 @@ export { ChangeKind } from "./gen/portcullis/v1/watch_pb.js";
 export { escapeId, type Id, objectRef, parseObjectRef } from "./ids.js";
 export type { ClientOptions } from "./options.js";
 export type {
+  BatchOptions,
   CallOptions,
   CheckOptions,
   Consistency,

@@ -10,7 +10,7 @@ import {
 
 const DECISION = /^(Check|BatchCheck|LookupPermissions|Explain)(Contextual)?$/;
 const READ = /^(Get|List|Read|Prove|Locate)[A-Z]|^(Status|StateHash|ValidateSchema|WhoAmI)$/;
-const REMOVAL = /^(Delete|Revoke|Replace|Update|Edit)[A-Z]/;
+const REMOVAL = /^(Apply|Delete|Revoke|Replace|Update|Edit)[A-Z]/;
 const OTHER_REMOVALS = new Set([
   "ApproveAccessRequest",
   "BlockCaller",

@@ -2,7 +2,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Duration, DurationSchema, type Timestamp, timestampFromDate } from "@bufbuild/protobuf/wkt";
-import { known, text } from "./arguments.js";
+import { known, list, optionalText, text } from "./arguments.js";
 import { messageOf, usage } from "./errors.js";
 import * as common from "./gen/portcullis/v1/common_pb.js";
 
@@ -28,7 +28,15 @@ export interface ReadOptions extends CallOptions {
 /** The parameters of caveats. They are sent as JSON. */
 export type Context = Readonly<Record<string, unknown>>;
 
-export interface CheckOptions extends ReadOptions {
+export interface BatchOptions extends ReadOptions {
+  /**
+   * Up to 100 contextual relationships, which hold for this call only, such as the groups in a user's token. Giving any
+   * requires the right `contextualize`.
+   */
+  relationships?: readonly string[];
+}
+
+export interface CheckOptions extends BatchOptions {
   context?: Context;
 }
 
@@ -61,7 +69,8 @@ export interface RelationshipFilter {
 }
 
 export const READ_OPTIONS = ["signal", "consistency"] as const;
-export const CHECK_OPTIONS = [...READ_OPTIONS, "context"] as const;
+export const BATCH_OPTIONS = [...READ_OPTIONS, "relationships"] as const;
+export const CHECK_OPTIONS = [...BATCH_OPTIONS, "context"] as const;
 export const LOOKUP_OPTIONS = [...CHECK_OPTIONS, "strict", "includeConditional"] as const;
 export const WRITE_OPTIONS = ["signal", "reason", "idempotencyKey", "preconditions", "metadata"] as const;
 
@@ -86,10 +95,14 @@ function toMode(consistency: Consistency): common.Consistency["mode"] {
   );
 }
 
+export function toRelationships({ relationships = [] }: BatchOptions): string[] {
+  return list("relationships", relationships);
+}
+
 export function toWriteOptions({ reason, idempotencyKey, preconditions, metadata }: WriteOptions): common.WriteOptions {
   return create(common.WriteOptionsSchema, {
     reason,
-    idempotencyKey: idempotencyKey === undefined ? "" : text("idempotencyKey", idempotencyKey),
+    idempotencyKey: optionalText("idempotencyKey", idempotencyKey),
     preconditions: preconditions?.slice(),
     metadata: toJson("metadata", metadata),
   });

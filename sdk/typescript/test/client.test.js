@@ -167,6 +167,8 @@ test("the guard passes on only an allow", async (t) => {
   for (const [name, itsClient, options] of [
     ["plain", client, {}],
     ["office", client, { context: async () => ({ ip: "office" }) }],
+    ["contextual", client, { relationships: async () => ["document:plan#viewer@user:bob"] }],
+    ["forgetful", client, { relationships: () => undefined }],
     ["misspelt", client, { permission: "veiw" }],
     ["throws", client, { user: () => Promise.reject(undefined) }],
     ["down", unreachable, {}],
@@ -188,6 +190,9 @@ test("the guard passes on only an allow", async (t) => {
     [`plain/${"x".repeat(2_000)}`, "alice", 403],
     ["plain/plan", "remote", 403],
     ["office/plan", "remote", 200],
+    ["contextual/plan", "bob", 200],
+    ["contextual/plan", "carol", 403],
+    ["forgetful/plan", "alice", 500],
     ["misspelt/plan", "alice", 500],
     ["throws/plan", "alice", 500],
     ["down/plan", "alice", 503],
@@ -203,4 +208,14 @@ test("the guard passes on only an allow", async (t) => {
   }
   assert.deepEqual(causes, ["unavailable"]);
   assert.throws(() => guard(client, { ...defaults, resourceType: "Document" }), { kind: "usage" });
+});
+
+test("an empty option is refused, and an undefined scope is deprecated", async (t) => {
+  const client = await tenantWith(t, "document:a#viewer@user:a");
+  for (const options of [{ id: "" }, { session: "" }]) {
+    await assert.rejects(client.grant("user:a", "reader", "document:a", options), { kind: "usage" });
+  }
+  const warning = once(process, "warning");
+  assert.equal((await all(client.lookupResources("user:a", "view", "document", { within: undefined }))).length, 1);
+  assert.match((await warning)[0].message, /within: undefined/);
 });
