@@ -32,6 +32,7 @@ class Session:
         self._values = cluster.values | {
             "endpoints": [proxy.address for proxy in self._proxies] or endpoints,
             "dead": f"127.0.0.1:{unused.getsockname()[1]}",
+            "dead_url": f"http://127.0.0.1:{unused.getsockname()[1]}/",
             "tenant": self._tenant,
             "schema": schema,
         }

@@ -11,6 +11,11 @@ from contextlib import aclosing
 import portcullis_client as sdk
 from portcullis_client.v1.schemas_pb2 import ReadSchemaRequest
 from portcullis_client.v1.schemas_pb2_grpc import SchemasStub
+from portcullis_client.v1.webhooks_pb2 import (
+    CreateWebhookRequest,
+    RotateWebhookSecretRequest,
+)
+from portcullis_client.v1.webhooks_pb2_grpc import WebhooksStub
 
 KINDS = {
     sdk.UsageError: "usage",
@@ -88,8 +93,9 @@ class Driver:
     async def is_allowed(self, **fields):
         return await result(self.client.is_allowed(**fields))
 
-    async def check_batch(self, items):
-        return [decision(found) for found in await result(self.client.check_batch(sdk.Check(**item) for item in items))]
+    async def check_batch(self, items, **fields):
+        checks = (sdk.Check(**item) for item in items)
+        return [decision(found) for found in await result(self.client.check_batch(checks, **fields))]
 
     async def lookup_resources(self, **fields):
         return [vars(found) async for found in each(self.client.lookup_resources(include_conditional=True, **fields))]
@@ -130,6 +136,13 @@ class Driver:
 
     async def read_schema(self):
         return (await result(SchemasStub(self.client.channel).ReadSchema(ReadSchemaRequest()))).schema
+
+    async def create_webhook(self, **fields):
+        await result(WebhooksStub(self.client.channel).CreateWebhook(CreateWebhookRequest(**fields)))
+
+    async def rotate_webhook_secret(self, id, **options):
+        request = RotateWebhookSecretRequest(id=id, options=options)
+        await result(WebhooksStub(self.client.channel).RotateWebhookSecret(request))
 
     async def watch(self, since, commits):
         found = []

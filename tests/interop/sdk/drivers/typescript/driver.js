@@ -4,6 +4,7 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, objectRef, parseObjectRef, PortcullisError } from "Portcullis-SDK";
 import { Schemas } from "Portcullis-SDK/v1/schemas";
+import { Webhooks } from "Portcullis-SDK/v1/webhooks";
 
 let client;
 
@@ -24,21 +25,20 @@ const operations = {
   },
   object: ({ type, id }) => objectRef(type, id),
   parse_object: ({ object }) => parseObjectRef(object),
-  async check({ subject, permission, resource, context }) {
-    const { outcome, missing } = await client.getDecision(subject, permission, resource, { context });
+  async check({ subject, permission, resource, ...options }) {
+    const { outcome, missing } = await client.getDecision(subject, permission, resource, options);
     return { decision: outcome, missing };
   },
-  is_allowed: ({ subject, permission, resource }) => client.isAllowed(subject, permission, resource),
-  async check_batch({ items }) {
-    const results = await client.getDecisions(items);
+  is_allowed: ({ subject, permission, resource, ...options }) =>
+    client.isAllowed(subject, permission, resource, options),
+  async check_batch({ items, ...options }) {
+    const results = await client.getDecisions(items, options);
     return results.map(({ outcome, missing = [], reason = "" }) => ({ decision: outcome, missing, reason }));
   },
-  lookup_resources: ({ subject, permission, resource_type, within, context, strict }) =>
-    all(
-      client.lookupResources(subject, permission, resource_type, { within, context, strict, includeConditional: true }),
-    ),
-  lookup_subjects: ({ resource, permission, subject_type, context, strict }) =>
-    all(client.lookupSubjects(resource, permission, subject_type, { context, strict, includeConditional: true })),
+  lookup_resources: ({ subject, permission, resource_type, ...options }) =>
+    all(client.lookupResources(subject, permission, resource_type, { ...options, includeConditional: true })),
+  lookup_subjects: ({ resource, permission, subject_type, ...options }) =>
+    all(client.lookupSubjects(resource, permission, subject_type, { ...options, includeConditional: true })),
   grant: ({ subject, role, scope, duration_ms, idempotency_key }) =>
     client.grant(subject, role, scope, { durationMs: duration_ms, idempotencyKey: idempotency_key }),
   revoke: async ({ id }) => void (await client.revoke(id)),
@@ -50,6 +50,9 @@ const operations = {
   write_schema: async ({ schema }) => void (await client.writeSchema(schema)),
   create_role: async ({ id, permissions }) => void (await client.createRole(id, permissions)),
   read_schema: async () => (await client.stub(Schemas).readSchema({})).schema,
+  create_webhook: async (request) => void (await client.stub(Webhooks).createWebhook(request)),
+  rotate_webhook_secret: async ({ id, ...options }) =>
+    void (await client.stub(Webhooks).rotateWebhookSecret({ id, options: inCamelCase(options) })),
   async watch({ since, commits }) {
     const found = [];
     for await (const { isCheckpoint, token, changes } of client.watch({ since })) {
