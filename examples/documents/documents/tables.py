@@ -59,6 +59,16 @@ class Change(Base):
     # Relationships to touch or delete, or the new parent.
     arguments: Mapped[list[str]] = mapped_column(ARRAY(String), default=list)
 
+    @property
+    def is_removal(self) -> bool:
+        """Whether it only deletes. A move also adds a parent."""
+        return self.operation in ("delete", "delete_object")
+
+    def undoes(self, other: "Change") -> bool:
+        """Whether another change of the same object is an earlier one of which this one leaves nothing."""
+        is_unshare = (self.operation, other.operation) == ("delete", "touch") and self.arguments == other.arguments
+        return other.id < self.id and (is_unshare or self.operation == "delete_object")
+
 
 def create_tables(engine: Engine) -> None:
     with engine.begin() as connection:

@@ -98,7 +98,8 @@ def test_a_removal_succeeds_only_once_it_is_in_effect(api, other, unreachable, f
         "move": lambda api: api.move(document, target),
         "delete": lambda api: api.status("alice", "DELETE", document),
     }[removal]
-    other.client.replace_subjects = unreachable.replace_subjects
+    for write in ["replace_subjects", "write_relationships", "delete_object"]:
+        setattr(other.client, write, getattr(unreachable, write))
     assert remove(other) == remove(other) == 503
     assert other.client.is_allowed("user:bob", "view", ref(document))
     assert remove(api) == 204
@@ -106,7 +107,7 @@ def test_a_removal_succeeds_only_once_it_is_in_effect(api, other, unreachable, f
     assert api.pending() == 0
 
 
-def test_a_request_applies_its_object_s_earlier_changes_first(api, document):
+def test_an_object_s_changes_end_as_their_order_says(api, document):
     record(api, store.share, document, "viewer", "user:bob")
     record(api, store.unshare, document, "viewer", "user:carol")
     assert api.unshare(document, "bob") == api.share(document, "carol") == 204
@@ -147,12 +148,27 @@ def test_a_worker_that_lost_its_lock_cannot_repeat_a_share(api, other, portculli
     assert api.status("bob", "GET", document) == 403
 
 
-def test_a_refused_change_blocks_only_its_own_object(api, folder, document):
+def test_a_refused_share_blocks_only_the_additions_of_its_object(api, folder, document):
     record(api, store.share, document, "viewer", "robot:unknown")
     record(api, store.share, folder, "viewer", "user:bob")
     api.sweep()
     assert (api.pending(), api.status("bob", "GET", document)) == (1, 200)
-    assert api.unshare(document, "carol") == 503
+    assert (api.share(document, "carol"), api.unshare(document, "carol"), api.pending()) == (503, 204, 1)
+
+
+def test_an_unshare_that_is_delayed_in_the_network_is_refused(api, other, portcullis, document):
+    delayed = []
+
+    def time_out(**arguments):
+        delayed.append(arguments)
+        raise OutcomeUnknownError("no response")
+
+    other.client.write_relationships = time_out
+    assert other.unshare(document, "bob") == 503
+    assert api.share(document, "bob") == api.unshare(document, "carol") == 204
+    with pytest.raises(RefusedError):
+        portcullis.write_relationships(**delayed[0])
+    assert api.status("bob", "GET", document) == 200
 
 
 def test_an_exhausted_quota_does_not_stop_a_removal(api, portcullis_node, portcullis_tenant, document):
