@@ -24,6 +24,7 @@ use crate::client::{Client, is_retryable};
 use crate::error::{Error, in_words, is_connect_error};
 use crate::identity::is_mismatch;
 use crate::node::{HEDGE_DELAY_MIN, Node};
+use crate::write::changed_nothing;
 
 /// The initial backoff between attempts. It doubles up to [`PAUSE_MAX`], and half of it is random jitter.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -55,10 +56,13 @@ pub(crate) struct Policy {
     pub(crate) lasting: Option<Duration>,
     pub(crate) is_hedged: bool,
     pub(crate) is_removal: bool,
+    /// Whether an attempt that may have been applied can be followed by another.
+    pub(crate) is_repeatable: bool,
 }
 
 impl Policy {
-    pub(crate) const UNARY: Self = Self { is_retryable, lasting: None, is_hedged: false, is_removal: false };
+    pub(crate) const UNARY: Self =
+        Self { is_retryable, lasting: None, is_hedged: false, is_removal: false, is_repeatable: true };
 }
 
 /// Limits hedges to a share of the decisions, so that they cannot double the load on a cluster that is slow everywhere.
@@ -209,8 +213,8 @@ impl<'a> Call<'a> {
         node.attempted(now);
         self.running.push(Arc::clone(&node));
         let left = self.deadline.saturating_duration_since(now).min(self.client.options.timeout);
-        // With a single node, there is no other node to leave time for.
-        let share = if nodes.len() == 1 { left } else { left / ATTEMPT_SHARE };
+        // Time is left for another node only if there is one, and if it may be asked after a timeout.
+        let share = if nodes.len() == 1 || !self.policy.is_repeatable { left } else { left / ATTEMPT_SHARE };
         Some(Attempt { node, began: now, share })
     }
 
@@ -242,6 +246,9 @@ impl<'a> Call<'a> {
             }
             Err(status) if (self.policy.is_retryable)(&status) || is_mismatch(&status) => {
                 self.client.endpoints.failed(&node);
+                if !self.policy.is_repeatable && !changed_nothing(&status) {
+                    return Some(Err(Error::answered(&status)));
+                }
                 // A wrong address or a wrong TLS setting is reported at the usual timeout.
                 let is_reached = !is_connect_error(&status) && !is_mismatch(&status) && node.trouble().is_none();
                 if self.policy.is_removal && is_reached {

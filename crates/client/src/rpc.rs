@@ -25,6 +25,8 @@ pub(crate) enum Retry {
     Write,
     /// See [`Client::remove`].
     Removal,
+    /// See [`Client::write_once`].
+    Once,
 }
 
 /// A metadata key and its value.
@@ -77,6 +79,7 @@ impl Client {
                 Retry::Decision => self.decide(message, send).await,
                 Retry::Write => self.write(message, send).await,
                 Retry::Removal => self.remove(message, send).await,
+                Retry::Once => self.write_once(message, send).await,
             }
         })
     }

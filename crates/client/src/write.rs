@@ -39,6 +39,18 @@ impl Client {
         self.write_with(message, method, Policy { is_removal: true, ..Policy::UNARY }).await
     }
 
+    /// Like [`Client::write`], for a write whose outcome is not stored under an idempotency key. Another attempt is made only after
+    /// one that changed nothing.
+    pub(crate) async fn write_once<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
+    where
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
+    {
+        self.write_with(message, method, Policy { is_repeatable: false, ..Policy::UNARY }).await
+    }
+
     async fn write_with<M, R, F, Fut>(&self, message: M, method: F, policy: Policy) -> Result<R, Error>
     where
         M: Clone + Send + Sync,
@@ -58,8 +70,9 @@ impl Client {
             result
         };
         let result = self.call_with(&message, &counted, policy).await.map(|(_, response)| response);
-        result
-            .map_err(|error| if uncertain.load(Ordering::Relaxed) > 0 { after_uncertain_attempt(error) } else { error })
+        result.map_err(|error| {
+            if uncertain.load(Ordering::Relaxed) > 0 { after_uncertain_attempt(error, policy) } else { error }
+        })
     }
 }
 
@@ -74,7 +87,7 @@ pub(crate) fn retry_of(message: &WriteRelationshipsRequest) -> Retry {
 }
 
 /// Returns whether the attempt was never sent or was rejected by a node.
-fn changed_nothing(status: &Status) -> bool {
+pub(crate) fn changed_nothing(status: &Status) -> bool {
     let error = Error::answered(status);
     is_connect_error(status)
         || !matches!(error.kind(), Kind::Unavailable | Kind::Internal)
@@ -85,7 +98,7 @@ fn changed_nothing(status: &Status) -> bool {
 }
 
 /// Returns the error for a write of which some attempt may have been applied.
-fn after_uncertain_attempt(last: Error) -> Error {
+fn after_uncertain_attempt(last: Error, policy: Policy) -> Error {
     // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load and permissions are
     // checked before that.
     let stands = match last.kind() {
@@ -96,9 +109,9 @@ fn after_uncertain_attempt(last: Error) -> Error {
     if stands {
         return last;
     }
+    let remedy = if policy.is_repeatable { "or retry with the same idempotency key" } else { "before you repeat it" };
     let message = format!(
-        "the outcome is unknown: an attempt may have been applied, so read the state or retry with the same idempotency key; \
-         the last attempt ended with: {last}"
+        "the outcome is unknown: an attempt may have been applied, so read the state {remedy}; the last attempt ended with: {last}"
     );
     Error::Answered {
         kind: Kind::Unavailable,

@@ -69,12 +69,12 @@ impl Client {
         list_signing_keys: Audit, ListSigningKeysRequest => ListSigningKeysResponse, call
     );
     method!(
-        /// Rotates the key that signs audit log heads. A retry may rotate it twice, which is harmless.
+        /// Rotates the key that signs audit log heads. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `TOO_MANY` at the limit of signing keys. Also the [common errors](Error#common-errors).
-        rotate_signing_key: Audit, RotateSigningKeyRequest => RotateSigningKeyResponse, write
+        rotate_signing_key: Audit, RotateSigningKeyRequest => RotateSigningKeyResponse, once
     );
     method!(
         /// Erases the next batch of personal data of a subject that has no remaining access.
@@ -83,7 +83,7 @@ impl Client {
         ///
         /// `SUBJECT_IN_USE` while the subject is still in use. The message lists the uses. Also the
         /// [common errors](Error#common-errors).
-        erase_subject: Audit, EraseSubjectRequest => EraseSubjectResponse, write
+        erase_subject: Audit, EraseSubjectRequest => EraseSubjectResponse, once
     );
     method!(
         /// Searches some of the leaves for a name that an erasure cannot remove.

@@ -28,6 +28,9 @@ macro_rules! retry {
     (write, $message:expr) => {
         $crate::rpc::Retry::Write
     };
+    (once, $message:expr) => {
+        $crate::rpc::Retry::Once
+    };
     (remove, $message:expr) => {
         $crate::rpc::Retry::Removal
     };

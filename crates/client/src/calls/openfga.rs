@@ -11,7 +11,8 @@ use crate::rpc::Retry;
 
 /// Calls OpenFGA's API with a client's endpoints, credential and failover.
 ///
-/// That API has no idempotency keys, so a write whose response was lost may be refused as a repetition.
+/// That API has no idempotency keys, so a write whose response was lost may be refused as a repetition. The creation of a store
+/// or a model is repeated only under a [chosen ID](OpenFga::with_id).
 pub struct OpenFga<'a> {
     client: &'a Client,
     id: Option<Ulid>,
@@ -25,7 +26,7 @@ impl Client {
 }
 
 macro_rules! methods {
-    ($($name:ident: $request:ident => $response:ident;)+) => {$(
+    ($($name:ident: $request:ident => $response:ident, $retry:ident;)+) => {$(
         /// Calls OpenFGA's method of this name.
         ///
         /// # Errors
@@ -33,7 +34,8 @@ macro_rules! methods {
         /// OpenFGA's, and the [common errors](Error#common-errors).
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'a, Result<v1::$response, Error>> {
             let header = self.id.as_ref().and_then(|id| Some((ID_HEADER, id.as_str().parse().ok()?)));
-            self.client.clone().unary_with(header, OpenFGAService::$name(), message, Retry::Plain)
+            let retry = if header.is_some() { Retry::Plain } else { Retry::$retry };
+            self.client.clone().unary_with(header, OpenFGAService::$name(), message, retry)
         }
     )+};
 }
@@ -46,13 +48,13 @@ impl<'a> OpenFga<'a> {
     }
 
     methods! {
-        create_store: CreateStoreRequest => CreateStoreResponse;
-        get_store: GetStoreRequest => GetStoreResponse;
-        write_authorization_model: WriteAuthorizationModelRequest => WriteAuthorizationModelResponse;
-        read_authorization_models: ReadAuthorizationModelsRequest => ReadAuthorizationModelsResponse;
-        write_assertions: WriteAssertionsRequest => WriteAssertionsResponse;
-        write: WriteRequest => WriteResponse;
-        read: ReadRequest => ReadResponse;
-        check: CheckRequest => CheckResponse;
+        create_store: CreateStoreRequest => CreateStoreResponse, Once;
+        get_store: GetStoreRequest => GetStoreResponse, Plain;
+        write_authorization_model: WriteAuthorizationModelRequest => WriteAuthorizationModelResponse, Once;
+        read_authorization_models: ReadAuthorizationModelsRequest => ReadAuthorizationModelsResponse, Plain;
+        write_assertions: WriteAssertionsRequest => WriteAssertionsResponse, Plain;
+        write: WriteRequest => WriteResponse, Plain;
+        read: ReadRequest => ReadResponse, Plain;
+        check: CheckRequest => CheckResponse, Plain;
     }
 }

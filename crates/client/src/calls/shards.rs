@@ -38,7 +38,7 @@ impl Client {
         /// # Errors
         ///
         /// `SHARD_NOT_FOUND`, or `SHARD_NOT_EMPTY` if it has tenants. Also the [common errors](Error#common-errors).
-        delete_shard: Shards, DeleteShardRequest => DeleteShardResponse, call
+        delete_shard: Shards, DeleteShardRequest => DeleteShardResponse, once
     );
     method!(
         /// Adds a node to a shard, or makes a learner a voter. A repetition finishes an interrupted addition.
@@ -99,7 +99,7 @@ impl Client {
         ///
         /// `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and `MOVE_UNFINISHED`
         /// during another move of the tenant. Also the [common errors](Error#common-errors).
-        move_tenant: Shards, MoveTenantRequest => MoveTenantResponse, call
+        move_tenant: Shards, MoveTenantRequest => MoveTenantResponse, once
     );
     method!(
         /// Asks that a tenant's move be cancelled. [`Client::get_tenant_move`] shows whether it was.

@@ -175,3 +175,30 @@ async fn only_a_removal_with_the_default_timeout_outlasts_a_leader_that_gives_wa
     let chosen = Client::new(Options { timeout: Duration::from_secs(6), ..one_node() }).unwrap();
     assert!(!outlasts(&chosen, true, outage).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_without_a_key_is_repeated_only_if_it_changed_nothing() {
+    let with = |reason: &str| {
+        let details = tonic_types::ErrorDetails::with_error_info(reason, "portcullis", []);
+        <Status as tonic_types::StatusExt>::with_error_details(Code::Unavailable, "failed", details)
+    };
+    for (first, expected) in [
+        (Some(with("NO_LEADER")), Ok(2)),
+        (Some(with("OUTCOME_UNKNOWN")), Err("OUTCOME_UNKNOWN")),
+        (Some(with("SHARD_UNCONFIRMED")), Err("SHARD_UNCONFIRMED")),
+        (Some(Status::unavailable("the connection broke")), Err("OUTCOME_UNKNOWN")),
+        (None, Err("OUTCOME_UNKNOWN")),
+    ] {
+        let (client, attempts, first) = (three_nodes(), &AtomicU32::new(0), &first);
+        let send = |_: Channel, _: Request<u8>| async move {
+            match (attempts.fetch_add(1, Ordering::Relaxed) + 1, first) {
+                (1, Some(status)) => Err(status.clone()),
+                (1, None) => pending().await,
+                (attempt, _) => Ok(Response::new(attempt)),
+            }
+        };
+        let result = client.write_once(7, send).await;
+        assert_eq!(result.as_ref().copied().map_err(Error::reason), expected);
+        assert_eq!(first_choice(&client).await, '2', "the failed node is avoided");
+    }
+}
