@@ -22,6 +22,7 @@ use crate::failover::{HedgeBudget, Policy};
 use crate::forwarded::TenantKey;
 use crate::identity::Identities;
 use crate::node::Node;
+use crate::non_empty::{EmptyValue, non_empty};
 use crate::tls::Trust;
 
 /// The default of [`Options::timeout`].
@@ -181,6 +182,15 @@ impl Client {
     }
 
     /// Returns a client for another tenant that shares this client's connections.
+    ///
+    /// # Errors
+    ///
+    /// [`EmptyValue`] if the name is empty.
+    pub fn try_for_tenant(&self, tenant: &str) -> Result<Self, EmptyValue> {
+        Ok(self.for_tenant(&non_empty("tenant", tenant)?))
+    }
+
+    /// Like [`Client::try_for_tenant`], but an empty name selects the default tenant. Do not pass it a variable that may be unset.
     #[must_use]
     pub fn for_tenant(&self, tenant: &str) -> Self {
         let options = Options { tenant: tenant.to_owned(), ..(*self.options).clone() };

@@ -2,8 +2,8 @@
 //!
 //! A [`Client`] knows several nodes and calls the one with the lowest latency. When a node is unavailable, the client
 //! retries on another node until the call's deadline, and a slow check is also sent to a second node. Most writes
-//! carry an idempotency key so that a retry is not applied twice; those that return a new secret or rotate a key do
-//! not, and document how they behave on retry. A decision that arrives more than `max_decision_age` after its request
+//! carry an idempotency key so that a retry is not applied twice. Those that return a new secret or rotate a key do
+//! not, and fail with `OUTCOME_UNKNOWN` if their response is lost. A decision that arrives more than `max_decision_age` after its request
 //! was sent is discarded.
 //!
 //! ```no_run
@@ -40,6 +40,7 @@ mod forwarded;
 mod identity;
 mod import;
 mod node;
+mod non_empty;
 mod plain;
 mod rpc;
 mod shortcuts;
@@ -55,6 +56,7 @@ pub use check_watch::CheckWatch;
 pub use client::{Client, Options, ServerNameError};
 pub use credential::{Certificate, Credential};
 pub use error::{Error, Kind, OptionsError};
+pub use non_empty::{EmptyValue, Filter, non_empty};
 pub use portcullis_model::{ObjectKey, escape_id};
 pub use portcullis_wire::v1;
 pub use tls::{TlsError, Trust};

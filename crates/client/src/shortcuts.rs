@@ -27,13 +27,33 @@ impl Client {
     /// # }
     /// ```
     pub async fn is_allowed(&self, subject: &str, permission: &str, resource: &str) -> Result<bool, Error> {
+        self.is_allowed_with(subject, permission, resource, Vec::new()).await
+    }
+
+    /// Like [`Client::is_allowed`], with relationships that hold for this check only, such as the groups in a token.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Client::check_contextual`].
+    pub async fn is_allowed_with(
+        &self,
+        subject: &str,
+        permission: &str,
+        resource: &str,
+        relationships: Vec<String>,
+    ) -> Result<bool, Error> {
         let item = v1::CheckItem {
             subject: subject.to_owned(),
             permission: permission.to_owned(),
             resource: resource.to_owned(),
             context: String::new(),
         };
-        let checked = self.check(v1::CheckRequest { item: Some(item), ..Default::default() }).await?;
+        let request = v1::CheckRequest { item: Some(item), ..Default::default() };
+        let checked = if relationships.is_empty() {
+            self.check(request).await?
+        } else {
+            self.check_contextual(request.with_relationships(relationships)).await?
+        };
         Ok(checked.decision() == v1::Decision::Allow)
     }
 

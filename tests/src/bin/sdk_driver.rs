@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures::TryStreamExt;
-use portcullis_client::{Certificate, Client, Credential, Error, Kind, ObjectKey, Options, Trust, v1};
+use portcullis_client::{
+    Certificate, Client, Credential, EmptyValue, Error, Filter, Kind, ObjectKey, Options, Trust, non_empty, v1,
+};
 use serde_json::{Value, json};
 use v1::change::Change;
 use v1::relationship_update::Operation;
@@ -43,7 +45,7 @@ async fn perform(client: &mut Option<Client>, request: &Request) -> anyhow::Resu
 fn connect(request: &Request) -> anyhow::Result<Client> {
     let file = |name: &str| request.0[name].as_str().map(std::fs::read_to_string).transpose();
     let mut options = Options::new(request.list("endpoints"));
-    options.tenant = request.text("tenant");
+    options.tenant = request.optional("tenant")?;
     options.timeout = request.duration("timeout_ms").unwrap_or(options.timeout);
     options.max_decision_age = request.duration("max_decision_age_ms").unwrap_or(options.max_decision_age);
     options.trust = file("ca_file")?.map(Trust::Authorities);
@@ -56,20 +58,28 @@ fn connect(request: &Request) -> anyhow::Result<Client> {
 async fn call(client: &Client, op: &str, request: &Request) -> anyhow::Result<Value> {
     Ok(match op {
         "check" => {
-            let checked = client.check(v1::CheckRequest { item: Some(request.item()), ..Default::default() }).await?;
+            let message = v1::CheckRequest { item: Some(request.item()), ..Default::default() };
+            let checked = match request.list("relationships") {
+                none if none.is_empty() => client.check(message).await?,
+                some => client.check_contextual(message.with_relationships(some)).await?,
+            };
             json!({ "decision": decision(checked.decision()), "missing": checked.missing })
         }
         "is_allowed" => is_allowed(client, request).await?.into(),
         "check_batch" => {
             let items = request.0["items"].as_array().into_iter().flatten().map(|item| Request(item.clone()).item());
-            let checked = client.batch_check(v1::BatchCheckRequest { items: items.collect(), ..Default::default() });
+            let message = v1::BatchCheckRequest { items: items.collect(), ..Default::default() };
+            let checked = match request.list("relationships") {
+                none if none.is_empty() => client.batch_check(message),
+                some => client.batch_check_contextual(message.with_relationships(some)),
+            };
             let result = |one: &v1::BatchCheckResult| json!({ "decision": decision(one.decision()), "missing": one.missing, "reason": one.error_reason });
             checked.await?.results.iter().map(result).collect()
         }
         "lookup_resources" => lookup_resources(client, request).await?,
         "lookup_subjects" => lookup_subjects(client, request).await?,
         "read" => {
-            let mut message = v1::ReadRelationshipsRequest { filter: Some(request.filter()), ..Default::default() };
+            let mut message = v1::ReadRelationshipsRequest { filter: Some(request.filter()?), ..Default::default() };
             let mut all = Vec::new();
             loop {
                 let page = client.read_relationships(message.clone()).await?;
@@ -89,7 +99,8 @@ async fn call(client: &Client, op: &str, request: &Request) -> anyhow::Result<Va
 
 async fn write(client: &Client, op: &str, request: &Request) -> anyhow::Result<Value> {
     let tenant = String::new();
-    let options = Some(v1::WriteOptions { idempotency_key: request.text("idempotency_key"), ..Default::default() });
+    let options =
+        Some(v1::WriteOptions { idempotency_key: request.optional("idempotency_key")?, ..Default::default() });
     Ok(match op {
         "grant" => {
             let [subject, role, scope] = ["subject", "role", "scope"].map(|name| request.text(name));
@@ -114,7 +125,7 @@ async fn write(client: &Client, op: &str, request: &Request) -> anyhow::Result<V
         }
         "delete" => {
             let message =
-                v1::DeleteRelationshipsRequest { filter: Some(request.filter()), options, ..Default::default() };
+                v1::DeleteRelationshipsRequest { filter: Some(request.filter()?), options, ..Default::default() };
             json!({ "deleted": client.delete_relationships(message).await?.deleted })
         }
         "replace_subjects" => {
@@ -140,19 +151,40 @@ async fn write(client: &Client, op: &str, request: &Request) -> anyhow::Result<V
             client.create_role(v1::CreateRoleRequest { id, permissions, options, ..Default::default() }).await?;
             Value::Null
         }
+        "create_webhook" => {
+            let (id, url) = (request.text("id"), request.text("url"));
+            client.create_webhook(v1::CreateWebhookRequest { id, url, options, ..Default::default() }).await?;
+            Value::Null
+        }
+        "rotate_webhook_secret" => {
+            let message = v1::RotateWebhookSecretRequest { id: request.text("id"), options, ..Default::default() };
+            client.rotate_webhook_secret(message).await?;
+            Value::Null
+        }
         _ => bail!("`{op}` is not an operation"),
     })
 }
 
 async fn is_allowed(client: &Client, request: &Request) -> Result<bool, Error> {
-    client.is_allowed(&request.text("subject"), &request.text("permission"), &request.text("resource")).await
+    let v1::CheckItem { subject, permission, resource, .. } = request.item();
+    client.is_allowed_with(&subject, &permission, &resource, request.list("relationships")).await
 }
 
-async fn lookup_resources(client: &Client, request: &Request) -> Result<Value, Error> {
+async fn lookup_resources(client: &Client, request: &Request) -> anyhow::Result<Value> {
     let v1::CheckItem { subject, permission, context, .. } = request.item();
-    let (resource_type, within, strict) = (request.text("resource_type"), request.text("within"), request.is_strict());
-    let message =
-        v1::ListResourcesRequest { subject, permission, resource_type, context, within, strict, ..Default::default() };
+    let (resource_type, within, strict) =
+        (request.text("resource_type"), request.optional("within")?, request.is_strict());
+    let relationships = request.list("relationships");
+    let message = v1::ListResourcesRequest {
+        subject,
+        permission,
+        resource_type,
+        context,
+        within,
+        strict,
+        relationships,
+        ..Default::default()
+    };
     let found = client.list_resources(message).await?.map_ok(|part| part.resources).try_concat().await?;
     Ok(found.iter().map(|one| json!({ "resource": one.resource, "missing": one.missing })).collect())
 }
@@ -160,7 +192,16 @@ async fn lookup_resources(client: &Client, request: &Request) -> Result<Value, E
 async fn lookup_subjects(client: &Client, request: &Request) -> Result<Value, Error> {
     let v1::CheckItem { resource, permission, context, .. } = request.item();
     let (subject_type, strict) = (request.text("subject_type"), request.is_strict());
-    let message = v1::ListSubjectsRequest { resource, permission, subject_type, context, strict, ..Default::default() };
+    let relationships = request.list("relationships");
+    let message = v1::ListSubjectsRequest {
+        resource,
+        permission,
+        subject_type,
+        context,
+        strict,
+        relationships,
+        ..Default::default()
+    };
     let found = client.list_subjects(message).await?.map_ok(|part| part.subjects).try_concat().await?;
     let describe = |one: &v1::FoundSubject| {
         let excluded: Vec<&str> = one.excluded.iter().map(|excluded| excluded.subject.as_str()).collect();
@@ -169,14 +210,14 @@ async fn lookup_subjects(client: &Client, request: &Request) -> Result<Value, Er
     Ok(found.iter().map(describe).collect())
 }
 
-async fn watch(client: &Client, request: &Request) -> Result<Value, Error> {
+async fn watch(client: &Client, request: &Request) -> anyhow::Result<Value> {
     let describe = |change: v1::Change| match change.change {
         Some(Change::RelationshipTouched(relationship)) => format!("touch {relationship}"),
         Some(Change::RelationshipDeleted(relationship)) => format!("delete {relationship}"),
         Some(Change::Grant(grant)) => format!("grant {}", grant.id),
         _ => "other".to_owned(),
     };
-    let mut watch = client.watch(v1::WatchRequest { since: request.text("since"), ..Default::default() });
+    let mut watch = client.watch(v1::WatchRequest { since: request.optional("since")?, ..Default::default() });
     let mut commits = Vec::new();
     while (commits.len() as u64) < request.number("commits") {
         let commit = watch.message().await?;
@@ -236,6 +277,10 @@ impl Request {
         self.0[name].as_str().unwrap_or_default().to_owned()
     }
 
+    fn optional(&self, name: &'static str) -> Result<String, EmptyValue> {
+        self.0[name].as_str().map_or(Ok(String::new()), |value| non_empty(name, value))
+    }
+
     fn list(&self, name: &str) -> Vec<String> {
         self.0[name].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
     }
@@ -263,10 +308,18 @@ impl Request {
         }
     }
 
-    fn filter(&self) -> v1::RelationshipFilter {
-        let given = Self(self.0["filter"].clone());
-        let [resource_type, resource_id, relation, subject] =
-            ["resource_type", "resource_id", "relation", "subject"].map(|name| given.text(name));
-        v1::RelationshipFilter { resource_type, resource_id, relation, subject, ..Default::default() }
+    fn filter(&self) -> anyhow::Result<v1::RelationshipFilter> {
+        let mut filter = Filter::default();
+        for (name, value) in self.0["filter"].as_object().into_iter().flatten() {
+            let value = value.as_str().unwrap_or_default();
+            filter = match name.as_str() {
+                "resource_type" => filter.resource_type(value)?,
+                "resource_id" => filter.resource_id(value)?,
+                "relation" => filter.relation(value)?,
+                "subject" => filter.subject(value)?,
+                _ => bail!("`{name}` is not part of a filter"),
+            };
+        }
+        Ok(filter.into())
     }
 }
