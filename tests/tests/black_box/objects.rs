@@ -150,3 +150,34 @@ async fn reconcile_makes_a_filter_equal_to_a_file() -> anyhow::Result<()> {
     assert_eq!(folder.run("relationship export").await?.done(), "group:eng#member@user:ann\n");
     cluster.finish()
 }
+
+/// The quota has room for neither the old and the new members together, nor for both sets of suspended users.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_reconcile_never_admits_a_banned_member_and_fits_the_quota() -> anyhow::Result<()> {
+    let cluster = portcullis_tests::Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    let schema = SCHEMA.replace("banned: user", "banned: group#member").replace("| user:*", "| group#member");
+    folder.pipe("schema write -", schema.as_bytes()).await?.done();
+    let members = |name: &str| {
+        let both = |n| format!("group:staff#member@user:{name}{n}\ngroup:suspended#member@user:{name}{n}\n");
+        (0..1_100).map(both).collect::<Vec<_>>().concat() + &format!("group:staff#member@user:{name}\n")
+    };
+    let links = "document:a#viewer@group:staff#member\ndocument:a#banned@group:suspended#member\n";
+    folder.pipe("relationship import -", (members("leaver") + links).as_bytes()).await?.done();
+    folder.run("tenant quota default --relationships 2203").await?.done();
+    let revision = async || -> anyhow::Result<u64> {
+        let page = cluster.client(1).list_roles(portcullis_client::v1::ListRolesRequest::default()).await?;
+        Ok(page.position.unwrap_or_default().revision)
+    };
+    let first = revision().await?;
+    let line = "relationship reconcile - --filter group#member --max-deletions 2201";
+    folder.pipe(line, members("joiner").as_bytes()).await?.done();
+    let mut seen = Vec::new();
+    for at in first..=revision().await? {
+        seen.push(folder.run(&format!("lookup subjects view document:a user --at {at}")).await?.done());
+    }
+    seen.retain(|viewers| !viewers.is_empty());
+    seen.dedup();
+    assert_eq!(seen, ["user:leaver\n", "user:joiner\n"]);
+    cluster.finish()
+}

@@ -158,10 +158,7 @@ async fn load(
 }
 
 /// Divides relationships into writes of at most `bytes_max` bytes, unless a single one is longer.
-pub(super) fn batches(
-    relationships: impl Iterator<Item = String>,
-    bytes_max: usize,
-) -> impl Iterator<Item = Vec<String>> {
+fn batches(relationships: impl Iterator<Item = String>, bytes_max: usize) -> impl Iterator<Item = Vec<String>> {
     let mut relationships = relationships.peekable();
     std::iter::from_fn(move || {
         let mut batch = vec![relationships.next()?];

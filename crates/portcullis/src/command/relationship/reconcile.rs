@@ -1,5 +1,8 @@
 //! `portcullis relationship reconcile`: makes the relationships that match a filter equal to a file.
 
+mod influence;
+mod order;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,11 +20,13 @@ use v1::relationship_update::Operation;
 
 use crate::args::{self, Annotations};
 use crate::command::import::{self, TableOptions};
+use crate::command::pages::all_pages;
+use influence::Links;
+use order::Size;
 
 /// By default, a run may delete this many relationships, or one in this many if that is more.
 const DELETIONS_DEFAULT: usize = 10;
-/// Maximum bytes of the relationships in one write.
-const BATCH_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX / 2;
+const COMMIT_MAX: Size = Size { changes: limit::UPDATES_MAX, bytes: limit::MESSAGE_BYTES_MAX / 2 };
 
 /// `portcullis relationship reconcile`.
 #[derive(Debug, clap::Args)]
@@ -44,11 +49,17 @@ pub(crate) struct Reconcile {
     annotations: Annotations,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
+struct Change {
+    action: Action,
+    tuple: Tuple,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Action {
     Create,
-    /// Replaces the caveat or the expiration.
-    Update,
+    /// Replaces this caveat and expiration.
+    Update(Qualifier),
     Delete,
 }
 
@@ -60,12 +71,13 @@ pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> 
     let wanted = read(client, &command).await?;
     let now = values::now();
     let is_empty = wanted.values().all(|qualifier| has_expired(qualifier, now));
-    let (mut changes, stored) = compare(client, &command.filter, wanted, now).await?;
-    let [created, updated, deleted] = [Action::Create, Action::Update, Action::Delete]
-        .map(|action| changes.iter().filter(|(other, _)| *other == action).count());
+    let (changes, stored) = compare(client, &command.filter, wanted, now).await?;
+    let [created, deleted] =
+        [Action::Create, Action::Delete].map(|action| changes.iter().filter(|change| change.action == action).count());
+    let updated = changes.len() - created - deleted;
     if command.dry_run {
-        for (action, tuple) in &changes {
-            print_change(output, *action, tuple);
+        for change in &changes {
+            print_change(output, change);
         }
     }
     let default_max = if is_empty { 0 } else { DELETIONS_DEFAULT.max(stored / DELETIONS_DEFAULT) };
@@ -75,9 +87,9 @@ pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> 
         "nothing was written, because {deleted} of {stored} relationships would be deleted and the limit is {max}: check that \
          the file is complete, and pass `--max-deletions {deleted}`"
     );
+    let commits = plan(client, schema, &changes).await.context("nothing was written")?;
     if !command.dry_run && !changes.is_empty() {
-        changes.sort_by_key(|(action, tuple)| phase(schema.as_ref(), *action, &tuple.relationship));
-        write(client, &changes, command.annotations.into()).await?;
+        write(client, &commits, command.annotations.into()).await?;
     }
     let unchanged = stored - updated - deleted;
     let text = if command.dry_run {
@@ -122,7 +134,7 @@ async fn compare(
     filter: &TupleFilter,
     mut wanted: BTreeMap<Relationship, Qualifier>,
     now: Timestamp,
-) -> anyhow::Result<(Vec<(Action, Tuple)>, usize)> {
+) -> anyhow::Result<(Vec<Change>, usize)> {
     let request = v1::ExportRelationshipsRequest { filter: Some(wire_tuple_filter(filter)), ..Default::default() };
     let mut messages = client.export_relationships(request).await?;
     let mut changes = Vec::new();
@@ -134,17 +146,21 @@ async fn compare(
             match wanted.remove(&stored.relationship) {
                 Some(qualifier) if qualifier == stored.qualifier => {}
                 Some(qualifier) if !has_expired(&qualifier, now) => {
-                    changes.push((Action::Update, Tuple { qualifier, ..stored }));
+                    let tuple = Tuple { relationship: stored.relationship, qualifier };
+                    changes.push(Change { action: Action::Update(stored.qualifier), tuple });
                 }
-                Some(_) | None => changes.push((Action::Delete, stored)),
+                Some(_) | None => changes.push(Change { action: Action::Delete, tuple: stored }),
             }
         }
     }
     wanted.retain(|_, qualifier| !has_expired(qualifier, now));
     changes.extend(
-        wanted.into_iter().map(|(relationship, qualifier)| (Action::Create, Tuple { relationship, qualifier })),
+        wanted.into_iter().map(|(relationship, qualifier)| Change {
+            action: Action::Create,
+            tuple: Tuple { relationship, qualifier },
+        }),
     );
-    changes.sort_by(|(_, one), (_, other)| one.relationship.cmp(&other.relationship));
+    changes.sort_by(|one, other| one.tuple.relationship.cmp(&other.tuple.relationship));
     Ok((changes, count))
 }
 
@@ -153,40 +169,55 @@ fn has_expired(qualifier: &Qualifier, now: Timestamp) -> bool {
     qualifier.expires.is_some_and(|expires| expires <= now)
 }
 
-/// Orders the changes that take access away before those that give it, for a run that needs several commits.
-fn phase(schema: Option<&Schema>, action: Action, Relationship { resource, relation, .. }: &Relationship) -> u8 {
-    let excludes = schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()));
-    match (action, excludes) {
-        (Action::Delete, false) => 0,
-        (Action::Create, true) => 1,
-        (Action::Update, _) => 2,
-        (Action::Create, false) => 3,
-        (Action::Delete, true) => 4,
+/// Divides the changes into commits, and reads what their order depends on.
+async fn plan(client: &Client, schema: Option<Schema>, changes: &[Change]) -> anyhow::Result<Vec<Vec<Change>>> {
+    if Size::of(changes).fits(COMMIT_MAX) {
+        return Ok(vec![changes.to_vec()]);
     }
+    let mut links = Links::new(schema);
+    for lock in all_pages!(client.list_locks(v1::ListLocksRequest::default()).locks)? {
+        links.add_lock(lock.target.parse()?);
+    }
+    // Reading the whole tenant is needless if every change plainly gives access or takes it back.
+    if changes.iter().any(|change| links.may_take(&change.tuple.relationship) || order::holds_more(change).is_none()) {
+        let request = v1::ListGrantsRequest { active_only: true, ..Default::default() };
+        for grant in all_pages!(client.list_grants(request).grants)? {
+            links.add_grant(grant.subject.parse()?);
+        }
+        let mut messages = client.export_relationships(v1::ExportRelationshipsRequest::default()).await?;
+        while let Some(message) = messages.try_next().await? {
+            for text in message.relationships {
+                links.add(&text.parse::<Tuple>()?.relationship);
+            }
+        }
+    }
+    for change in changes {
+        links.add(&change.tuple.relationship);
+    }
+    Ok(order::commits(changes, &links, COMMIT_MAX)?)
 }
 
-async fn write(client: &Client, changes: &[(Action, Tuple)], options: v1::WriteOptions) -> anyhow::Result<()> {
+async fn write(client: &Client, commits: &[Vec<Change>], options: v1::WriteOptions) -> anyhow::Result<()> {
+    let total: usize = commits.iter().map(Vec::len).sum();
     let mut done = 0;
-    for relationships in import::batches(changes.iter().map(|(_, tuple)| tuple.to_string()), BATCH_BYTES_MAX) {
-        let update = |(relationship, (action, _)): (String, &(Action, Tuple))| {
+    for commit in commits {
+        let update = |Change { action, tuple }: &Change| {
             let operation = if *action == Action::Delete { Operation::Delete } else { Operation::Touch };
-            v1::RelationshipUpdate { operation: operation.into(), relationship }
+            v1::RelationshipUpdate { operation: operation.into(), relationship: tuple.to_string() }
         };
-        let updates: Vec<_> = relationships.into_iter().zip(&changes[done..]).map(update).collect();
-        let count = updates.len();
+        let updates = commit.iter().map(update).collect();
         let request = v1::WriteRelationshipsRequest { tenant: String::new(), updates, options: Some(options.clone()) };
-        let progress =
-            || format!("at least {done} of {} changes were written, and another run does the rest", changes.len());
+        let progress = || format!("at least {done} of {total} changes were written, and another run does the rest");
         client.write_relationships(request).await.with_context(progress)?;
-        done += count;
+        done += commit.len();
     }
     Ok(())
 }
 
-fn print_change(output: Output, action: Action, tuple: &Tuple) {
+fn print_change(output: Output, Change { action, tuple }: &Change) {
     let (sign, word) = match action {
         Action::Create => ('+', "create"),
-        Action::Update => ('~', "update"),
+        Action::Update(_) => ('~', "update"),
         Action::Delete => ('-', "delete"),
     };
     match output {
