@@ -5,6 +5,7 @@ mod callers;
 mod command;
 mod config;
 mod decisions;
+mod empty_flags;
 mod failpoints;
 mod health;
 mod help;
@@ -61,7 +62,11 @@ fn main() -> ExitCode {
     }
     cli.global.has_tenant_flag = matches.value_source("tenant") == Some(clap::parser::ValueSource::CommandLine);
     cli.global.has_timeout_flag = matches.value_source("timeout") == Some(clap::parser::ValueSource::CommandLine);
-    match unused_flags::check(&matches).map(|warnings| output::warnings(&warnings)).and_then(|()| run(cli)) {
+    let checked = unused_flags::check(&matches).and_then(|mut warnings| {
+        warnings.extend(empty_flags::check(&matches)?);
+        Ok(warnings)
+    });
+    match checked.map(|warnings| output::warnings(&warnings)).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {}", output::block(&portcullis_input::abridged(&format!("{error:#}"))));

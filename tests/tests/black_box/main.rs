@@ -41,6 +41,7 @@ mod disaster_recovery;
 mod doc_commands;
 mod doc_guides;
 mod doc_walkthroughs;
+mod dropped_input;
 mod elevated_only;
 mod endpoint;
 mod erasures;

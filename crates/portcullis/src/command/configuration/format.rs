@@ -1,5 +1,7 @@
 //! The YAML format of configuration files. The doc comments are the descriptions in its JSON Schema.
 
+mod json_schema;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -11,7 +13,7 @@ use portcullis_cli::values;
 use portcullis_client::v1;
 use portcullis_model::{
     EntitlementId, Narrowed, Object, PermissionPattern, RoleId, RouteId, RouteSpec, Schedule, SeparationId,
-    SeparationKind, Step, Subject,
+    SeparationKind, Step, Subject, limit,
 };
 use portcullis_wire as wire;
 use schemars::{JsonSchema, SchemaGenerator};
@@ -19,14 +21,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Configuration;
 use crate::command::grants::wire_duration;
+use crate::command::yaml;
+use json_schema::Grammar;
 
 /// Configuration of a Portcullis tenant, for `portcullis apply`.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 #[schemars(title = "Portcullis configuration")]
+#[schemars(extend("not" = { "required": ["schema", "schemaFile"], "properties": { "schema": { "pattern": "\\S" } } }))]
 pub(in crate::command) struct Document {
     /// The text of the schema.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(""))]
     pub(in crate::command) schema: Option<String>,
     /// The path of a file with the schema, relative to this file.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,6 +80,7 @@ pub(in crate::command) struct Entitlement {
     /// The object that the role applies to. A request may name a descendant instead.
     scope: Text<Object>,
     /// The subjects that may request the role, such as `group:oncall#member`.
+    #[schemars(length(min = 1, max = limit::ENTITLEMENT_ENTRIES_MAX))]
     who: Vec<Text<Subject>>,
     /// Whether renewals are reviewed, approvals are revalidated, and a grant ends when its holder stops being eligible.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -94,8 +101,9 @@ pub(in crate::command) struct Entitlement {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_total: Option<Text<Duration>>,
     /// The approval steps in order, such as `2 of group:leads#member or 1 of user:cto`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    approve: Vec<Text<Step>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = limit::REVIEW_STEPS_MAX))]
+    approve: Option<Vec<Text<Step>>>,
     /// A CEL condition under which a request is approved without review.
     #[serde(skip_serializing_if = "Option::is_none")]
     auto_approve_if: Option<String>,
@@ -107,6 +115,7 @@ pub(in crate::command) struct Entitlement {
     require: Option<String>,
     /// The justification that a request must include: `none`, `text` or `ticket:REGEX`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(r"^(none|text|ticket:[\s\S]+)$"))]
     justification: Option<String>,
     /// The time that a request may wait for reviews. Defaults to `1d`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -145,6 +154,7 @@ enum OnNarrow {
 #[serde(deny_unknown_fields)]
 pub(in crate::command) struct Separation {
     /// The roles to separate.
+    #[schemars(length(min = 2, max = limit::SEPARATED_ROLES_MAX))]
     roles: Vec<Text<RoleId>>,
     /// The most of these roles that one subject may hold. Defaults to 1.
     max: Option<NonZeroU32>,
@@ -162,19 +172,29 @@ enum Kind {
 /// A rule that maps the requests at a gateway to a permission.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(extend(
+    "if" = { "properties": { "permission": { "enum": ["@public", "@preflight"] } } },
+    "then" = { "not": { "required": ["resource"] } },
+    "else" = { "required": ["resource"] },
+))]
 pub(in crate::command) struct Route {
     /// A host name, or `*.` and a domain. By default any host.
     #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(pattern(r"^(\*\.)?([A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*|\[[0-9A-Fa-f:.]+\])$"))]
     host: String,
     /// Methods such as `GET`, which includes `HEAD`. By default any method.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    methods: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(inner(pattern("^[A-Za-z-]{1,32}$")))]
+    methods: Option<Vec<String>>,
     /// A path template, such as `/documents/{id}`.
+    #[schemars(pattern("^/"))]
     path: String,
     /// The permission to check, or `@public` or `@preflight`.
+    #[schemars(pattern("^(@public|@preflight|[a-z][a-z0-9_]{0,63})$"))]
     permission: String,
     /// The resource to check, with variables of the path, such as `document:{id}`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(pattern("^[^:]+:."))]
     resource: String,
 }
 
@@ -187,12 +207,34 @@ struct Duration(std::time::Duration);
 
 impl Document {
     pub(super) fn to_yaml(&self) -> anyhow::Result<String> {
-        serde_saphyr::to_string(self).context("cannot write YAML")
+        let text = serde_saphyr::to_string(self).context("cannot write YAML")?;
+        if yaml::refuse_dropped_text(&text).is_ok() {
+            return Ok(text);
+        }
+        // A long line was folded within a `//` comment.
+        let mut options = serde_saphyr::SerializerOptions::default();
+        options.prefer_block_scalars = false;
+        serde_saphyr::to_string_with_options(self, options).context("cannot write YAML")
     }
 
     pub(super) fn json_schema() -> anyhow::Result<String> {
         let generator = schemars::generate::SchemaSettings::draft07().into_generator();
-        Ok(serde_json::to_string_pretty(&generator.into_root_schema_for::<Self>())? + "\n")
+        let mut schema = generator.into_root_schema_for::<Self>();
+        json_schema::match_loader(schema.ensure_object());
+        Ok(serde_json::to_string_pretty(&schema)? + "\n")
+    }
+
+    /// Describes the empty lists that lift a restriction, as a template does whose variable is unset.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let entitlements = self.entitlements.iter().filter(|(_, one)| one.approve.as_ref().is_some_and(Vec::is_empty));
+        let routes = self.routes.iter().filter(|(_, one)| one.methods.as_ref().is_some_and(Vec::is_empty));
+        let entitlements = entitlements.map(|(id, _)| {
+            format!("entitlement `{}`: `approve: []` means no approval: add a step, or remove the key", id.0)
+        });
+        let routes = routes.map(|(id, _)| {
+            format!("route rule `{}`: `methods: []` means any method: add a method, or remove the key", id.0)
+        });
+        entitlements.chain(routes).collect()
     }
 }
 
@@ -237,7 +279,7 @@ impl Entitlement {
             default_duration: duration(self.default)?,
             max_duration: duration(self.max)?,
             max_total: duration(self.max_total)?,
-            steps: self.approve.iter().map(|step| wire::wire_step(&step.0)).collect(),
+            steps: self.approve.iter().flatten().map(|step| wire::wire_step(&step.0)).collect(),
             emergency: self.emergency,
             approve_if: self.auto_approve_if.unwrap_or_default(),
             deny_if: self.deny_if.unwrap_or_default(),
@@ -274,7 +316,7 @@ impl From<&super::Entitlement> for Entitlement {
             default: Some(duration(policy.duration.usual_ms)),
             max: Some(duration(policy.duration.most_ms)),
             max_total: Some(duration(policy.total_ms)),
-            approve: texts(&policy.steps),
+            approve: (!policy.steps.is_empty()).then(|| texts(&policy.steps)),
             auto_approve_if: policy.approve_if.clone(),
             deny_if: policy.deny_if.clone(),
             require: policy.require.clone(),
@@ -317,6 +359,7 @@ impl From<&super::Separation> for Separation {
 impl Route {
     pub(super) fn parse(self, id: &RouteId) -> anyhow::Result<portcullis_model::Route> {
         let Self { host, methods, path, permission, resource } = self;
+        let methods = methods.unwrap_or_default();
         Ok(RouteSpec { id: id.to_string(), host, methods, path, permission, resource }.try_into()?)
     }
 }
@@ -324,7 +367,7 @@ impl Route {
 impl From<&portcullis_model::Route> for Route {
     fn from(route: &portcullis_model::Route) -> Self {
         let RouteSpec { host, methods, path, permission, resource, .. } = route.spec().clone();
-        Self { host, methods, path, permission, resource }
+        Self { host, methods: (!methods.is_empty()).then_some(methods), path, permission, resource }
     }
 }
 
@@ -340,7 +383,7 @@ impl<T: Display> Serialize for Text<T> {
     }
 }
 
-impl<T> JsonSchema for Text<T> {
+impl<T: Grammar> JsonSchema for Text<T> {
     fn inline_schema() -> bool {
         true
     }
@@ -349,8 +392,15 @@ impl<T> JsonSchema for Text<T> {
         String::schema_name()
     }
 
-    fn json_schema(generator: &mut SchemaGenerator) -> schemars::Schema {
-        String::json_schema(generator)
+    fn json_schema(_: &mut SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "pattern": format!("^{}$", T::pattern()) })
+    }
+}
+
+impl Grammar for Duration {
+    fn pattern() -> String {
+        // It is not zero, and has a unit.
+        r"[\s\S]*[1-9][0-9.,\s]*[A-Za-zµ][\s\S]*".to_owned()
     }
 }
 

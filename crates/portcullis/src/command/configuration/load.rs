@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use portcullis_cli::output;
 use serde_json::Value;
 
 use super::Configuration;
@@ -55,6 +56,7 @@ impl Loader {
 
     /// Adds a document of `file`.
     pub(in crate::command) fn add(&mut self, file: &Path, document: Document) -> anyhow::Result<()> {
+        output::warnings(&document.warnings());
         let Document { schema, schema_file, roles, entitlements, separations, routes } = document;
         if let Some(source) = schema_source(file, schema.as_deref(), schema_file.as_deref())? {
             self.declare(file, "the schema".to_owned())?;
@@ -93,7 +95,7 @@ impl Loader {
 
 /// Refuses a key without a value. A template's unset variable would otherwise remove a limit or a condition.
 fn refuse_empty(path: &str, value: &Value) -> anyhow::Result<()> {
-    let is_empty = value.is_null() || (value == "" && path != "schema.");
+    let is_empty = value.is_null() || (value.as_str().is_some_and(|text| text.trim().is_empty()) && path != "schema.");
     ensure!(!is_empty, "`{}` has no value: give one, or remove the key", path.trim_end_matches('.'));
     value.as_object().into_iter().flatten().try_for_each(|(key, value)| refuse_empty(&format!("{path}{key}."), value))
 }
