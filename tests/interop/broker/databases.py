@@ -26,7 +26,8 @@ LOGIN = "LOGIN PASSWORD 'secret' CREATEROLE IN ROLE pg_signal_backend"
 @functools.cache
 def newest() -> Path:
     """Returns the programs of version 18, in a folder that the server's user can enter."""
-    run("cp", "-a", TOOLS, FOLDER / "newest")
+    # A plain copy would still read its time zones from the original prefix.
+    run("micromamba", "create", "--yes", "--quiet", "--clone", TOOLS, "--prefix", FOLDER / "newest")
     return FOLDER / "newest/bin"
 
 
