@@ -8,7 +8,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
-use portcullis_client::{Client, Credential, Options, TrustBundle, v1};
+use portcullis_client::{Client, Credential, Kind, Options, TrustBundle, v1};
 use tokio::net::TcpListener;
 
 #[tokio::main]
@@ -45,7 +45,11 @@ async fn document(State(client): State<Client>, Path(id): Path<String>, headers:
         Ok(_) => (StatusCode::FORBIDDEN, "forbidden\n".to_owned()),
         Err(error) => {
             eprintln!("cannot check: {error}");
-            (StatusCode::SERVICE_UNAVAILABLE, "try again later\n".to_owned())
+            if matches!(error.kind(), Kind::Unavailable | Kind::TooMuch) {
+                (StatusCode::SERVICE_UNAVAILABLE, "try again later\n".to_owned())
+            } else {
+                (StatusCode::INTERNAL_SERVER_ERROR, "cannot check access\n".to_owned())
+            }
         }
     }
 }
