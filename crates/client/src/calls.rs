@@ -4,7 +4,8 @@
 //! idempotency key if the caller gave none, so that they can be retried safely. Futures are boxed so that they are
 //! compiled once here instead of in every calling crate.
 //!
-//! A write that is declared with `remove` is retried for longer: see [`Client::with_removal_timeout`].
+//! A write that is declared with `remove` is retried for longer: see [`Client::with_removal_timeout`]. One that is
+//! declared with `once` has no stored outcome, and is not repeated if it may have been applied.
 
 use std::time::Duration;
 
@@ -785,6 +786,23 @@ impl Client {
         write_routes: Routes, WriteRoutesRequest => WriteRoutesResponse, remove, tenant, key
     );
     method!(
+        /// Changes a tenant's schema, roles, entitlements, separations and route rules at one revision, or not at all.
+        ///
+        /// # Errors
+        ///
+        /// `CONFIGURATION_CHANGED` if the digest differs, the errors of the single methods, and the
+        /// [common errors](Error#common-errors).
+        apply_configuration: Tenants, ApplyConfigurationRequest => ApplyConfigurationResponse, remove, tenant, key
+    );
+    method!(
+        /// Returns the digest of a tenant's configuration, for [`Client::apply_configuration`].
+        ///
+        /// # Errors
+        ///
+        /// The [common errors](Error#common-errors).
+        get_configuration_digest: Tenants, GetConfigurationDigestRequest => GetConfigurationDigestResponse, call, tenant
+    );
+    method!(
         /// Lists route rules.
         ///
         /// # Errors
@@ -860,7 +878,7 @@ impl Client {
         ///
         /// `ALREADY_INITIALISED` if the node already belongs to a cluster. Also the
         /// [common errors](Error#common-errors).
-        init: Cluster, InitRequest => InitResponse, call
+        init: Cluster, InitRequest => InitResponse, once
     );
     method!(
         /// Returns the cluster status as one node sees it.
@@ -1004,14 +1022,13 @@ impl Client {
     );
 
     method!(
-        /// Creates a join token for one node. The token is returned only once. A retry may create an extra token whose
-        /// secret is never returned.
+        /// Creates a join token for one node. The token is returned only once. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, `JOIN_TOKEN_EXPIRY_INVALID` if the lifetime is out of range, and
         /// `TOO_MANY` at the limit of tokens. Also the [common errors](Error#common-errors).
-        create_join_token: Cluster, CreateJoinTokenRequest => CreateJoinTokenResponse, write
+        create_join_token: Cluster, CreateJoinTokenRequest => CreateJoinTokenResponse, once
     );
     method!(
         /// Lists join tokens.
@@ -1030,22 +1047,21 @@ impl Client {
         revoke_join_token: Cluster, RevokeJoinTokenRequest => RevokeJoinTokenResponse, remove, key
     );
     method!(
-        /// Rotates the certificate authority that signs node certificates. A retry may be refused because the first
-        /// attempt succeeded.
+        /// Rotates the certificate authority that signs node certificates. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
         /// Also the [common errors](Error#common-errors).
-        rotate_authority: Cluster, RotateAuthorityRequest => RotateAuthorityResponse, write
+        rotate_authority: Cluster, RotateAuthorityRequest => RotateAuthorityResponse, once
     );
     method!(
-        /// Rotates to a certificate authority of the caller's. A retry may be refused because the first attempt succeeded.
+        /// Rotates to a certificate authority of the caller's. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `INVALID_FIELD` if `pem` is not a usable authority, and those of [`Client::rotate_authority`].
-        import_authority: Cluster, ImportAuthorityRequest => ImportAuthorityResponse, write
+        import_authority: Cluster, ImportAuthorityRequest => ImportAuthorityResponse, once
     );
     method!(
         /// Lists the trusted certificate authorities.
@@ -1066,13 +1082,12 @@ impl Client {
     );
 
     method!(
-        /// Creates an API key. The secret is returned only once. A retry may create an extra key whose secret is never
-        /// returned.
+        /// Creates an API key. The secret is returned only once. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        create_api_key: Credentials, CreateApiKeyRequest => CreateApiKeyResponse, write
+        create_api_key: Credentials, CreateApiKeyRequest => CreateApiKeyResponse, once
     );
     method!(
         /// Like [`Client::create_api_key`], for a key whose calls go to a given tenant when they name none.
@@ -1080,7 +1095,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        create_tenant_api_key: Credentials, CreateTenantApiKeyRequest => CreateApiKeyResponse, write
+        create_tenant_api_key: Credentials, CreateTenantApiKeyRequest => CreateApiKeyResponse, once
     );
     method!(
         /// Lists valid API keys.
@@ -1091,13 +1106,13 @@ impl Client {
         list_api_keys: Credentials, ListApiKeysRequest => ListApiKeysResponse, call
     );
     method!(
-        /// Adds a second secret to an API key. A retry may be refused because the first attempt succeeded.
+        /// Adds a second secret to an API key. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `API_KEY_NOT_FOUND` if the key has no valid secret, and `TOO_MANY_SECRETS` if it already has two. Also the
         /// [common errors](Error#common-errors).
-        rotate_api_key: Credentials, RotateApiKeyRequest => RotateApiKeyResponse, write
+        rotate_api_key: Credentials, RotateApiKeyRequest => RotateApiKeyResponse, once
     );
     method!(
         /// Revokes an API key. After the call returns, no node accepts the key.
@@ -1136,25 +1151,23 @@ impl Client {
     );
 
     method!(
-        /// Creates a webhook that delivers change events to an endpoint. A retry may be refused because the first
-        /// attempt succeeded. A secret generated by that attempt is then lost, so delete the webhook and create it
-        /// again.
+        /// Creates a webhook that delivers change events to an endpoint. It is not repeated after a lost response.
+        /// A generated secret is then lost, so rotate it.
         ///
         /// # Errors
         ///
         /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
         /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_webhook: Webhooks, CreateWebhookRequest => CreateWebhookResponse, write, tenant
+        create_webhook: Webhooks, CreateWebhookRequest => CreateWebhookResponse, once, tenant
     );
     method!(
-        /// Creates a webhook that posts events to a Slack incoming webhook. A retry may be refused because the first
-        /// attempt succeeded.
+        /// Creates a webhook that posts events to a Slack incoming webhook. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
         /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_slack_webhook: Webhooks, CreateSlackWebhookRequest => CreateWebhookResponse, write, tenant
+        create_slack_webhook: Webhooks, CreateSlackWebhookRequest => CreateWebhookResponse, once, tenant
     );
     method!(
         /// Returns a webhook.
@@ -1187,7 +1200,7 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. A failed delivery is reported in the response. Also the
         /// [common errors](Error#common-errors).
-        test_webhook: Webhooks, TestWebhookRequest => TestWebhookResponse, call, tenant
+        test_webhook: Webhooks, TestWebhookRequest => TestWebhookResponse, once, tenant
     );
     method!(
         /// Lists a webhook's dead letters: the events whose delivery was abandoned.
@@ -1198,13 +1211,13 @@ impl Client {
         list_dead_letters: Webhooks, ListDeadLettersRequest => ListDeadLettersResponse, call, tenant
     );
     method!(
-        /// Replaces a webhook's secret without losing events.
+        /// Replaces a webhook's secret without losing events. It is not repeated after a lost response.
         ///
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND`, or `WEBHOOK_URL_FORBIDDEN` if a new Slack URL is not allowed. Also the
         /// [common errors](Error#common-errors).
-        rotate_webhook_secret: Webhooks, RotateWebhookSecretRequest => RotateWebhookSecretResponse, write, tenant
+        rotate_webhook_secret: Webhooks, RotateWebhookSecretRequest => RotateWebhookSecretResponse, once, tenant
     );
     method!(
         /// Redelivers dead letters.

@@ -1157,11 +1157,386 @@ func (x *WebhookSecret) GetSecret() string {
 	return ""
 }
 
+// The request for `Tenants.ApplyConfiguration`. It has at most 4 MiB, and names at most 10,000 roles, entitlements and separations.
+// Items that it does not name, or that are already as given, stay untouched.
+type ApplyConfigurationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant, other than `system`. Defaults to `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// If set, the call fails with `CONFIGURATION_CHANGED` unless `GetConfigurationDigest` would return this.
+	ExpectedDigest *string `protobuf:"bytes,2,opt,name=expected_digest,json=expectedDigest,proto3,oneof" json:"expected_digest,omitempty"`
+	// The schema text, if the schema is to be replaced.
+	Schema *string `protobuf:"bytes,3,opt,name=schema,proto3,oneof" json:"schema,omitempty"`
+	// The roles to create or replace.
+	Roles []*ConfiguredRole `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
+	// The IDs of the roles to delete.
+	DeleteRoles []string `protobuf:"bytes,5,rep,name=delete_roles,json=deleteRoles,proto3" json:"delete_roles,omitempty"`
+	// The entitlements to create or replace. One without `strict` is not strict.
+	Entitlements []*Entitlement `protobuf:"bytes,6,rep,name=entitlements,proto3" json:"entitlements,omitempty"`
+	// The IDs of the entitlements to delete.
+	DeleteEntitlements []string `protobuf:"bytes,7,rep,name=delete_entitlements,json=deleteEntitlements,proto3" json:"delete_entitlements,omitempty"`
+	// The separations to create. To replace one, also name it in `delete_separations`.
+	Separations []*Separation `protobuf:"bytes,8,rep,name=separations,proto3" json:"separations,omitempty"`
+	// The IDs of the separations to delete.
+	DeleteSeparations []string `protobuf:"bytes,9,rep,name=delete_separations,json=deleteSeparations,proto3" json:"delete_separations,omitempty"`
+	// The route rules to create or replace.
+	Routes []*Route `protobuf:"bytes,10,rep,name=routes,proto3" json:"routes,omitempty"`
+	// The IDs of the route rules to delete.
+	DeleteRoutes []string `protobuf:"bytes,11,rep,name=delete_routes,json=deleteRoutes,proto3" json:"delete_routes,omitempty"`
+	// Write options, such as the reason, idempotency key and preconditions.
+	Options       *WriteOptions `protobuf:"bytes,12,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplyConfigurationRequest) Reset() {
+	*x = ApplyConfigurationRequest{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplyConfigurationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplyConfigurationRequest) ProtoMessage() {}
+
+func (x *ApplyConfigurationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplyConfigurationRequest.ProtoReflect.Descriptor instead.
+func (*ApplyConfigurationRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ApplyConfigurationRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ApplyConfigurationRequest) GetExpectedDigest() string {
+	if x != nil && x.ExpectedDigest != nil {
+		return *x.ExpectedDigest
+	}
+	return ""
+}
+
+func (x *ApplyConfigurationRequest) GetSchema() string {
+	if x != nil && x.Schema != nil {
+		return *x.Schema
+	}
+	return ""
+}
+
+func (x *ApplyConfigurationRequest) GetRoles() []*ConfiguredRole {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetDeleteRoles() []string {
+	if x != nil {
+		return x.DeleteRoles
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetEntitlements() []*Entitlement {
+	if x != nil {
+		return x.Entitlements
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetDeleteEntitlements() []string {
+	if x != nil {
+		return x.DeleteEntitlements
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetSeparations() []*Separation {
+	if x != nil {
+		return x.Separations
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetDeleteSeparations() []string {
+	if x != nil {
+		return x.DeleteSeparations
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetRoutes() []*Route {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetDeleteRoutes() []string {
+	if x != nil {
+		return x.DeleteRoutes
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// A role in `Tenants.ApplyConfiguration`.
+type ConfiguredRole struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the role.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The role's own permissions, such as `document#view` or `document#*`.
+	Permissions []string `protobuf:"bytes,2,rep,name=permissions,proto3" json:"permissions,omitempty"`
+	// The IDs of the roles that it inherits.
+	Inherits []string `protobuf:"bytes,3,rep,name=inherits,proto3" json:"inherits,omitempty"`
+	// Whether the role can be held only through an access request.
+	ElevatedOnly  bool `protobuf:"varint,4,opt,name=elevated_only,json=elevatedOnly,proto3" json:"elevated_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfiguredRole) Reset() {
+	*x = ConfiguredRole{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfiguredRole) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfiguredRole) ProtoMessage() {}
+
+func (x *ConfiguredRole) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfiguredRole.ProtoReflect.Descriptor instead.
+func (*ConfiguredRole) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ConfiguredRole) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ConfiguredRole) GetPermissions() []string {
+	if x != nil {
+		return x.Permissions
+	}
+	return nil
+}
+
+func (x *ConfiguredRole) GetInherits() []string {
+	if x != nil {
+		return x.Inherits
+	}
+	return nil
+}
+
+func (x *ConfiguredRole) GetElevatedOnly() bool {
+	if x != nil {
+		return x.ElevatedOnly
+	}
+	return false
+}
+
+// The response of `Tenants.ApplyConfiguration`.
+type ApplyConfigurationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The position of the write.
+	Position *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	// Likely mistakes in the first 100 entitlements, for a caller with `read`.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplyConfigurationResponse) Reset() {
+	*x = ApplyConfigurationResponse{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplyConfigurationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplyConfigurationResponse) ProtoMessage() {}
+
+func (x *ApplyConfigurationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplyConfigurationResponse.ProtoReflect.Descriptor instead.
+func (*ApplyConfigurationResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ApplyConfigurationResponse) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *ApplyConfigurationResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// The request for `Tenants.GetConfigurationDigest`.
+type GetConfigurationDigestRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Defaults to `default`.
+	Tenant        string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetConfigurationDigestRequest) Reset() {
+	*x = GetConfigurationDigestRequest{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetConfigurationDigestRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetConfigurationDigestRequest) ProtoMessage() {}
+
+func (x *GetConfigurationDigestRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetConfigurationDigestRequest.ProtoReflect.Descriptor instead.
+func (*GetConfigurationDigestRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *GetConfigurationDigestRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+// The response of `Tenants.GetConfigurationDigest`.
+type GetConfigurationDigestResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 64 hexadecimal digits.
+	Digest string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	// Whether the cluster's active version supports `ApplyConfiguration`.
+	CanApply      bool `protobuf:"varint,2,opt,name=can_apply,json=canApply,proto3" json:"can_apply,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetConfigurationDigestResponse) Reset() {
+	*x = GetConfigurationDigestResponse{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetConfigurationDigestResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetConfigurationDigestResponse) ProtoMessage() {}
+
+func (x *GetConfigurationDigestResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetConfigurationDigestResponse.ProtoReflect.Descriptor instead.
+func (*GetConfigurationDigestResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GetConfigurationDigestResponse) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *GetConfigurationDigestResponse) GetCanApply() bool {
+	if x != nil {
+		return x.CanApply
+	}
+	return false
+}
+
 var File_portcullis_v1_tenants_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/tenants.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\"\xa4\x01\n" +
+	"\x1bportcullis/v1/tenants.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\x1a portcullis/v1/entitlements.proto\x1a\x1aportcullis/v1/routes.proto\x1a\x1fportcullis/v1/separations.proto\"\xa4\x01\n" +
 	"\x06Tenant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12)\n" +
 	"\x10created_revision\x18\x02 \x01(\x04R\x0fcreatedRevision\x12-\n" +
@@ -1238,7 +1613,36 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"A\n" +
 	"\rWebhookSecret\x12\x18\n" +
 	"\awebhook\x18\x01 \x01(\tR\awebhook\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret2\xf7\x04\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xdc\x04\n" +
+	"\x19ApplyConfigurationRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12,\n" +
+	"\x0fexpected_digest\x18\x02 \x01(\tH\x00R\x0eexpectedDigest\x88\x01\x01\x12\x1b\n" +
+	"\x06schema\x18\x03 \x01(\tH\x01R\x06schema\x88\x01\x01\x123\n" +
+	"\x05roles\x18\x04 \x03(\v2\x1d.portcullis.v1.ConfiguredRoleR\x05roles\x12!\n" +
+	"\fdelete_roles\x18\x05 \x03(\tR\vdeleteRoles\x12>\n" +
+	"\fentitlements\x18\x06 \x03(\v2\x1a.portcullis.v1.EntitlementR\fentitlements\x12/\n" +
+	"\x13delete_entitlements\x18\a \x03(\tR\x12deleteEntitlements\x12;\n" +
+	"\vseparations\x18\b \x03(\v2\x19.portcullis.v1.SeparationR\vseparations\x12-\n" +
+	"\x12delete_separations\x18\t \x03(\tR\x11deleteSeparations\x12,\n" +
+	"\x06routes\x18\n" +
+	" \x03(\v2\x14.portcullis.v1.RouteR\x06routes\x12#\n" +
+	"\rdelete_routes\x18\v \x03(\tR\fdeleteRoutes\x125\n" +
+	"\aoptions\x18\f \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptionsB\x12\n" +
+	"\x10_expected_digestB\t\n" +
+	"\a_schema\"\x83\x01\n" +
+	"\x0eConfiguredRole\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
+	"\vpermissions\x18\x02 \x03(\tR\vpermissions\x12\x1a\n" +
+	"\binherits\x18\x03 \x03(\tR\binherits\x12#\n" +
+	"\relevated_only\x18\x04 \x01(\bR\felevatedOnly\"m\n" +
+	"\x1aApplyConfigurationResponse\x123\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"7\n" +
+	"\x1dGetConfigurationDigestRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"U\n" +
+	"\x1eGetConfigurationDigestResponse\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x1b\n" +
+	"\tcan_apply\x18\x02 \x01(\bR\bcanApply2\xd9\x06\n" +
 	"\aTenants\x12W\n" +
 	"\fCreateTenant\x12\".portcullis.v1.CreateTenantRequest\x1a#.portcullis.v1.CreateTenantResponse\x12T\n" +
 	"\vListTenants\x12!.portcullis.v1.ListTenantsRequest\x1a\".portcullis.v1.ListTenantsResponse\x12N\n" +
@@ -1246,7 +1650,9 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\x0fConfigureTenant\x12%.portcullis.v1.ConfigureTenantRequest\x1a&.portcullis.v1.ConfigureTenantResponse\x12W\n" +
 	"\fDeleteTenant\x12\".portcullis.v1.DeleteTenantRequest\x1a#.portcullis.v1.DeleteTenantResponse\x12Y\n" +
 	"\fExportTenant\x12\".portcullis.v1.ExportTenantRequest\x1a#.portcullis.v1.ExportTenantResponse0\x01\x12W\n" +
-	"\fImportTenant\x12\".portcullis.v1.ImportTenantRequest\x1a#.portcullis.v1.ImportTenantResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\fImportTenant\x12\".portcullis.v1.ImportTenantRequest\x1a#.portcullis.v1.ImportTenantResponse\x12i\n" +
+	"\x12ApplyConfiguration\x12(.portcullis.v1.ApplyConfigurationRequest\x1a).portcullis.v1.ApplyConfigurationResponse\x12u\n" +
+	"\x16GetConfigurationDigest\x12,.portcullis.v1.GetConfigurationDigestRequest\x1a-.portcullis.v1.GetConfigurationDigestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_tenants_proto_rawDescOnce sync.Once
@@ -1260,69 +1666,87 @@ func file_portcullis_v1_tenants_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_tenants_proto_rawDescData
 }
 
-var file_portcullis_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_portcullis_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_portcullis_v1_tenants_proto_goTypes = []any{
-	(*Tenant)(nil),                  // 0: portcullis.v1.Tenant
-	(*Quotas)(nil),                  // 1: portcullis.v1.Quotas
-	(*TenantUsage)(nil),             // 2: portcullis.v1.TenantUsage
-	(*GetTenantRequest)(nil),        // 3: portcullis.v1.GetTenantRequest
-	(*GetTenantResponse)(nil),       // 4: portcullis.v1.GetTenantResponse
-	(*ConfigureTenantRequest)(nil),  // 5: portcullis.v1.ConfigureTenantRequest
-	(*ConfigureTenantResponse)(nil), // 6: portcullis.v1.ConfigureTenantResponse
-	(*CreateTenantRequest)(nil),     // 7: portcullis.v1.CreateTenantRequest
-	(*CreateTenantResponse)(nil),    // 8: portcullis.v1.CreateTenantResponse
-	(*ListTenantsRequest)(nil),      // 9: portcullis.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),     // 10: portcullis.v1.ListTenantsResponse
-	(*DeleteTenantRequest)(nil),     // 11: portcullis.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),    // 12: portcullis.v1.DeleteTenantResponse
-	(*ExportTenantRequest)(nil),     // 13: portcullis.v1.ExportTenantRequest
-	(*ExportTenantResponse)(nil),    // 14: portcullis.v1.ExportTenantResponse
-	(*ImportTenantRequest)(nil),     // 15: portcullis.v1.ImportTenantRequest
-	(*ImportTenantResponse)(nil),    // 16: portcullis.v1.ImportTenantResponse
-	(*WebhookSecret)(nil),           // 17: portcullis.v1.WebhookSecret
-	(*Consistency)(nil),             // 18: portcullis.v1.Consistency
-	(*Position)(nil),                // 19: portcullis.v1.Position
-	(*WriteOptions)(nil),            // 20: portcullis.v1.WriteOptions
+	(*Tenant)(nil),                         // 0: portcullis.v1.Tenant
+	(*Quotas)(nil),                         // 1: portcullis.v1.Quotas
+	(*TenantUsage)(nil),                    // 2: portcullis.v1.TenantUsage
+	(*GetTenantRequest)(nil),               // 3: portcullis.v1.GetTenantRequest
+	(*GetTenantResponse)(nil),              // 4: portcullis.v1.GetTenantResponse
+	(*ConfigureTenantRequest)(nil),         // 5: portcullis.v1.ConfigureTenantRequest
+	(*ConfigureTenantResponse)(nil),        // 6: portcullis.v1.ConfigureTenantResponse
+	(*CreateTenantRequest)(nil),            // 7: portcullis.v1.CreateTenantRequest
+	(*CreateTenantResponse)(nil),           // 8: portcullis.v1.CreateTenantResponse
+	(*ListTenantsRequest)(nil),             // 9: portcullis.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),            // 10: portcullis.v1.ListTenantsResponse
+	(*DeleteTenantRequest)(nil),            // 11: portcullis.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),           // 12: portcullis.v1.DeleteTenantResponse
+	(*ExportTenantRequest)(nil),            // 13: portcullis.v1.ExportTenantRequest
+	(*ExportTenantResponse)(nil),           // 14: portcullis.v1.ExportTenantResponse
+	(*ImportTenantRequest)(nil),            // 15: portcullis.v1.ImportTenantRequest
+	(*ImportTenantResponse)(nil),           // 16: portcullis.v1.ImportTenantResponse
+	(*WebhookSecret)(nil),                  // 17: portcullis.v1.WebhookSecret
+	(*ApplyConfigurationRequest)(nil),      // 18: portcullis.v1.ApplyConfigurationRequest
+	(*ConfiguredRole)(nil),                 // 19: portcullis.v1.ConfiguredRole
+	(*ApplyConfigurationResponse)(nil),     // 20: portcullis.v1.ApplyConfigurationResponse
+	(*GetConfigurationDigestRequest)(nil),  // 21: portcullis.v1.GetConfigurationDigestRequest
+	(*GetConfigurationDigestResponse)(nil), // 22: portcullis.v1.GetConfigurationDigestResponse
+	(*Consistency)(nil),                    // 23: portcullis.v1.Consistency
+	(*Position)(nil),                       // 24: portcullis.v1.Position
+	(*WriteOptions)(nil),                   // 25: portcullis.v1.WriteOptions
+	(*Entitlement)(nil),                    // 26: portcullis.v1.Entitlement
+	(*Separation)(nil),                     // 27: portcullis.v1.Separation
+	(*Route)(nil),                          // 28: portcullis.v1.Route
 }
 var file_portcullis_v1_tenants_proto_depIdxs = []int32{
 	1,  // 0: portcullis.v1.Tenant.quotas:type_name -> portcullis.v1.Quotas
 	2,  // 1: portcullis.v1.Tenant.usage:type_name -> portcullis.v1.TenantUsage
-	18, // 2: portcullis.v1.GetTenantRequest.consistency:type_name -> portcullis.v1.Consistency
+	23, // 2: portcullis.v1.GetTenantRequest.consistency:type_name -> portcullis.v1.Consistency
 	0,  // 3: portcullis.v1.GetTenantResponse.tenant:type_name -> portcullis.v1.Tenant
-	19, // 4: portcullis.v1.GetTenantResponse.position:type_name -> portcullis.v1.Position
+	24, // 4: portcullis.v1.GetTenantResponse.position:type_name -> portcullis.v1.Position
 	1,  // 5: portcullis.v1.ConfigureTenantRequest.quotas:type_name -> portcullis.v1.Quotas
-	20, // 6: portcullis.v1.ConfigureTenantRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 7: portcullis.v1.ConfigureTenantResponse.position:type_name -> portcullis.v1.Position
-	20, // 8: portcullis.v1.CreateTenantRequest.options:type_name -> portcullis.v1.WriteOptions
+	25, // 6: portcullis.v1.ConfigureTenantRequest.options:type_name -> portcullis.v1.WriteOptions
+	24, // 7: portcullis.v1.ConfigureTenantResponse.position:type_name -> portcullis.v1.Position
+	25, // 8: portcullis.v1.CreateTenantRequest.options:type_name -> portcullis.v1.WriteOptions
 	0,  // 9: portcullis.v1.CreateTenantResponse.tenant:type_name -> portcullis.v1.Tenant
-	19, // 10: portcullis.v1.CreateTenantResponse.position:type_name -> portcullis.v1.Position
-	18, // 11: portcullis.v1.ListTenantsRequest.consistency:type_name -> portcullis.v1.Consistency
+	24, // 10: portcullis.v1.CreateTenantResponse.position:type_name -> portcullis.v1.Position
+	23, // 11: portcullis.v1.ListTenantsRequest.consistency:type_name -> portcullis.v1.Consistency
 	0,  // 12: portcullis.v1.ListTenantsResponse.tenants:type_name -> portcullis.v1.Tenant
-	19, // 13: portcullis.v1.ListTenantsResponse.position:type_name -> portcullis.v1.Position
-	20, // 14: portcullis.v1.DeleteTenantRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 15: portcullis.v1.DeleteTenantResponse.position:type_name -> portcullis.v1.Position
-	19, // 16: portcullis.v1.ExportTenantResponse.position:type_name -> portcullis.v1.Position
+	24, // 13: portcullis.v1.ListTenantsResponse.position:type_name -> portcullis.v1.Position
+	25, // 14: portcullis.v1.DeleteTenantRequest.options:type_name -> portcullis.v1.WriteOptions
+	24, // 15: portcullis.v1.DeleteTenantResponse.position:type_name -> portcullis.v1.Position
+	24, // 16: portcullis.v1.ExportTenantResponse.position:type_name -> portcullis.v1.Position
 	17, // 17: portcullis.v1.ImportTenantResponse.webhook_secrets:type_name -> portcullis.v1.WebhookSecret
-	19, // 18: portcullis.v1.ImportTenantResponse.position:type_name -> portcullis.v1.Position
-	7,  // 19: portcullis.v1.Tenants.CreateTenant:input_type -> portcullis.v1.CreateTenantRequest
-	9,  // 20: portcullis.v1.Tenants.ListTenants:input_type -> portcullis.v1.ListTenantsRequest
-	3,  // 21: portcullis.v1.Tenants.GetTenant:input_type -> portcullis.v1.GetTenantRequest
-	5,  // 22: portcullis.v1.Tenants.ConfigureTenant:input_type -> portcullis.v1.ConfigureTenantRequest
-	11, // 23: portcullis.v1.Tenants.DeleteTenant:input_type -> portcullis.v1.DeleteTenantRequest
-	13, // 24: portcullis.v1.Tenants.ExportTenant:input_type -> portcullis.v1.ExportTenantRequest
-	15, // 25: portcullis.v1.Tenants.ImportTenant:input_type -> portcullis.v1.ImportTenantRequest
-	8,  // 26: portcullis.v1.Tenants.CreateTenant:output_type -> portcullis.v1.CreateTenantResponse
-	10, // 27: portcullis.v1.Tenants.ListTenants:output_type -> portcullis.v1.ListTenantsResponse
-	4,  // 28: portcullis.v1.Tenants.GetTenant:output_type -> portcullis.v1.GetTenantResponse
-	6,  // 29: portcullis.v1.Tenants.ConfigureTenant:output_type -> portcullis.v1.ConfigureTenantResponse
-	12, // 30: portcullis.v1.Tenants.DeleteTenant:output_type -> portcullis.v1.DeleteTenantResponse
-	14, // 31: portcullis.v1.Tenants.ExportTenant:output_type -> portcullis.v1.ExportTenantResponse
-	16, // 32: portcullis.v1.Tenants.ImportTenant:output_type -> portcullis.v1.ImportTenantResponse
-	26, // [26:33] is the sub-list for method output_type
-	19, // [19:26] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	24, // 18: portcullis.v1.ImportTenantResponse.position:type_name -> portcullis.v1.Position
+	19, // 19: portcullis.v1.ApplyConfigurationRequest.roles:type_name -> portcullis.v1.ConfiguredRole
+	26, // 20: portcullis.v1.ApplyConfigurationRequest.entitlements:type_name -> portcullis.v1.Entitlement
+	27, // 21: portcullis.v1.ApplyConfigurationRequest.separations:type_name -> portcullis.v1.Separation
+	28, // 22: portcullis.v1.ApplyConfigurationRequest.routes:type_name -> portcullis.v1.Route
+	25, // 23: portcullis.v1.ApplyConfigurationRequest.options:type_name -> portcullis.v1.WriteOptions
+	24, // 24: portcullis.v1.ApplyConfigurationResponse.position:type_name -> portcullis.v1.Position
+	7,  // 25: portcullis.v1.Tenants.CreateTenant:input_type -> portcullis.v1.CreateTenantRequest
+	9,  // 26: portcullis.v1.Tenants.ListTenants:input_type -> portcullis.v1.ListTenantsRequest
+	3,  // 27: portcullis.v1.Tenants.GetTenant:input_type -> portcullis.v1.GetTenantRequest
+	5,  // 28: portcullis.v1.Tenants.ConfigureTenant:input_type -> portcullis.v1.ConfigureTenantRequest
+	11, // 29: portcullis.v1.Tenants.DeleteTenant:input_type -> portcullis.v1.DeleteTenantRequest
+	13, // 30: portcullis.v1.Tenants.ExportTenant:input_type -> portcullis.v1.ExportTenantRequest
+	15, // 31: portcullis.v1.Tenants.ImportTenant:input_type -> portcullis.v1.ImportTenantRequest
+	18, // 32: portcullis.v1.Tenants.ApplyConfiguration:input_type -> portcullis.v1.ApplyConfigurationRequest
+	21, // 33: portcullis.v1.Tenants.GetConfigurationDigest:input_type -> portcullis.v1.GetConfigurationDigestRequest
+	8,  // 34: portcullis.v1.Tenants.CreateTenant:output_type -> portcullis.v1.CreateTenantResponse
+	10, // 35: portcullis.v1.Tenants.ListTenants:output_type -> portcullis.v1.ListTenantsResponse
+	4,  // 36: portcullis.v1.Tenants.GetTenant:output_type -> portcullis.v1.GetTenantResponse
+	6,  // 37: portcullis.v1.Tenants.ConfigureTenant:output_type -> portcullis.v1.ConfigureTenantResponse
+	12, // 38: portcullis.v1.Tenants.DeleteTenant:output_type -> portcullis.v1.DeleteTenantResponse
+	14, // 39: portcullis.v1.Tenants.ExportTenant:output_type -> portcullis.v1.ExportTenantResponse
+	16, // 40: portcullis.v1.Tenants.ImportTenant:output_type -> portcullis.v1.ImportTenantResponse
+	20, // 41: portcullis.v1.Tenants.ApplyConfiguration:output_type -> portcullis.v1.ApplyConfigurationResponse
+	22, // 42: portcullis.v1.Tenants.GetConfigurationDigest:output_type -> portcullis.v1.GetConfigurationDigestResponse
+	34, // [34:43] is the sub-list for method output_type
+	25, // [25:34] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_tenants_proto_init() }
@@ -1331,14 +1755,18 @@ func file_portcullis_v1_tenants_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_entitlements_proto_init()
+	file_portcullis_v1_routes_proto_init()
+	file_portcullis_v1_separations_proto_init()
 	file_portcullis_v1_tenants_proto_msgTypes[1].OneofWrappers = []any{}
+	file_portcullis_v1_tenants_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_tenants_proto_rawDesc), len(file_portcullis_v1_tenants_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,13 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Tenants_CreateTenant_FullMethodName    = "/portcullis.v1.Tenants/CreateTenant"
-	Tenants_ListTenants_FullMethodName     = "/portcullis.v1.Tenants/ListTenants"
-	Tenants_GetTenant_FullMethodName       = "/portcullis.v1.Tenants/GetTenant"
-	Tenants_ConfigureTenant_FullMethodName = "/portcullis.v1.Tenants/ConfigureTenant"
-	Tenants_DeleteTenant_FullMethodName    = "/portcullis.v1.Tenants/DeleteTenant"
-	Tenants_ExportTenant_FullMethodName    = "/portcullis.v1.Tenants/ExportTenant"
-	Tenants_ImportTenant_FullMethodName    = "/portcullis.v1.Tenants/ImportTenant"
+	Tenants_CreateTenant_FullMethodName           = "/portcullis.v1.Tenants/CreateTenant"
+	Tenants_ListTenants_FullMethodName            = "/portcullis.v1.Tenants/ListTenants"
+	Tenants_GetTenant_FullMethodName              = "/portcullis.v1.Tenants/GetTenant"
+	Tenants_ConfigureTenant_FullMethodName        = "/portcullis.v1.Tenants/ConfigureTenant"
+	Tenants_DeleteTenant_FullMethodName           = "/portcullis.v1.Tenants/DeleteTenant"
+	Tenants_ExportTenant_FullMethodName           = "/portcullis.v1.Tenants/ExportTenant"
+	Tenants_ImportTenant_FullMethodName           = "/portcullis.v1.Tenants/ImportTenant"
+	Tenants_ApplyConfiguration_FullMethodName     = "/portcullis.v1.Tenants/ApplyConfiguration"
+	Tenants_GetConfigurationDigest_FullMethodName = "/portcullis.v1.Tenants/GetConfigurationDigest"
 )
 
 // TenantsClient is the client API for Tenants service.
@@ -49,6 +51,11 @@ type TenantsClient interface {
 	// Imports the next records of an exported tenant. Until the last one, the tenant answers no check and accepts no
 	// other write.
 	ImportTenant(ctx context.Context, in *ImportTenantRequest, opts ...grpc.CallOption) (*ImportTenantResponse, error)
+	// Changes a tenant's schema, roles, entitlements, separations and route rules at one revision, or not at all. Only the end state
+	// is validated. Needs the permissions of the single methods, and cluster version 11.
+	ApplyConfiguration(ctx context.Context, in *ApplyConfigurationRequest, opts ...grpc.CallOption) (*ApplyConfigurationResponse, error)
+	// Returns a digest of a tenant's configuration. If it is the same before and after a series of reads, they saw that configuration.
+	GetConfigurationDigest(ctx context.Context, in *GetConfigurationDigestRequest, opts ...grpc.CallOption) (*GetConfigurationDigestResponse, error)
 }
 
 type tenantsClient struct {
@@ -138,6 +145,26 @@ func (c *tenantsClient) ImportTenant(ctx context.Context, in *ImportTenantReques
 	return out, nil
 }
 
+func (c *tenantsClient) ApplyConfiguration(ctx context.Context, in *ApplyConfigurationRequest, opts ...grpc.CallOption) (*ApplyConfigurationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ApplyConfigurationResponse)
+	err := c.cc.Invoke(ctx, Tenants_ApplyConfiguration_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *tenantsClient) GetConfigurationDigest(ctx context.Context, in *GetConfigurationDigestRequest, opts ...grpc.CallOption) (*GetConfigurationDigestResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetConfigurationDigestResponse)
+	err := c.cc.Invoke(ctx, Tenants_GetConfigurationDigest_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TenantsServer is the server API for Tenants service.
 // All implementations must embed UnimplementedTenantsServer
 // for forward compatibility.
@@ -159,6 +186,11 @@ type TenantsServer interface {
 	// Imports the next records of an exported tenant. Until the last one, the tenant answers no check and accepts no
 	// other write.
 	ImportTenant(context.Context, *ImportTenantRequest) (*ImportTenantResponse, error)
+	// Changes a tenant's schema, roles, entitlements, separations and route rules at one revision, or not at all. Only the end state
+	// is validated. Needs the permissions of the single methods, and cluster version 11.
+	ApplyConfiguration(context.Context, *ApplyConfigurationRequest) (*ApplyConfigurationResponse, error)
+	// Returns a digest of a tenant's configuration. If it is the same before and after a series of reads, they saw that configuration.
+	GetConfigurationDigest(context.Context, *GetConfigurationDigestRequest) (*GetConfigurationDigestResponse, error)
 	mustEmbedUnimplementedTenantsServer()
 }
 
@@ -189,6 +221,12 @@ func (UnimplementedTenantsServer) ExportTenant(*ExportTenantRequest, grpc.Server
 }
 func (UnimplementedTenantsServer) ImportTenant(context.Context, *ImportTenantRequest) (*ImportTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ImportTenant not implemented")
+}
+func (UnimplementedTenantsServer) ApplyConfiguration(context.Context, *ApplyConfigurationRequest) (*ApplyConfigurationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ApplyConfiguration not implemented")
+}
+func (UnimplementedTenantsServer) GetConfigurationDigest(context.Context, *GetConfigurationDigestRequest) (*GetConfigurationDigestResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetConfigurationDigest not implemented")
 }
 func (UnimplementedTenantsServer) mustEmbedUnimplementedTenantsServer() {}
 func (UnimplementedTenantsServer) testEmbeddedByValue()                 {}
@@ -330,6 +368,42 @@ func _Tenants_ImportTenant_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Tenants_ApplyConfiguration_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ApplyConfigurationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TenantsServer).ApplyConfiguration(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Tenants_ApplyConfiguration_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TenantsServer).ApplyConfiguration(ctx, req.(*ApplyConfigurationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Tenants_GetConfigurationDigest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetConfigurationDigestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TenantsServer).GetConfigurationDigest(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Tenants_GetConfigurationDigest_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TenantsServer).GetConfigurationDigest(ctx, req.(*GetConfigurationDigestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Tenants_ServiceDesc is the grpc.ServiceDesc for Tenants service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -360,6 +434,14 @@ var Tenants_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ImportTenant",
 			Handler:    _Tenants_ImportTenant_Handler,
+		},
+		{
+			MethodName: "ApplyConfiguration",
+			Handler:    _Tenants_ApplyConfiguration_Handler,
+		},
+		{
+			MethodName: "GetConfigurationDigest",
+			Handler:    _Tenants_GetConfigurationDigest_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

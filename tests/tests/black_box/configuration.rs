@@ -1,7 +1,8 @@
 //! `apply`, `config-export`, and roles and grants in `validate`.
 
+use portcullis_client::v1;
 use portcullis_tests::Cluster;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::folder::Folder;
 use crate::secured::Secured;
@@ -121,11 +122,19 @@ async fn a_dry_run_names_who_gains_and_loses_access() -> anyhow::Result<()> {
         assert_eq!(ran.status, Some(0), "{ran:?}");
     }
     for (from, to, expected) in [
-        ("[document#view]", "[document#view, document#edit]", &["user:ann edit document:b allow"][..]),
+        (
+            "[document#view]",
+            "[document#view, document#edit]",
+            &["user:ann edit document:b allow", "group:eng#member edit document:b allow"][..],
+        ),
         (
             "viewer: {permissions: [document#view]}",
             "viewer: {}",
-            &["user:ann view document:a deny", "user:ann view document:b deny"],
+            &[
+                "user:ann view document:a deny",
+                "user:ann view document:b deny",
+                "group:eng#member view document:b deny",
+            ],
         ),
         // The entitlement revokes the grants that it no longer covers.
         ("scope: document:a", "scope: document:z", &["user:ann edit document:a deny", "user:ann view document:a deny"]),
@@ -138,13 +147,22 @@ async fn a_dry_run_names_who_gains_and_loses_access() -> anyhow::Result<()> {
     assert_eq!(access(&folder, " --prune").await?, ["user:eve view document:c allow"]);
     folder.write("config/schema.zed", SCHEMA.replace("reader + ", ""))?;
     assert_eq!(access(&folder, "").await?, ["user:* view document:c deny"]);
+    let own =
+        SCHEMA.replace("use grants", "use grants\nuse self").replace("user {}", "user { permission view = self }");
+    folder.write("config/schema.zed", own)?;
+    assert!(access(&folder, "").await?.contains(&"self view user:* allow".to_owned()));
     assert!(cluster.client(1).is_allowed("user:ann", "edit", "document:a").await?);
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_revision_between_two_configurations_allows_or_denies_more_than_both() -> anyhow::Result<()> {
-    let cluster = Cluster::start(1).await?;
+    check_revisions_between(&[]).await?;
+    check_revisions_between(&["--active-version-max", "10"]).await
+}
+
+async fn check_revisions_between(flags: &[&str]) -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(1, flags).await?;
     let folder = Folder::new(Some(&cluster))?;
     let before =
         "roles: {base: {}, ops: {inherits: [base]}, asked: {}, a: {permissions: [doc#view]}, heir: {inherits: [a]}}
@@ -161,14 +179,76 @@ entitlements: {e: {role: asked, scope: doc:a, who: [user:bob], strict: true}}";
         assert_eq!(folder.run(line).await?.status, Some(0), "{line}");
     }
     let (first, _) = cluster.agreed_hash().await?;
-    assert_eq!(folder.pipe("apply -f - --prune", after.as_bytes()).await?.status, Some(0));
-    for revision in first..=cluster.agreed_hash().await?.0 {
+    let applied = folder.pipe("apply -f - --prune", after.as_bytes()).await?;
+    let (last, _) = cluster.agreed_hash().await?;
+    assert_eq!(applied.status, Some(0));
+    assert_eq!([last > first + 1, applied.stderr.contains("separate writes")], [!flags.is_empty(); 2], "{applied:?}");
+    for revision in first..=last {
         for (permission, status) in [("view", 0), ("purge", 1)] {
             let checked = folder.run(&format!("check user:ann {permission} doc:a --at {revision}")).await?;
             assert_eq!(checked.status, Some(status), "{permission} at {revision}: {checked:?}");
         }
     }
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_change_that_was_reviewed_is_applied() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = folder_with_files(Some(&cluster))?;
+    let review = async || {
+        let report: Value = serde_json::from_str(&folder.run("apply -f config --dry-run -o json").await?.stdout)?;
+        anyhow::Ok(format!("apply -f config --expect {}", report["digest"].as_str().unwrap_or("none")))
+    };
+    let reviewed = review().await?;
+    folder.write("config/all.yaml", CONFIGURATION.replace("maxHolders: 3", "maxHolders: 4"))?;
+    folder.run(&reviewed).await?.assert_refused(&["nothing was written", "review a new dry run"]);
+    let reviewed = review().await?;
+    let client = cluster.client(1);
+    let stale = client.get_configuration_digest(<_>::default()).await?.digest;
+    folder.run("role create other --permission document#view").await?.done();
+    folder.run(&reviewed).await?.assert_refused(&["nothing was written", "review a new dry run"]);
+    folder.run("apply -f config --expect=").await?.assert_refused(&["--dry-run"]);
+
+    let delete_roles = vec!["other".to_owned()];
+    let request = v1::ApplyConfigurationRequest { expected_digest: Some(stale), delete_roles, ..<_>::default() };
+    assert_eq!(client.apply_configuration(request).await.unwrap_err().reason(), "CONFIGURATION_CHANGED");
+    assert_eq!(folder.field("role list", "id").await?, ["other"]);
+    assert_eq!(folder.run(&review().await?).await?.status, Some(0));
+    assert_eq!(folder.run("apply -f config --dry-run").await?.status, Some(0));
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_needs_only_define_and_every_other_part_escalate() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    node.set_up(
+        "--tenant system role create pruner --permission tenant#define
+         role create a --permission doc#view
+         role create b --permission doc#view
+         role create c --permission doc#view",
+    )
+    .await?;
+    let key = node.holder("user:pat", "pruner", "default").await?;
+    let separation = json!({"id": "s", "roles": ["a", "b"], "max": 1, "kind": "KIND_STATIC"});
+    let route = json!({"id": "r", "path": "/", "permission": "@public"});
+    let entitlement = json!({"id": "e", "role": "a", "scope": "doc:a", "who": ["user:pat"], "maxDuration": "60s"});
+    for (change, status) in [
+        (json!({"deleteRoles": ["c"], "separations": [separation]}), 200),
+        (json!({"deleteSeparations": ["s"]}), 403),
+        (json!({"roles": [{"id": "a"}]}), 403),
+        (json!({"entitlements": [entitlement]}), 403),
+        (json!({"routes": [route]}), 403),
+        (json!({"schema": "definition user {}"}), 403),
+        (json!({}), 400),
+    ] {
+        assert_eq!(
+            node.post(&key, "portcullis.v1.Tenants/ApplyConfiguration", &change).await?.status,
+            status,
+            "{change}"
+        );
+    }
+    node.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,7 +297,7 @@ async fn a_reader_can_only_try_files_in_the_tenant_of_its_key() -> anyhow::Resul
     let key = serde_json::from_str::<Value>(&created)?["key"].as_str().unwrap_or_default().to_owned();
     let planned = secured.run(&key, &format!("{apply} --dry-run")).await?;
     assert!(planned.status == Some(1) && planned.stdout.contains("tenant acme: 10 to create"), "{planned:?}");
-    secured.run(&key, &apply).await?.assert_refused(&["cannot create role", "define"]);
+    secured.run(&key, &apply).await?.assert_refused(&["nothing was written", "define"]);
     secured.run(&key, "--tenant default config-export").await?.assert_refused(&["read"]);
     secured.run(&secured.root, &format!("--tenant system {apply}")).await?.assert_refused(&["--tenant"]);
 
@@ -286,7 +366,7 @@ mod slow {
         folder.run("--tenant large role create r").await?.done();
         folder.run("--tenant large grant group:all#member r doc:a").await?.done();
         folder.write("config/all.yaml", "roles: {r: {permissions: [doc#view]}}")?;
-        assert_eq!(access(&folder, " --tenant large").await?.len(), members.len());
+        assert_eq!(access(&folder, " --tenant large").await?.len(), members.len() + 1, "the group is listed too");
         cluster.finish()
     }
 }

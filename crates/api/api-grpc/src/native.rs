@@ -262,6 +262,8 @@ services! {
         get_grant_targets;
     }
     Tenants {
+        apply_configuration;
+        get_configuration_digest;
         export_tenant;
         import_tenant;
         create_tenant;

@@ -5,6 +5,8 @@ pub(crate) mod reviewers;
 mod sizes;
 mod warnings;
 
+pub(crate) use sizes::check as check_size;
+
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation, PutEntitlement, WriteEntitlement};
 use portcullis_machine::{Command, Operation, Proposal};
 use portcullis_model::{Entitlement, EntitlementId, Object, TenantId};
@@ -168,13 +170,7 @@ async fn write(
     let examined = async {
         let source = call.source_after(written.revision).await?;
         message = to_message(call, &source, tenant, &entitlement)?;
-        if !is_edit && entitlement.created != entitlement.modified {
-            let before = call.source_before(written.revision).await?;
-            let old = call.node.reads().entitlement(&before, tenant, &entitlement.id)?.found;
-            warnings.extend(old.and_then(|old| warnings::dropped(&old.policy, &entitlement.policy)));
-        }
-        warnings.extend(warnings::not_strict(&message));
-        warnings.extend(warnings::unreachable_rules(call, &source, tenant, &entitlement.policy).await?);
+        warnings = likely_mistakes(call, &source, tenant, &entitlement, !is_edit).await?;
         Ok::<(), Error>(())
     };
     // The write has committed, so it must not be reported as failed.
@@ -185,6 +181,42 @@ async fn write(
     }
     let entitlement = sizes::fit(message, &mut warnings);
     Ok(Stored { entitlement, position, warnings })
+}
+
+/// Returns the warnings about an entitlement that was just written, and that `replaces` any earlier one as a whole.
+async fn likely_mistakes(
+    call: &CallContext,
+    source: &Source,
+    tenant: &TenantId,
+    entitlement: &Entitlement,
+    replaces: bool,
+) -> Result<Vec<String>, Error> {
+    let mut warnings = Vec::new();
+    if replaces && entitlement.created != entitlement.modified {
+        let before = call.source_before(entitlement.modified).await?;
+        let old = call.node.reads().entitlement(&before, tenant, &entitlement.id)?.found;
+        warnings.extend(old.and_then(|old| warnings::dropped(&old.policy, &entitlement.policy)));
+    }
+    warnings.extend(warnings::not_strict(&to_message(call, source, tenant, entitlement)?));
+    warnings.extend(warnings::unreachable_rules(call, source, tenant, &entitlement.policy).await?);
+    Ok(warnings)
+}
+
+/// Returns the warnings about an entitlement, if the write at `revision` changed it. That write has committed, so this cannot fail.
+pub(crate) async fn examine(
+    call: &CallContext,
+    tenant: &TenantId,
+    id: &EntitlementId,
+    revision: portcullis_model::Revision,
+) -> Vec<String> {
+    let examined = async {
+        let source = call.source_after(revision).await?;
+        match call.node.reads().entitlement(&source, tenant, id)?.found.filter(|found| found.modified == revision) {
+            Some(entitlement) => likely_mistakes(call, &source, tenant, &entitlement, true).await,
+            None => Ok(Vec::new()),
+        }
+    };
+    examined.await.unwrap_or_else(|_: Error| vec![format!("entitlement `{id}` could not be examined for warnings")])
 }
 
 fn to_message(

@@ -16,7 +16,11 @@ impl Service {
     ) -> Result<v1::WriteRoutesResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        let command = command(message.routes, &message.delete_ids, message.replace_all)?;
+        if message.routes.is_empty() && message.delete_ids.is_empty() && !message.replace_all {
+            let problem = "there is nothing to write: give a rule, or an ID in `delete_ids`";
+            return Err(FieldError::new("routes", problem).into());
+        }
+        let command = command(message.routes, ("delete_ids", &message.delete_ids), message.replace_all)?;
         let written = call.write(tenant, message.options.as_ref(), command).await?;
         Ok(v1::WriteRoutesResponse { position: Some(position(&call.node, &written)) })
     }
@@ -34,16 +38,19 @@ impl Service {
     }
 }
 
-fn command(routes: Vec<v1::Route>, delete_ids: &[String], replaces_all: bool) -> Result<WriteRoutes, FieldError> {
-    if routes.is_empty() && delete_ids.is_empty() && !replaces_all {
-        return Err(FieldError::new("routes", "there is nothing to write: give a rule, or an ID in `delete_ids`"));
-    }
-    for (name, count) in [("routes", routes.len()), ("delete_ids", delete_ids.len())] {
+/// `deleted` is the name of the field with the IDs to delete, and its value.
+pub(crate) fn command(
+    routes: Vec<v1::Route>,
+    deleted: (&str, &[String]),
+    replaces_all: bool,
+) -> Result<WriteRoutes, FieldError> {
+    let (field, delete_ids) = deleted;
+    for (name, count) in [("routes", routes.len()), (field, delete_ids.len())] {
         if count > limit::ROUTES_MAX {
             return Err(FieldError::new(name, format!("there are {count}: the maximum is {}", limit::ROUTES_MAX)));
         }
     }
-    let delete: BTreeSet<RouteId> = wire::fields("delete_ids", delete_ids)?;
+    let delete: BTreeSet<RouteId> = wire::fields(field, delete_ids)?;
     let mut ids = delete.clone();
     let mut put = Vec::new();
     for (index, route) in routes.into_iter().enumerate() {

@@ -238,7 +238,8 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::WriteTuples(_)) => {
             Action::WriteAssertions(command::WriteAssertions { model: MODEL.parse().unwrap(), assertions: Vec::new() })
         }
-        Some(Action::WriteAssertions(_)) => return None,
+        Some(Action::WriteAssertions(_)) => Action::ApplyConfiguration(Box::default()),
+        Some(Action::ApplyConfiguration(_)) => return None,
     })
 }
 

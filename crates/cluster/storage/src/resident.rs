@@ -156,7 +156,13 @@ impl Resident {
 
     /// Adds a role, or replaces it.
     pub fn put_role(&mut self, tenant: &TenantId, role: &Role) {
-        self.change(tenant, |index| index.put_role(role));
+        self.put_roles(tenant, &[role]);
+    }
+
+    /// Adds or replaces roles together, which is faster if they have the same heirs.
+    pub(crate) fn put_roles(&mut self, tenant: &TenantId, roles: &[&Role]) {
+        self.change(tenant, |index| index.put_roles(roles));
+        self.modifications += roles.len().saturating_sub(1) as u64;
     }
 
     pub fn delete_role(&mut self, tenant: &TenantId, role: &RoleId) {

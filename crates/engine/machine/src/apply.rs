@@ -154,6 +154,7 @@ fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Envelope, cloc
         actor,
         groups: groups.unwrap_or_default(),
         is_gated: *version >= since::ADMISSION,
+        end_state: None,
         reason: reason.as_ref(),
         revision,
         clock,

@@ -4,6 +4,7 @@ pub(crate) mod declaration;
 
 pub(crate) mod audit;
 pub(crate) mod cluster;
+pub mod configuration;
 pub(crate) mod credentials;
 pub mod elevation;
 pub mod idp;
@@ -179,6 +180,8 @@ commands! {
         WriteTuples(WriteTuples) -> Counts =
             tenant(OPENFGA, it.write.adds(), Quota::Updates(&it.write.updates), Stamps, Removes);
         WriteAssertions(WriteAssertions) -> () = tenant(OPENFGA, AddsOnly, Bytes, Stamps, Writes);
+        ApplyConfiguration(Box<configuration::ApplyConfiguration>) -> () =
+            tenant(CONFIGURATION, AddsAlso, Quota::Configuration(it), Stamps, Removes);
     }
 }
 
@@ -208,6 +211,8 @@ pub(crate) struct Context<'a, S> {
     pub(crate) groups: &'a [portcullis_model::Object],
     /// Whether the rules of [admission](crate::invariant::admission) apply.
     pub(crate) is_gated: bool,
+    /// The roles and the schema that the command leaves, if it changes them together with what depends on them.
+    pub(crate) end_state: Option<&'a configuration::EndState>,
     pub(crate) reason: Option<&'a Reason>,
     pub(crate) revision: Revision,
     pub(crate) clock: Clock,
@@ -216,7 +221,18 @@ pub(crate) struct Context<'a, S> {
 impl<'a, S> Context<'a, S> {
     /// Returns a context for rules that are evaluated outside `apply`, with the gate, and without token groups or a reason.
     pub(crate) fn outside(state: &'a S, version: u32, tenant: &'a TenantId, actor: &'a Actor, clock: Clock) -> Self {
-        Self { state, version, tenant, actor, groups: &[], is_gated: true, reason: None, revision: Revision(0), clock }
+        Self {
+            state,
+            version,
+            tenant,
+            actor,
+            groups: &[],
+            is_gated: true,
+            end_state: None,
+            reason: None,
+            revision: Revision(0),
+            clock,
+        }
     }
 
     /// Returns the edition in which the command's schemas and conditions are compiled.

@@ -9,6 +9,7 @@ use portcullis_model::{Clock, Lock, PARENT, Qualifier, Relationship, RequestStat
 use portcullis_schema::{Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
+use crate::configuration::ApplyConfiguration;
 use crate::idp::{Expected, Provision};
 use crate::membership::{Bound, Graph};
 use crate::openfga::Exclusions;
@@ -51,6 +52,7 @@ impl Demand {
                 let is_lowered = old.zip(set.score).is_some_and(|(old, new)| new < old.score);
                 Self { narrows: !is_lowered, ..Self::default() }
             }
+            QuotaClass::Configuration(change) => Self::of_configuration(state, tenant, change)?,
             QuotaClass::Members(change) => Self::of_provision(state, envelope, change)?,
             QuotaClass::Review(review)
                 if state.access_request(tenant, &review.request)?.is_some_and(|one| one.awaits_judgement()) =>
@@ -108,6 +110,27 @@ impl Demand {
             (false, true) => Self::default(),
             (false, false) => Self::BYTES,
         })
+    }
+
+    /// Counts what the single commands would, on balance: new roles, the first route rules, and a schema that only adds.
+    fn of_configuration<S: State>(state: &S, tenant: &TenantId, change: &ApplyConfiguration) -> Read<Self> {
+        let (mut created, mut deleted) = (0, 0);
+        for (id, new) in &change.roles {
+            created += usize::from(new.is_some() && !state.has_role(tenant, id)?);
+            deleted += usize::from(new.is_none());
+        }
+        let schema = change.schema.as_ref().map(|schema| Self::of_schema(state, tenant, schema)).transpose()?;
+        // Like a schema that takes access away, an addition to it is free if the change also rewrites or deletes an item.
+        let only_creates = change.roles.len() == created && change.entitlements.is_empty();
+        let has_first_routes = !change.routes.put.is_empty() && state.routes(tenant)?.is_empty();
+        let grows = created > deleted || has_first_routes || only_creates && schema.is_some_and(|it| it.adds_bytes);
+        let mut narrows = change.roles.len() > created
+            || schema.is_some_and(|it| it.narrows)
+            || !(change.separations.is_empty() && change.routes.put.is_empty() && change.routes.delete.is_empty());
+        for id in change.entitlements.keys() {
+            narrows = narrows || state.entitlement(tenant, id)?.is_some();
+        }
+        Ok(if grows { Self::BYTES } else { Self { narrows, ..Self::default() } })
     }
 
     fn of_provision<S: State>(state: &S, envelope: &Envelope, change: &Provision) -> Read<Self> {

@@ -83,6 +83,7 @@ fn text(refusal: &mut Refusal) -> Option<&mut String> {
         | Refusal::SchemaInvalid(text)
         | Refusal::SubjectNotAllowed { allowed: text, .. }
         | Refusal::CaveatContext { problem: text, .. } => Some(text),
+        Refusal::Configuration(crate::configuration::Refusal::Item { refusal, .. }) => text(refusal),
         Refusal::Elevation(refusal) => match &mut **refusal {
             Elevation::EntitlementInvalid(text)
             | Elevation::ConditionInvalid { problem: text, .. }

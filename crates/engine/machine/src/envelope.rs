@@ -163,6 +163,8 @@ pub mod since {
     pub const UNUSED_BOOKINGS: u32 = 11;
     /// A tenant's deletion and a security event end everything that the single removals would.
     pub const COMPLETE_REMOVALS: u32 = 11;
+    /// One command changes a tenant's whole configuration.
+    pub const CONFIGURATION: u32 = 11;
     /// An erasure records that it has begun, so that a leader can resume it.
     pub const RESUMED_ERASURE: u32 = 11;
     /// The id of a block does not depend on the blocked name.

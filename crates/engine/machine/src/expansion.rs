@@ -1,6 +1,7 @@
 //! Detects callers that expand their own access.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use portcullis_model::{
     Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, SubjectFilter, TenantId, TupleFilter,
@@ -30,16 +31,26 @@ pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Op
     let Subject::Object(who) = change.actor.person() else { return Ok(None) };
     let is_request = |effect: &Effect| matches!(effect, Effect::Elevation { put: Put::Request(_), .. });
     let is_import = matches!(change.command, Command::ImportRecords(_));
-    if change.actor.verified == Verified::Internal || is_import || change.effects.iter().any(is_request) {
+    // A change of the configuration only cancels requests.
+    let is_of_request =
+        !matches!(change.command, Command::ApplyConfiguration(_)) && change.effects.iter().any(is_request);
+    if change.actor.verified == Verified::Internal || is_import || is_of_request {
         return Ok(None);
     }
     let person = Person { before, after, who, clock: Clock { reading: change.at, error_ms: 0 } };
+    let mut searches = BTreeMap::new();
     for effect in &change.effects {
         let by = match effect {
             Effect::PutGrant { tenant, grant } if grant.created == grant.modified => {
                 person.is(tenant, &grant.subject)?.then(|| object("grant", grant.id.as_str()))
             }
-            Effect::PutRole { tenant, role } if role.created != role.modified => person.by_role(tenant, role)?,
+            Effect::PutRole { tenant, role } if role.created != role.modified => {
+                let search = match searches.entry(tenant) {
+                    Entry::Occupied(search) => search.into_mut(),
+                    Entry::Vacant(search) => search.insert(RoleSearch::new(before, after, tenant)?),
+                };
+                person.by_role(tenant, role, search)?
+            }
             // Deleting an exclusion makes a member too.
             Effect::PutRelationship { tenant, relationship } | Effect::DeleteRelationship { tenant, relationship } => {
                 person.by_group(tenant, relationship)?
@@ -86,6 +97,27 @@ struct Person<'a, S> {
     clock: Clock,
 }
 
+/// What the searches for the holders of changed roles share. One change can write thousands of roles.
+struct RoleSearch {
+    before: BTreeMap<RoleId, Role>,
+    /// The direct heirs of each role.
+    heirs: BTreeMap<RoleId, Vec<RoleId>>,
+    seen: BTreeSet<RoleId>,
+}
+
+impl RoleSearch {
+    fn new<S: Holdings>(before: &S, after: &S, tenant: &TenantId) -> Read<Self> {
+        let mut heirs: BTreeMap<RoleId, Vec<RoleId>> = BTreeMap::new();
+        for role in after.roles_of(tenant)? {
+            for parent in role.inherits {
+                heirs.entry(parent).or_default().push(role.id.clone());
+            }
+        }
+        let before = before.roles_of(tenant)?.into_iter().map(|role| (role.id.clone(), role)).collect();
+        Ok(Self { before, heirs, seen: BTreeSet::new() })
+    }
+}
+
 impl<S: Holdings> Person<'_, S> {
     /// Returns whether the author may be `subject`, or a member of it.
     fn is(&self, tenant: &TenantId, subject: &Subject) -> Read<bool> {
@@ -120,27 +152,25 @@ impl<S: Holdings> Person<'_, S> {
     }
 
     /// A role that gains something gives it to its own holders, and to those of every role that inherits it.
-    fn by_role(&self, tenant: &TenantId, role: &Role) -> Read<Option<Object>> {
+    fn by_role(&self, tenant: &TenantId, role: &Role, search: &mut RoleSearch) -> Read<Option<Object>> {
         let is_covered_by = |earlier: &Role| {
-            earlier.id == role.id
-                && role.permissions.is_subset(&earlier.permissions)
-                && role.inherits.is_subset(&earlier.inherits)
+            role.permissions.is_subset(&earlier.permissions) && role.inherits.is_subset(&earlier.inherits)
         };
-        if self.before.roles_of(tenant)?.iter().any(is_covered_by) {
+        if search.before.get(&role.id).is_some_and(is_covered_by) {
             return Ok(None);
         }
-        let roles = self.after.roles_of(tenant)?;
         let graph = Graph::new(self.after, tenant, self.clock)?;
-        let mut known: BTreeSet<&RoleId> = BTreeSet::from([&role.id]);
         let mut ahead = vec![&role.id];
         while let Some(next) = ahead.pop() {
+            if !search.seen.insert(next.clone()) {
+                continue;
+            }
             let filter = GrantFilter { role: Some(next.clone()), ..GrantFilter::default() };
             let grants = self.after.grants_of(tenant, &filter, limit::ENDED_BY_FILTER_MAX)?;
             if graph.is_among(self.who, grants.iter().map(|grant| &grant.subject), Bound::Upper)? {
                 return Ok(Some(object("role", role.id.as_str())));
             }
-            let heirs = roles.iter().filter(|heir| heir.inherits.contains(next)).map(|heir| &heir.id);
-            ahead.extend(heirs.filter(|heir| known.insert(*heir)));
+            ahead.extend(search.heirs.get(next).into_iter().flatten());
         }
         Ok(None)
     }
@@ -289,6 +319,24 @@ write-relationships create group:ops#member@group:own#member";
         println!("{}", play(script, || Noting { memory: Memory::default(), noted: &noted }).unwrap());
         let expected = ["5 grant:g2", "6 role:viewer", "10 grant:g3", "11 role:editor", "13 grant:g4", "14 group:eng"];
         assert_eq!(noted.into_inner(), [&expected[..], &["18 group:ops", "21 group:ops"]].concat());
+    }
+
+    #[test]
+    fn a_change_of_the_configuration_that_cancels_a_request_hides_nothing() {
+        let script = "in system
+initialise 00112233445566778899aabbccddeeff 1
+in default
+create-role viewer document#view
+create-grant g user:me viewer document:plan
+create-entitlement e viewer document:plan user:ann step 1_of_user:boss
+as user:ann
+request r e user:ann viewer document:plan
+as user:me
+apply-configuration update-role viewer document#edit && delete-entitlement e";
+        let noted = RefCell::default();
+        let played = play(script, || Noting { memory: Memory::default(), noted: &noted }).unwrap();
+        assert!(played.contains("pending"), "{played}");
+        assert_eq!(noted.into_inner(), ["6 role:viewer"], "{played}");
     }
 
     #[test]

@@ -39,7 +39,7 @@ mod write_set;
 pub use apply::{Applied, Fault, admit, apply, dry_run};
 pub use change::Change;
 pub use command::webhooks::event;
-pub use command::{Command, elevation, idp, import, openfga, shard, witnessed};
+pub use command::{Command, configuration, elevation, idp, import, openfga, shard, witnessed};
 pub use demand::Demand;
 pub use effect::description::{Description, Direction, Item, Stored};
 pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};

@@ -91,23 +91,28 @@ pub struct Graph<'a, S> {
     token_groups: &'a [Object],
 }
 
+impl<'a, S: State> Graph<'a, S> {
+    /// Returns the graph of a command's tenant before the command, under the schema that its rules are to see.
+    pub(crate) fn of(context: &Context<'a, S>) -> Read<Self> {
+        Ok(Self::under(context.schema()?, context.state, context.tenant, context.clock))
+    }
+}
+
 impl<'a, S: GraphSource> Graph<'a, S> {
     pub fn new(state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
-        let schema = state.schema_of(tenant)?;
+        Ok(Self::under(state.schema_of(tenant)?, state, tenant, clock))
+    }
+
+    fn under(schema: Option<Schema>, state: &'a S, tenant: &'a TenantId, clock: Clock) -> Self {
         let model = schema.clone().filter(Schema::is_model);
         let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model };
-        Ok(Self { relationships, schema, has_new_schema: false, token_groups: &[] })
+        Self { relationships, schema, has_new_schema: false, token_groups: &[] }
     }
 
     /// Makes the subject of each question a `member` of the groups, even where the schema would not allow that relationship.
     #[must_use]
     pub fn with_token_groups(self, token_groups: &'a [Object]) -> Self {
         Self { token_groups, ..self }
-    }
-
-    /// Returns the graph of a command's tenant before the command.
-    pub(crate) fn of(context: &Context<'a, S>) -> Read<Self> {
-        Self::new(context.state, context.tenant, context.clock)
     }
 
     /// Returns the graph once the effects are applied.

@@ -325,6 +325,8 @@ pub enum Refusal {
     Shard(crate::shard::Refusal),
     #[error(transparent)]
     OpenFga(crate::openfga::Refusal),
+    #[error(transparent)]
+    Configuration(crate::configuration::Refusal),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -420,6 +422,7 @@ impl Refusal {
             Self::Import(refusal) => refusal.reason(),
             Self::Idp(refusal) => refusal.reason(),
             Self::OpenFga(refusal) => refusal.reason(),
+            Self::Configuration(refusal) => refusal.reason(),
             Self::Shard(refusal) => refusal.reason(),
         }
     }

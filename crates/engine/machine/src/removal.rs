@@ -111,7 +111,7 @@ impl Removals {
             let role = self.replaced_role(state, effect)?;
             let text = if is_ignored { None } else { self.describe(state, change, effect, role.as_ref())? };
             if let (Effect::PutRole { tenant, role: later }, Some(before)) = (effect, &role)
-                && matches!(change.command, Command::UpdateRole(_))
+                && matches!(change.command, Command::UpdateRole(_) | Command::ApplyConfiguration(_))
                 && state.has_role(tenant, &later.id)?
             {
                 // The update also leaves out what an earlier change has removed.
@@ -313,14 +313,21 @@ fn tightened(restored: &Terms, later: &Terms) -> Option<Terms> {
 }
 
 fn elevation<S: State>(state: &S, change: &Change, tenant: &TenantId, put: &Put) -> Read<Option<String>> {
-    let creates = || {
-        change.effects.iter().any(|effect| matches!(effect, Effect::PutRole { role, .. } if role.created == change.revision) || matches!(effect, Effect::Elevation { put: Put::Entitlement(new), .. } if new.created == change.revision))
+    // One change may create some items and restrict others.
+    let creates = |is_it: &dyn Fn(&Effect) -> bool| change.effects.iter().any(is_it);
+    let is_new_role = |id: &RoleId| {
+        creates(&|it| matches!(it, Effect::PutRole { role, .. } if role.id == *id && role.created == change.revision))
+    };
+    let is_new_entitlement = |id: &portcullis_model::EntitlementId| {
+        creates(
+            &|it| matches!(it, Effect::Elevation { put: Put::Entitlement(new), .. } if new.id == *id && new.created == change.revision),
+        )
     };
     Ok(match put {
-        Put::Entitlement(entitlement) => (!creates()).then(|| format!("changed entitlement {}", entitlement.id)),
+        Put::Entitlement(entitlement) => (entitlement.created != change.revision).then(|| format!("changed entitlement {}", entitlement.id)),
         Put::NoEntitlement(id) => Some(format!("deleted entitlement {id}")),
-        Put::Strict(id, _) => (!creates()).then(|| format!("made entitlement {id} strict")),
-        Put::ElevatedOnly(role) => (!creates()).then(|| format!("made role {role} elevated-only")),
+        Put::Strict(id, _) => (!is_new_entitlement(id)).then(|| format!("made entitlement {id} strict")),
+        Put::ElevatedOnly(role) => (!is_new_role(role)).then(|| format!("made role {role} elevated-only")),
         Put::Separation(separation) => Some(format!("created separation {}", separation.id)),
         Put::External(external) => Some(format!("limited external subject {} to {}", external.subject, external.until)),
         Put::Request(request) => match request.state {

@@ -44,6 +44,7 @@
 //! - `rotate-webhook-secret` takes an id, and the old and the new secret as numbers. A new webhook has 0.
 //! - `note-deliveries` takes a tenant, an id, the webhook's creation revision, `upto` and a position (revision and
 //!   effect index, such as `7.0`), then `told PLACE` or `gave-up PLACE KIND ATTEMPTS` for each relevant event.
+//! - `apply-configuration` takes commands about the configuration, separated by `&&`. `stale` among them expects another one.
 //! - `raise-alert` takes a rule, a subject, a count and an optional related object.
 //! - Elevation commands are documented in the `elevation` submodule, those about shards in `shard`, and those about
 //!   stores in `openfga`.
@@ -66,6 +67,7 @@ mod access_review;
 mod alert;
 mod answer;
 mod arguments;
+mod configuration;
 mod elevation;
 mod idp;
 mod import;

@@ -73,6 +73,9 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     fn import(&self, tenant: &TenantId) -> Read<Option<crate::import::Progress>>;
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas>;
     fn role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Role>>;
+    /// The roles of a tenant, in the order of their ids.
+    fn roles(&self, tenant: &TenantId) -> Read<Vec<Role>>;
+
     fn has_role(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
         Ok(self.role(tenant, role)?.is_some())
     }
@@ -105,6 +108,9 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     /// The route rules of a tenant, in the order of their ids.
     fn routes(&self, tenant: &TenantId) -> Read<Vec<Route>>;
     fn schema(&self, tenant: &TenantId) -> Read<Option<Schema>>;
+
+    /// The schema as it was written.
+    fn schema_text(&self, tenant: &TenantId) -> Read<Option<String>>;
     /// A relationship's caveat and expiration, if the relationship is stored.
     fn qualifier(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Qualifier>>;
     /// Whether a relationship is stored.
@@ -136,8 +142,8 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
         Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
     }
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>>;
-    /// The entitlements with this scope, in the order of their ids. It reads all of the tenant's.
-    fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>>;
+    /// The entitlements of a tenant, in the order of their ids.
+    fn entitlements(&self, tenant: &TenantId) -> Read<Vec<Entitlement>>;
     /// Up to `max` pending requests for this scope, in the order of their ids. It reads all open ones.
     fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>>;
     fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool>;

@@ -1,6 +1,7 @@
 //! Cases that scripts and random histories do not reach.
 
 mod callers;
+mod configuration;
 mod coverage;
 mod diagnostics;
 mod elevation;

@@ -2,22 +2,23 @@
 
 mod access;
 pub(crate) mod apply;
+pub(super) mod change;
 pub(crate) mod export;
 pub(super) mod format;
 pub(super) mod load;
-mod narrowing;
-pub(super) mod plan;
 mod report;
 pub(super) mod sandbox;
+mod stepwise;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use portcullis_cli::Global;
 use portcullis_client::{Client, v1};
-use portcullis_model::{
-    EntitlementId, PermissionPattern, Policy, Revision, RoleId, Route, RouteId, SeparationId, SeparationKind, TenantId,
+pub(super) use portcullis_machine::configuration::{
+    EntitlementSpec as Entitlement, RoleSpec as Role, SeparationSpec as Separation,
 };
+use portcullis_model::{EntitlementId, Revision, RoleId, Route, RouteId, SeparationId, TenantId};
 use portcullis_schema::Schema;
 use portcullis_wire as wire;
 
@@ -31,26 +32,6 @@ pub(super) struct Configuration {
     pub(super) entitlements: BTreeMap<EntitlementId, Entitlement>,
     pub(super) separations: BTreeMap<SeparationId, Separation>,
     pub(super) routes: BTreeMap<RouteId, Route>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Role {
-    permissions: BTreeSet<PermissionPattern>,
-    inherits: BTreeSet<RoleId>,
-    elevated_only: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entitlement {
-    policy: Policy,
-    strict: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Separation {
-    roles: BTreeSet<RoleId>,
-    max: u32,
-    kind: SeparationKind,
 }
 
 /// A tenant's configuration, as it was read from the cluster.

@@ -51,7 +51,7 @@ pub(super) struct Callers {
 impl Caller {
     /// Returns a user with a token that was issued at `issued_ms`, rounded up to a second.
     pub(super) fn with_token(user: &str, issued_ms: i64) -> Self {
-        let (issued, groups) = ((issued_ms + 999) / 1_000, Vec::from_iter(token_groups(user)));
+        let (issued, groups) = ((issued_ms + 999) / 1_000, token_groups(user).collect::<Vec<_>>());
         let claims = json!({
             "iss": ISSUER, "aud": "portcullis", "sub": user.strip_prefix("user:"), "groups": groups,
             "iat": issued, "exp": issued + TOKEN_LIFETIME_S,

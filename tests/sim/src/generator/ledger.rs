@@ -266,7 +266,7 @@ impl Records {
             Put::Strict(id, _) => _ = self.strict.insert(id.to_string()),
             Put::NotStrict(id) => _ = self.strict.remove(id.as_str()),
             Put::StrictRequest(row) => {
-                self.renews.extend(row.renews.iter().map(|it| (row.request.to_string(), it.to_string())))
+                self.renews.extend(row.renews.iter().map(|it| (row.request.to_string(), it.to_string())));
             }
             Put::Terms(terms) => drop(self.terms.insert(terms.grant.to_string(), Arc::from(terms.clone()))),
             Put::AccessReview(review) => _ = self.reviews.insert(review.id.to_string(), review.is_open()),

@@ -215,7 +215,9 @@ fn replaces_tenant(change: &Change) -> bool {
 
 fn survey(later: &[&Change]) -> Removals {
     let mut survey = Survey::default();
-    later.iter().for_each(|change| survey.add(change));
+    for change in later {
+        survey.add(change);
+    }
     Removals::new(survey)
 }
 

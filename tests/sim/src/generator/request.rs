@@ -51,7 +51,7 @@ const FIXED: [(&str, f64); 22] = [
     ("mode", 1.0),
 ];
 /// The fields of responses whose values later requests need.
-const REMEMBERED: [&str; 5] = ["token", "next_page_token", "continuation_token", "public_key", "checkpoint"];
+const REMEMBERED: [&str; 6] = ["token", "next_page_token", "continuation_token", "public_key", "checkpoint", "digest"];
 /// The number of values that are remembered under one name.
 const MEMORY_MAX: usize = 4;
 
@@ -198,7 +198,9 @@ impl Draw<'_> {
             ("GrantFilter", "session" | "tag") | ("RelationshipFilter", "subject_filter") => 0.05,
             ("CreateAccessReviewRequest", "all") => 0.7,
             ("CreateAccessReviewRequest", "filter") => 0.3,
-
+            // One refused part refuses the whole configuration.
+            ("ApplyConfigurationRequest", "roles" | "entitlements") => 0.5,
+            ("ApplyConfigurationRequest", field) if field != "options" => 0.12,
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
             (name, _) if name.ends_with("Filter") && field != "subject_type" => 0.3,

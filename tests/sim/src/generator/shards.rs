@@ -42,7 +42,8 @@ pub(super) fn candidates(
     if ["Shards", "Audit"].contains(&call.method.service()) {
         return last.keys().copied().collect();
     }
-    let tenant = if call.method.service() == "Tenants" { text(&call.request["id"]) } else { &call.tenant };
+    let is_by_id = call.method.service() == "Tenants" && !call.method.name().contains("Configuration");
+    let tenant = if is_by_id { text(&call.request["id"]) } else { &call.tenant };
     let tenant = call.request["store_id"].as_str().unwrap_or(tenant);
     let mut found = Vec::new();
     for (group, last) in last.iter().filter(|(group, _)| **group != ROOT_GROUP && tenant != SYSTEM) {

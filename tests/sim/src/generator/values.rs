@@ -53,6 +53,13 @@ impl Draw<'_> {
     pub(super) fn text(&mut self, message: &str, field: &str) -> String {
         match (message, field.strip_prefix("optional_").unwrap_or(field)) {
             (_, "tenant" | "default_tenant") => self.tenant.to_owned(),
+            ("ConfiguredRole", "id") | (_, "delete_roles") => self.pick(&[ROLES[0], ROLES[1], ROLES[2], "extra"]),
+            (_, "id" | "delete_entitlements" | "delete_separations" | "delete_routes")
+                if self.method.name() == "ApplyConfiguration" =>
+            {
+                self.pick(&["a", "a", "b"])
+            }
+            (_, "expected_digest") => self.recalled("digest"),
             (_, "id" | "ids" | "delete_ids") => self.id(),
             (_, "name" | "shard") if self.method.service() == "Shards" => {
                 self.pick(&[SHARD, SHARD, SHARD, "us", "root"])

@@ -125,6 +125,9 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     // A rule decides which permission a request needs, and deleting one may expose a laxer one.
     v1::WriteRoutesRequest: [Define, Escalate];
     v1::ListRoutesRequest: [Read];
+    // The handler adds `escalate` if one of the parts needs it.
+    v1::ApplyConfigurationRequest: [Define];
+    v1::GetConfigurationDigestRequest: [Read];
 
     // The required rights depend on the grants, so `grants/delegation.rs` checks them.
     v1::GetGrantRequest: [];

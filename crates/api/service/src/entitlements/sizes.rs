@@ -13,7 +13,7 @@ const CONTENT_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX - 1_024;
 /// The length to which warnings are cut if the response would not fit otherwise, in bytes.
 const WARNING_BYTES_MAX: usize = 2_048;
 
-pub(super) fn check(given: Option<&v1::Entitlement>) -> Result<(), Error> {
+pub(crate) fn check(given: Option<&v1::Entitlement>) -> Result<(), Error> {
     let bytes = given.map_or(0, size::of_item);
     if bytes > ENTITLEMENT_BYTES_MAX {
         let problem =

@@ -79,6 +79,9 @@ reasons! {
             "The route rule does not exist, no rule matches a gateway's request, or the HTTP listener has no such \
              route.",
             "See `route list`, `route test` or `/openapi.json`.";
+        CONFIGURATION_CHANGED: FailedPrecondition,
+            "The tenant's configuration is not the one that the change was planned against. Nothing was written.",
+            "Compare the files with the tenant again, with `apply --dry-run`.";
         ROUTE_CONFLICT: FailedPrecondition,
             "Two [route rules](../integrate/gateways.md#route-rules) would have the same host, method and path.",
             "Change or delete one.";

@@ -335,6 +335,13 @@ impl Reads<'_> {
         }
     }
 
+    /// Returns the digest of a tenant's latest configuration. During a change it may be that of no revision.
+    pub async fn configuration_digest(self, tenant: &TenantId) -> Result<[u8; 32], ViewError> {
+        let (reader, tenant) = (self.node.reader.clone(), tenant.clone());
+        let digest = crate::read::past::blocking(move || Ok(reader.configuration_digest(&tenant))).await?;
+        digest.map_err(|error| ViewError::failed(&error))
+    }
+
     /// Returns whether a request was certainly made at the revision that it names. A move or an import gives it another.
     pub fn is_original(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
         let change = self.node.reader.change(request.created).map_err(|error| ViewError::failed(&error))?;

@@ -141,9 +141,10 @@ impl History<'_> {
                     && found.next.is_none()
                     && self.resumes_erasures()
                     && (forgets_not_before || self.node.auth().not_before(None, &subject).is_none());
-                let begin = is_first.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
+                let opening =
+                    is_first.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
                 let step = erasing.then(subject, found);
-                return Ok(ErasureStep { command: step.command.or(begin), ..step });
+                return Ok(ErasureStep { command: step.command.or(opening), ..step });
             }
             after = found.next;
             if after.is_none() || Instant::now() + 2 * began.elapsed() >= deadline {

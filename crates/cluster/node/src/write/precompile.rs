@@ -76,6 +76,7 @@ impl Writes<'_> {
     pub(crate) async fn precompile(self, request: &WriteRequest) -> Result<Option<Precompiled>, Overloaded> {
         let text = match request.proposal.command() {
             Command::WriteSchema(schema) => &schema.text,
+            Command::ApplyConfiguration(change) if let Some(schema) = &change.schema => &schema.text,
             Command::WriteModel(model) => &model.schema.text,
             Command::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => &schema.text,
             _ => return Ok(None),

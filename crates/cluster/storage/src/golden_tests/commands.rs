@@ -211,7 +211,8 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::CreateStore(_)) => super::openfga::write_model(),
         Some(Command::WriteModel(_)) => super::openfga::write_tuples(),
         Some(Command::WriteTuples(_)) => Command::WriteAssertions(super::openfga::assertions()),
-        Some(Command::WriteAssertions(_)) => return None,
+        Some(Command::WriteAssertions(_)) => super::elevation::configuration(),
+        Some(Command::ApplyConfiguration(_)) => return None,
     })
 }
 

@@ -141,6 +141,20 @@ pub(super) fn request_groups() -> RequestGroups {
     RequestGroups { request: grant(), callers: vec![caller] }
 }
 
+pub(super) fn configuration() -> portcullis_machine::Command {
+    use portcullis_machine::configuration::{ApplyConfiguration, EntitlementSpec, RoleSpec, SeparationSpec};
+    let (Role { id: role_id, permissions, inherits, .. }, set) = (role(), separation());
+    portcullis_machine::Command::ApplyConfiguration(Box::new(ApplyConfiguration {
+        expected: vec![7; 32],
+        schema: Some(portcullis_machine::command::WriteSchema { text: "definition user {}".to_owned() }),
+        roles: [(role_id, Some(RoleSpec { permissions, inherits, elevated_only: true }))].into(),
+        entitlements: [(id(), Some(EntitlementSpec { policy: entitlement().policy, strict: true }))].into(),
+        separations: [(set.id.clone(), SeparationSpec { roles: set.roles, max: 1, kind: set.kind })].into(),
+        deleted_separations: [set.id].into(),
+        ..ApplyConfiguration::default()
+    }))
+}
+
 pub(super) fn separation() -> Separation {
     Separation {
         id: "s".parse().unwrap(),

@@ -13,6 +13,7 @@ use super::{GoldenFile, commands, envelope, lock, relationship, role, scope, ten
 pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.chain("Refusal", refusal_after);
     frozen.chain("Witnessed/Refusal", witnessed_after);
+    frozen.chain("Configuration/Refusal", configuration_after);
     frozen.chain("ParametersError", parameters_after);
     let mut precondition = commands::precondition_after(None);
     while let Some(one) = precondition {
@@ -32,6 +33,20 @@ pub(super) fn check(frozen: &mut GoldenFile) {
         };
         frozen.value(name, &refused(one));
     }
+}
+
+fn configuration_after(
+    previous: Option<&portcullis_machine::configuration::Refusal>,
+) -> Option<portcullis_machine::configuration::Refusal> {
+    use portcullis_machine::configuration::Refusal::{Changed, Item, RoleNamed, TooLarge, TooManyPatterns};
+    Some(match previous {
+        None => Changed,
+        Some(Changed) => TooLarge { given: 300, max: 7 },
+        Some(TooLarge { .. }) => TooManyPatterns { max: 7 },
+        Some(TooManyPatterns { .. }) => RoleNamed { role: "r".parse().unwrap(), by: "x".to_owned() },
+        Some(RoleNamed { .. }) => Item { change: "x".to_owned(), refusal: Box::new(Refusal::NotInitialised) },
+        Some(Item { .. }) => return None,
+    })
 }
 
 /// Returns the refusal of a command that fails `precondition`. The role exists unless the precondition requires it to.
@@ -177,7 +192,8 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::InvariantBroken(_)) => Refusal::EntrySkipped(Revision(300)),
         Some(Refusal::EntrySkipped(_)) => Refusal::Shard(portcullis_machine::shard::Refusal::RootOnly),
         Some(Refusal::Shard(_)) => Refusal::OpenFga(portcullis_machine::openfga::Refusal::NoModel),
-        Some(Refusal::OpenFga(_)) => return None,
+        Some(Refusal::OpenFga(_)) => Refusal::Configuration(portcullis_machine::configuration::Refusal::Changed),
+        Some(Refusal::Configuration(_)) => return None,
     })
 }
 

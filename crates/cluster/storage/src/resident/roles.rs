@@ -41,14 +41,16 @@ struct Listed {
 }
 
 impl Roles {
-    pub(super) fn put(&mut self, role: &Role) {
-        self.unlist(&role.id);
-        self.count(role, |count| count + 1);
-        for inherited in &role.inherits {
-            self.heirs.entry(inherited.clone()).or_default().insert(role.id.clone());
+    pub(super) fn put(&mut self, roles: &[&Role]) {
+        for role in roles {
+            self.unlist(&role.id);
+            self.count(role, |count| count + 1);
+            for inherited in &role.inherits {
+                self.heirs.entry(inherited.clone()).or_default().insert(role.id.clone());
+            }
+            self.written.insert(role.id.clone(), Arc::new(Role::clone(role)));
         }
-        self.written.insert(role.id.clone(), Arc::new(role.clone()));
-        self.flatten_with_heirs(&role.id);
+        self.flatten_with_heirs(roles.iter().map(|role| role.id.clone()).collect());
     }
 
     /// Deletes a role. The state machine refuses to delete a role that others inherit.
@@ -150,11 +152,12 @@ impl Roles {
         }
     }
 
-    /// Recomputes the permissions of a role and of all its transitive heirs.
-    fn flatten_with_heirs(&mut self, changed: &RoleId) {
+    /// Recomputes the permissions of roles and of all their transitive heirs.
+    fn flatten_with_heirs(&mut self, changed: Vec<RoleId>) {
         let heirs = closure(changed, |role| self.heirs.get(role).into_iter().flatten());
         for role in heirs {
-            let family = closure(&role, |role| self.written.get(role).into_iter().flat_map(|role| &role.inherits));
+            let family =
+                closure(vec![role.clone()], |role| self.written.get(role).into_iter().flat_map(|role| &role.inherits));
             let named = family.iter().filter_map(|role| self.written.get(role)).flat_map(|role| &role.permissions);
             let mut effective: BTreeMap<TypeName, EffectivePermissions> = BTreeMap::new();
             for pattern in named {
@@ -174,10 +177,12 @@ fn certainly(has_permission: bool) -> Bounds {
     if has_permission { Bounds::YES } else { Bounds::NO }
 }
 
-/// Returns a role and all roles reachable from it through `next`.
-fn closure<'a, I: Iterator<Item = &'a RoleId>>(start: &RoleId, next: impl Fn(&RoleId) -> I) -> BTreeSet<RoleId> {
-    let mut reached = BTreeSet::from([start.clone()]);
-    let mut waiting = vec![start.clone()];
+/// Returns the roles and all that are reachable from them through `next`.
+fn closure<'a, I: Iterator<Item = &'a RoleId>>(
+    mut waiting: Vec<RoleId>,
+    next: impl Fn(&RoleId) -> I,
+) -> BTreeSet<RoleId> {
+    let mut reached: BTreeSet<RoleId> = waiting.iter().cloned().collect();
     while let Some(role) = waiting.pop() {
         for role in next(&role) {
             if reached.insert(role.clone()) {

@@ -235,8 +235,8 @@ impl TenantIndex {
         self.risks.remove(subject);
     }
 
-    pub(super) fn put_role(&mut self, role: &Role) {
-        self.roles.put(role);
+    pub(super) fn put_roles(&mut self, roles: &[&Role]) {
+        self.roles.put(roles);
     }
 
     pub(super) fn delete_role(&mut self, role: &RoleId) {

@@ -122,6 +122,10 @@ impl State for Reads {
         Ok(heir.map(RoleUser::Role))
     }
 
+    fn roles(&self, tenant: &TenantId) -> Read<Vec<Role>> {
+        Ok(self.all(&ROLE, tenant)?)
+    }
+
     fn role_heirs(&self, tenant: &TenantId, role: &RoleId) -> Read<Vec<RoleId>> {
         Ok(self.last_texts(&ROLE_HEIR.under(self.keys, tenant, role)).collect::<Result<_, _>>()?)
     }
@@ -170,6 +174,10 @@ impl State for Reads {
 
     fn routes(&self, tenant: &TenantId) -> Read<Vec<Route>> {
         Ok(self.all(&ROUTE, tenant)?)
+    }
+
+    fn schema_text(&self, tenant: &TenantId) -> Read<Option<String>> {
+        Ok(self.get(&super::tables::relationships::SCHEMA, tenant, ())?.map(|schema| schema.text))
     }
 
     fn schema(&self, tenant: &TenantId) -> Read<Option<Schema>> {
@@ -224,9 +232,8 @@ impl State for Reads {
         })
     }
 
-    fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>> {
-        let all = self.all(&ENTITLEMENT, tenant)?.into_iter();
-        Ok(all.filter(|one| one.policy.scope == *scope).map(|one| one.id).collect())
+    fn entitlements(&self, tenant: &TenantId) -> Read<Vec<Entitlement>> {
+        Ok(self.all(&ENTITLEMENT, tenant)?)
     }
 
     fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>> {

@@ -30,7 +30,7 @@ use super::tables::access_reviews::ACCESS_REVIEW;
 use super::tables::cluster::{CHANGE, HISTORY_RETENTION_S, LEADER_PREFERENCE};
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::grants::{END_DUE, START_DUE};
-use super::tables::update;
+use super::tables::update_all;
 use crate::resident::{Resident, TenantIndex};
 use crate::stats::Stats;
 
@@ -71,7 +71,7 @@ impl View {
             return None;
         }
         let mut resident = self.resident.clone();
-        effects.into_iter().for_each(|effect| update(&mut resident, effect));
+        update_all(&mut resident, effects);
         Some(Self::in_memory(resident, revision))
     }
 
@@ -179,7 +179,7 @@ impl Reader {
             return Ok(None);
         }
         let mut resident = kept.resident.clone();
-        changes.iter().flat_map(|change| &change.effects).for_each(|effect| update(&mut resident, effect));
+        update_all(&mut resident, changes.iter().flat_map(|change| &change.effects));
         Ok(Some(Arc::new(View::in_memory(resident, revision))))
     }
 
@@ -334,6 +334,11 @@ impl Reader {
         envelope: &portcullis_machine::Envelope,
     ) -> Read<Result<portcullis_machine::Outcome, portcullis_machine::Refusal>> {
         portcullis_machine::dry_run(&**self.reads(), revision, envelope)
+    }
+
+    /// See [`portcullis_machine::configuration::digest`]. Blocks on disk I/O.
+    pub fn configuration_digest(&self, tenant: &TenantId) -> Read<[u8; 32]> {
+        portcullis_machine::configuration::digest(&**self.reads(), tenant)
     }
 
     /// See [`portcullis_machine::admit`]. Blocks on disk I/O.

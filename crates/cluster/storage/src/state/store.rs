@@ -26,7 +26,7 @@ use super::source::Source;
 use super::sum::Sum;
 use super::table::Global;
 use super::tables::cluster::{APPLIED, ERASED, MEMBERSHIP};
-use super::tables::update;
+use super::tables::update_all;
 use crate::log::LogId;
 use crate::resident::{Resident, TenantIndex};
 
@@ -193,8 +193,8 @@ impl Store {
                     resident.tenant(tenant).filter(|index| index.bytes_estimate() > FREED_INLINE_BYTES).cloned(),
                 );
             }
-            update(resident, effect);
         }
+        update_all(resident, change.effects.iter().flat_map(Effect::unwrapped));
         if !dropped.is_empty() {
             free_in_background(dropped, VecDeque::new());
         }

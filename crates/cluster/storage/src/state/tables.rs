@@ -285,8 +285,24 @@ fn elevation_key(keys: Keys, tenant: &TenantId, put: &Put) -> Key {
     }
 }
 
-/// Applies an effect to the in-memory index.
-pub(super) fn update(resident: &mut Resident, effect: &Effect) {
+/// Applies effects to the in-memory index.
+pub(super) fn update_all<'a>(resident: &mut Resident, effects: impl IntoIterator<Item = &'a Effect>) {
+    let mut effects = effects.into_iter().peekable();
+    while let Some(effect) = effects.next() {
+        let Effect::PutRole { tenant, role } = effect else {
+            update(resident, effect);
+            continue;
+        };
+        let mut roles = vec![role];
+        let is_role = |next: &&Effect| matches!(next, Effect::PutRole { tenant: of, .. } if of == tenant);
+        while let Some(Effect::PutRole { role, .. }) = effects.next_if(is_role) {
+            roles.push(role);
+        }
+        resident.put_roles(tenant, &roles);
+    }
+}
+
+fn update(resident: &mut Resident, effect: &Effect) {
     match effect {
         Effect::PutTenant(tenant) => resident.create_tenant(tenant),
         Effect::DropTenant(tenant) => resident.drop_tenant(tenant),

@@ -84,6 +84,7 @@ pub enum QuotaClass<'a> {
     Schema(&'a WriteSchema),
     Routes,
     Risk(&'a SetRisk),
+    Configuration(&'a super::configuration::ApplyConfiguration),
 }
 
 /// How a command uses its timestamp. This decides what the leader does while the time is unconfirmed.
@@ -148,6 +149,7 @@ impl QuotaClass<'_> {
             Self::Replacement(replace) => replace.kept.updates.len(),
             Self::Members(change) => change.add.len() + change.remove.len(),
             Self::Import(import) => import.records.len(),
+            Self::Configuration(change) => change.items(),
             Self::Free
             | Self::Bytes
             | Self::Grant

@@ -127,6 +127,10 @@ impl State for Memory {
         Ok(self.role_heirs(tenant, role)?.into_iter().next().map(RoleUser::Role))
     }
 
+    fn roles(&self, tenant: &TenantId) -> Read<Vec<Role>> {
+        Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.roles.values()).cloned().collect())
+    }
+
     fn role_heirs(&self, tenant: &TenantId, role: &RoleId) -> Read<Vec<RoleId>> {
         let heirs = self.contents(tenant).into_iter().flat_map(|contents| contents.roles.values());
         Ok(heirs.filter(|heir| heir.inherits.contains(role)).map(|heir| heir.id.clone()).collect())
@@ -181,6 +185,10 @@ impl State for Memory {
         Ok(self.contents(tenant).map_or(Vec::new(), |contents| contents.routes.values().cloned().collect()))
     }
 
+    fn schema_text(&self, tenant: &TenantId) -> Read<Option<String>> {
+        Ok(self.contents(tenant).and_then(|contents| Some(contents.schema.as_ref()?.0.text.clone())))
+    }
+
     fn schema(&self, tenant: &TenantId) -> Read<Option<Schema>> {
         Ok(self.contents(tenant).and_then(|contents| Some(contents.schema.as_ref()?.1.clone())))
     }
@@ -219,9 +227,8 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.entitlements.get(entitlement).cloned()))
     }
 
-    fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>> {
-        let all = self.contents(tenant).into_iter().flat_map(|contents| contents.entitlements.values());
-        Ok(all.filter(|one| one.policy.scope == *scope).map(|one| one.id.clone()).collect())
+    fn entitlements(&self, tenant: &TenantId) -> Read<Vec<Entitlement>> {
+        Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.entitlements.values()).cloned().collect())
     }
 
     fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>> {

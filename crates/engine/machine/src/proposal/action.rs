@@ -114,6 +114,7 @@ actions! {
     WriteModel(command::WriteModel),
     WriteTuples(command::WriteTuples),
     WriteAssertions(command::WriteAssertions),
+    ApplyConfiguration(Box<command::configuration::ApplyConfiguration>),
     ; leader only:
     StartGrants, ExpireGrants, CompactHistory, ExpireRelationships, ExpireLocks, NoteDeliveries, RestoreCluster,
     PruneChanges, SkipEntry, SetHistoryRetention

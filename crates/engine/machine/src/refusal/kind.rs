@@ -108,6 +108,7 @@ impl Refusal {
             Self::Import(refusal) => refusal.kind(),
             Self::Idp(refusal) => refusal.kind(),
             Self::OpenFga(refusal) => refusal.kind(),
+            Self::Configuration(refusal) => refusal.kind(),
             Self::Shard(refusal) => refusal.kind(),
         }
     }

@@ -58,6 +58,8 @@ fn has_intent(change: &Change) -> bool {
     let is_removal = matches!(change.command.declaration().intent, Intent::Removes | Intent::RemovesAll);
     let is_intended = match &change.result {
         Ok(_) => !matches!(change.command, Command::CreateGrant(_)),
+        // The refusal is about one part, and the others may give access.
+        Err(_) if matches!(change.command, Command::ApplyConfiguration(_)) => false,
         Err(refusal) => is_removal && found_nothing(refusal),
     };
     // Any write to a tenant can end access as a consequence. Other commands declare it.
@@ -162,7 +164,12 @@ fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Ve
     if is_named || is_partial(change) {
         return Ok(Vec::new());
     }
-    let mut effects = match change.command.decide(context) {
+    let decided = match &change.command {
+        // Its digest is of another state.
+        Command::ApplyConfiguration(change) => Ok((Outcome::Done, change.consequences(context)?)),
+        command => command.decide(context),
+    };
+    let mut effects = match decided {
         Ok((_, effects)) => effects,
         Err(Stop::Refused(_)) => return Ok(Vec::new()),
         Err(Stop::Unreadable(unreadable)) => return Err(unreadable),

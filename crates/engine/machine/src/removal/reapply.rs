@@ -17,7 +17,8 @@ use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema};
 use crate::elevation::{Put, cancel, end_ineligible, is_for, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
 use crate::{
-    Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect, since,
+    Change, Command, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect,
+    since,
 };
 
 /// The change record that reapplies a removal.
@@ -70,6 +71,12 @@ impl Removals {
     pub fn reapplied<S: State>(state: &S, change: &Change, removals: &[Removal], new: &Reapplication) -> Effects {
         let mut effects = Vec::new();
         for removal in removals {
+            if matches!(change.command, Command::ApplyConfiguration(_))
+                && let Some(instead) = new.part_of_configuration(state, &removal.effect, &effects)?
+            {
+                effects.extend(instead);
+                continue;
+            }
             effects.extend(new.of(
                 state,
                 &removal.effect,
@@ -193,7 +200,7 @@ impl Reapplication {
             }
             Effect::PutNotBefore { subject, time } => only_if(state.not_before(subject)?.is_none_or(|old| old < *time)),
             Effect::PutLock { tenant, lock } if state.has_tenant(tenant)? => {
-                let id = if state.lock(tenant, &lock.id)?.is_some() { self.unused_id() } else { lock.id.clone() };
+                let id = if state.lock(tenant, &lock.id)?.is_some() { self.unused_id(0) } else { lock.id.clone() };
                 let lock = Box::new(Lock { id, created: self.revision, ..Lock::clone(lock) });
                 vec![Effect::PutLock { tenant: tenant.clone(), lock }]
             }
@@ -247,9 +254,49 @@ impl Reapplication {
         })
     }
 
-    /// Returns an id for a restriction whose own id is taken. Replacing the restored restriction would lift it.
-    fn unused_id<T: FromStr<Err = NameError>>(&self) -> T {
-        format!("reapplied-{}", self.revision).parse().expect("INVARIANT: the id matches the grammar")
+    /// Handles a part of a change of the configuration that relies on another part, and so cannot be reapplied by itself. `earlier`
+    /// are the effects of the parts before it.
+    fn part_of_configuration<S: State>(
+        &self,
+        state: &S,
+        effect: &Effect,
+        earlier: &[Effect],
+    ) -> Result<Option<Vec<Effect>>, Conflict> {
+        if let Effect::DeleteRole { tenant, role } = effect
+            && state.role_user(tenant, role)?.is_some()
+            && let Some(restored) = state.role(tenant, role)?
+        {
+            // Its users may end in this very change, so it stays, and gives nothing.
+            let (permissions, inherits) = Default::default();
+            let role = Role { permissions, inherits, modified: self.revision, ..restored };
+            return Ok(Some(vec![Effect::PutRole { tenant: tenant.clone(), role }]));
+        }
+        if let Effect::Elevation { tenant, put: Put::Entitlement(later) } = effect
+            && !state.has_role(tenant, &later.policy.role)?
+        {
+            // It now offers a role that is lost with the other additions, so it offers nothing.
+            return self.elevation(state, tenant, &Put::NoEntitlement(later.id.clone())).map(Some);
+        }
+        if let Effect::Elevation { tenant, put: Put::Separation(later) } = effect
+            && state.has_tenant(tenant)?
+            && state.separations(tenant)?.iter().any(|restored| restored.id == later.id)
+        {
+            let is_separation = |it: &&Effect| matches!(it, Effect::Elevation { put: Put::Separation(_), .. });
+            let id = self.unused_id(earlier.iter().filter(is_separation).count());
+            let separation = Separation { id, created: self.revision, ..Separation::clone(later) };
+            return Ok(Some(vec![elevated(tenant, Put::Separation(Box::new(separation)))]));
+        }
+        let is_deleted = |id| {
+            earlier.iter().any(|it| matches!(it, Effect::Elevation { put: Put::NoEntitlement(gone), .. } if gone == id))
+        };
+        Ok(matches!(effect, Effect::Elevation { put: Put::Strict(id, _), .. } if is_deleted(id)).then(Vec::new))
+    }
+
+    /// Returns an id for a restriction whose own id is taken. Replacing the restored restriction would lift it. `earlier` counts
+    /// those that the same change has added.
+    fn unused_id<T: FromStr<Err = NameError>>(&self, earlier: usize) -> T {
+        let suffix = if earlier == 0 { String::new() } else { format!("-{}", earlier + 1) };
+        format!("reapplied-{}{suffix}", self.revision).parse().expect("INVARIANT: the id matches the grammar")
     }
 
     pub(super) fn context<'a, S>(&'a self, state: &'a S, tenant: &'a TenantId) -> Context<'a, S> {
@@ -339,7 +386,7 @@ impl Reapplication {
             Put::ElevatedOnly(role) if state.has_role(tenant, role)? => vec![put.clone()],
             Put::Separation(later) => {
                 let is_taken = state.separations(tenant)?.iter().any(|restored| restored.id == later.id);
-                let id = if is_taken { self.unused_id() } else { later.id.clone() };
+                let id = if is_taken { self.unused_id(0) } else { later.id.clone() };
                 vec![Put::Separation(Box::new(Separation { id, created: modified, ..Separation::clone(later) }))]
             }
             Put::External(later) => match state.external(tenant, &later.subject)? {

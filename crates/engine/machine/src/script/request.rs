@@ -262,7 +262,10 @@ fn fact(words: &[&str]) -> Result<Fact, LineError> {
     })
 }
 
-fn command(text: &str) -> Result<Command, LineError> {
+pub(super) fn command(text: &str) -> Result<Command, LineError> {
+    if let Some(parts) = text.trim().strip_prefix("apply-configuration ") {
+        return super::configuration::command(parts);
+    }
     let words: Vec<String> = text.split_whitespace().flat_map(expand).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if let Some(command) = about_trust(&words)?.or(about_locks(&words)?).or(role(&words)?) {

@@ -79,7 +79,7 @@ impl Checked<'_> {
         let (state, system, scope) = (&self.0, TenantId::system(), Right::scope(&"acme".parse().unwrap()));
         let on_it = GrantFilter { scope: Some(scope.clone()), ..GrantFilter::default() };
         assert_eq!(state.live_grants(&system, &on_it, 1).unwrap(), []);
-        assert_eq!(state.entitlements_on(&system, &scope).unwrap(), []);
+        assert!(state.entitlements(&system).unwrap().iter().all(|one| one.policy.scope != scope));
         assert_eq!(state.pending_requests_on(&system, &scope, 1).unwrap(), []);
         let relationships = state.relationships(&system, &TupleFilter::default(), usize::MAX).unwrap();
         assert_eq!(relationships, [], "every relationship of these histories names the tenant");

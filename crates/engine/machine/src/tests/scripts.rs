@@ -6,7 +6,7 @@ use portcullis_model::Revision;
 
 use crate::memory::Memory;
 use crate::script::{Machine, play};
-use crate::{Applied, Envelope, Fault};
+use crate::{Applied, Change, Envelope, Fault};
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 /// The elevation commands, except those that the leader issues.
@@ -59,6 +59,7 @@ fn scripts_show_every_command_and_every_refusal() {
     let all: String = scripts().into_iter().map(|(_, script)| script).collect();
     let mut reasons = between("refusal.rs", "=> \"", "\"");
     reasons.extend(between("command/elevation/refusal.rs", "=> \"", "\""));
+    reasons.extend(between("command/configuration/refusal.rs", "=> \"", "\""));
     reasons.extend(between("command/witnessed.rs", "=> \"", "\""));
     reasons.extend(between("command/openfga/refusal.rs", "=> \"", "\""));
     reasons.extend(between("command/shard/refusal.rs", "=> \"", "\""));
@@ -103,6 +104,29 @@ pub(super) fn state_after(script: &str) -> Memory {
     let played = play(script, || Borrowed(&mut state)).unwrap();
     assert!(!played.contains("REFUSED"), "{played}");
     state
+}
+
+/// Applies a script to a state, and returns its last command with the change.
+pub(super) fn last_change(state: &Memory, script: &str) -> (Envelope, Change) {
+    struct Recorder<'a>(Memory, &'a mut Option<(Envelope, Change)>);
+
+    impl Machine for Recorder<'_> {
+        type State = Memory;
+
+        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+            let applied = self.0.apply(Revision(revision.0 + 10), envelope.clone())?;
+            *self.1 = Some((envelope, applied.change.clone()));
+            Ok(applied)
+        }
+
+        fn state(&self) -> &Memory {
+            &self.0
+        }
+    }
+
+    let mut last = None;
+    play(script, || Recorder(state.clone(), &mut last)).unwrap();
+    last.unwrap()
 }
 
 pub(crate) fn scripts() -> Vec<(String, String)> {

@@ -3,14 +3,14 @@
 use portcullis_model::{Revision, TenantId, Ulid};
 
 use super::admin;
-use super::scripts::state_after;
+use super::scripts::{last_change, state_after};
 use crate::command::{BeginImport, ImportRecords, WriteAssertions, WriteSchema};
 use crate::import::{self, Content, Defect, Record};
 use crate::memory::Memory;
 use crate::openfga::{self, Records, Relations, Store};
 use crate::removal::{Reapplication, Removals, Survey};
-use crate::script::{Machine, play};
-use crate::{Applied, Change, Command, Demand, Effect, Envelope, Fault, Refusal, Stamp, State, VERSION_SUPPORTED};
+use crate::script::Machine;
+use crate::{Change, Command, Demand, Effect, Envelope, Refusal, Stamp, State, VERSION_SUPPORTED};
 
 /// Only this model subtracts `banned`, and only it has `guest`.
 const OLDER: &str = "use openfga definition user {} definition doc { relation viewer: user relation banned: user \
@@ -40,26 +40,9 @@ fn id(number: u8) -> Ulid {
 
 /// Applies commands to the [`source`], and returns the last one with its change.
 fn last_of(commands: &str) -> (Envelope, Change) {
-    struct Recorder<'a>(Memory, &'a mut Option<(Envelope, Change)>);
-
-    impl Machine for Recorder<'_> {
-        type State = Memory;
-
-        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
-            let applied = self.0.apply(Revision(revision.0 + 10), envelope.clone())?;
-            *self.1 = Some((envelope, applied.change.clone()));
-            Ok(applied)
-        }
-
-        fn state(&self) -> &Memory {
-            &self.0
-        }
-    }
-
-    let mut last = None;
-    let played = play(&format!("in shop\n{commands}"), || Recorder(source(), &mut last)).unwrap();
-    assert!(!played.contains("REFUSED"), "{played}");
-    last.unwrap()
+    let last = last_change(&source(), &format!("in shop\n{commands}"));
+    assert!(last.1.result.is_ok(), "{commands}: {:?}", last.1.result);
+    last
 }
 
 #[test]

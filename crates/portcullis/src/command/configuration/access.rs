@@ -7,7 +7,7 @@ use portcullis_eval::{
 };
 use portcullis_machine::import::Record;
 use portcullis_model::{
-    Clock, Object, ObjectKey, PermissionName, PermissionPattern, Subject, Timestamp, TypeName, limit,
+    Clock, Object, ObjectKey, PermissionName, PermissionPattern, RelationName, Subject, Timestamp, TypeName, limit,
 };
 use portcullis_schema::{Member, SubjectKind, compile};
 use portcullis_storage::resident::TenantIndex;
@@ -19,6 +19,8 @@ use super::Configuration;
 pub(super) const COMBINATIONS_MAX: usize = 2_000_000;
 /// A name that stands for every permission that only a wildcard in a role gives.
 const ANY_OTHER: &str = "any_other_permission";
+/// An id that stands for every object that nothing names. It can have a permission on itself, through `self`.
+const ANY_OBJECT: &str = "any_other_object";
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,6 +30,8 @@ pub(super) struct Comparison {
     pub(super) conditional: usize,
     /// Why some access was not compared.
     pub(super) incomplete: Option<String>,
+    /// The kinds of access that the change may affect, and that no stored data shows.
+    pub(super) not_compared: Vec<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -54,6 +58,8 @@ pub(super) enum Access {
 pub(super) struct Universe {
     objects: BTreeSet<Object>,
     subject_types: BTreeSet<TypeName>,
+    /// The kinds of usersets that are subjects. A token can make anyone their member.
+    usersets: BTreeSet<(TypeName, RelationName)>,
     permissions: BTreeMap<TypeName, BTreeSet<String>>,
 }
 
@@ -77,7 +83,10 @@ impl Universe {
         self.objects.insert(resource.clone());
         match subject {
             Subject::Wildcard(object_type) => _ = self.subject_types.insert(object_type.clone()),
-            Subject::Userset { object, .. } => _ = self.objects.insert(object.clone()),
+            Subject::Userset { object, relation } => {
+                self.usersets.insert((object.object_type.clone(), relation.clone()));
+                self.objects.insert(object.clone());
+            }
             Subject::Object(object) => {
                 self.subject_types.insert(object.object_type.clone());
                 self.objects.insert(object.clone());
@@ -104,6 +113,7 @@ impl Universe {
         for definition in schema.definitions() {
             let names = definition.members().filter(may_change).map(|member| member.name().to_owned());
             self.permissions.entry(definition.name().clone()).or_default().extend(names);
+            self.objects.extend(ANY_OBJECT.parse().map(|key| Object { object_type: definition.name().clone(), key }));
         }
     }
 
@@ -115,13 +125,10 @@ impl Universe {
             for permission in names.filter_map(|name| name.parse::<PermissionName>().ok()) {
                 // An object can be its own subject, through `self`.
                 let own = Some(&resource.object_type).filter(|own| !self.subject_types.contains(own));
-                for subject_type in self.subject_types.iter().chain(own) {
-                    comparer.add(SubjectQuery {
-                        permission: &permission,
-                        resource,
-                        subject_type,
-                        subject_relation: None,
-                    });
+                let objects = self.subject_types.iter().chain(own).map(|subject_type| (subject_type, None));
+                let usersets = self.usersets.iter().map(|(subject_type, relation)| (subject_type, Some(relation)));
+                for (subject_type, subject_relation) in objects.chain(usersets) {
+                    comparer.add(SubjectQuery { permission: &permission, resource, subject_type, subject_relation });
                 }
                 if comparer.combinations > COMBINATIONS_MAX {
                     let reason = format!("it stopped at `{resource}`, after {COMBINATIONS_MAX} combinations");
@@ -180,13 +187,12 @@ impl Comparer<'_> {
             return;
         }
         let permission = if query.permission.as_str() == ANY_OTHER { "*" } else { query.permission.as_str() };
-        self.comparison.changes.push(Change {
-            subject: subject().to_string(),
-            permission: permission.to_owned(),
-            resource: query.resource.to_string(),
-            before,
-            after,
-        });
+        let (subject, resource) = match (subject(), query.resource) {
+            (subject, resource) if resource.key.as_str() != ANY_OBJECT => (subject.to_string(), resource.to_string()),
+            (Subject::Object(_), any) => ("self".to_owned(), format!("{}:*", any.object_type)),
+            (Subject::Userset { .. } | Subject::Wildcard(_), _) => return,
+        };
+        self.comparison.changes.push(Change { subject, permission: permission.to_owned(), resource, before, after });
     }
 }
 

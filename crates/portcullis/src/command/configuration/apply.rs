@@ -1,31 +1,37 @@
 //! `portcullis apply`: makes a tenant match configuration files.
 //!
-//! The writes are first tried on a local copy of the tenant, so that a mistake in the files changes nothing.
+//! The change is one write, which carries the digest of the configuration that it was planned against. A dry run makes it on a local
+//! copy of the tenant.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
 use portcullis_cli::{Global, output, values};
-use portcullis_client::{Client, v1};
+use portcullis_client::{Client, Kind, v1};
 use portcullis_machine::import::{Record, RecordKind};
-use portcullis_model::{Actor, EntitlementId, Revision, RoleId, Verified};
+use portcullis_model::limit;
 use portcullis_server::parse_record;
 use portcullis_wire as wire;
+use sha2::{Digest, Sha256};
 
 use super::access::{Comparison, Universe};
 use super::load::Loader;
-use super::plan::{self, Write};
 use super::report::{Report, differences};
 use super::sandbox::Sandbox;
-use super::{Configuration, Entitlement, Separation, Stored};
+use super::{Configuration, Stored, change, stepwise};
 use crate::args::Annotations;
+use crate::command::request::may_be_unknown_method;
 use crate::command::route;
 
 /// The most relationships, live grants and restrictions of a tenant that are copied.
 const COPIED_MAX: usize = 200_000;
+
+/// How often the configuration is read while others change it.
+const READS_MAX: usize = 3;
+const DIGEST_BYTES: usize = 16;
+const UNCHANGED: &str = "nothing was written";
 
 /// `portcullis apply`.
 #[derive(Debug, clap::Args)]
@@ -39,69 +45,133 @@ pub(crate) struct Flags {
     /// Also delete the roles, entitlements, separations and route rules that the files lack.
     #[arg(long)]
     prune: bool,
+    /// Write only if the tenant and the files are as they were in the dry run that printed this digest.
+    #[arg(long, value_name = "DIGEST", value_parser = parse_digest)]
+    expect: Option<String>,
     #[command(flatten)]
     annotations: Annotations,
 }
 
 pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
-    const UNCHANGED: &str = "nothing was written";
     let mut loader = Loader::default();
     flags.files.iter().try_for_each(|path| loader.add_path(path)).context(UNCHANGED)?;
     let declared = loader.finish();
-    let stored = Stored::read(client, global).await?;
+    let (stored, expected_digest) = read(client, global).await?;
     let old = &stored.configuration;
-    let new = plan::target(old, declared.clone(), flags.prune);
-    warn(&new, &plan::target(&new, declared, true))?;
+    let new = change::target(old, declared.clone(), flags.prune);
+    warn(&new, &change::target(&new, declared, true))?;
     let changes = differences(old, &new)?;
-    let mut report = Report { tenant: stored.tenant.to_string(), dry_run: flags.dry_run, changes, access: None };
+    let tenant = stored.tenant.to_string();
+    let mut report = Report { tenant, dry_run: flags.dry_run, changes, digest: None, access: None };
     if report.changes.is_empty() {
         report.print(global.output)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (records, is_whole) = copy(client, &stored).await?;
-    let universe = flags.dry_run.then(|| Universe::new(&records, [old, &new]));
-    let now = values::now();
-    let mut sandbox = Sandbox::new(records, now)?;
-    let before = sandbox.snapshot()?;
-    // A dry run is often made by another caller than the one who will apply the files.
-    if !flags.dry_run {
-        sandbox.actor = caller(client).await?;
+    report.digest = expected_digest.as_deref().map(|stored| reviewed(stored, &report)).transpose()?;
+    match (&flags.expect, &report.digest) {
+        (Some(_), None) => bail!("{UNCHANGED}: `--expect` needs cluster version 11: upgrade every node"),
+        (Some(given), Some(digest)) if given != digest => bail!(
+            "{UNCHANGED}: the tenant, the files or `--prune` differ from the dry run that printed `{given}`: review a new dry run"
+        ),
+        _ => {}
     }
-    let writes = plan::rehearse(&mut sandbox, old, &new).context(UNCHANGED)?;
-    if let Some(universe) = universe {
-        let too_large = format!("the tenant has more than {COPIED_MAX} relationships, grants and restrictions");
-        report.access = Some(if is_whole {
-            universe.compare([&before, &*sandbox.snapshot()?], now)
-        } else {
-            Comparison { incomplete: Some(too_large), ..Comparison::default() }
-        });
+    let is_atomic = expected_digest.is_some();
+    let request = v1::ApplyConfigurationRequest { expected_digest, ..change::request(old, &new) };
+    if is_atomic {
+        let (bytes, max) = (portcullis_service::size::of_item(&request), limit::MESSAGE_BYTES_MAX);
+        ensure!(bytes < max, "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts");
+    } else {
+        eprintln!(
+            "warning: before cluster version 11, `apply` makes separate writes, and other callers see the states between them"
+        );
+    }
+
+    if flags.dry_run {
+        report.access = Some(compare(client, &stored, &new, is_atomic).await?);
         report.print(global.output)?;
         return Ok(ExitCode::from(output::DIFFERS));
     }
-    drop(sandbox);
-    let mut sender = Sender { client, options: flags.annotations.into(), role_revisions: stored.role_revisions };
-    for (done, write) in writes.iter().enumerate() {
-        sender.send(write.clone()).await.with_context(|| match &writes[..done] {
-            [] => format!("cannot {write}"),
-            [.., last] => format!(
-                "cannot {write}; {done} of {} writes were made, up to \"{last}\", and running `apply` again does the rest",
-                writes.len()
-            ),
-        })?;
+    let options = flags.annotations.into();
+    if is_atomic {
+        let applied =
+            client.apply_configuration(v1::ApplyConfigurationRequest { options: Some(options), ..request }).await;
+        let applied = applied.map_err(|error| {
+            let outcome = if is_refusal(&error) { UNCHANGED } else { "all of the change was written, or none of it" };
+            anyhow::Error::from(error).context(outcome)
+        });
+        output::warnings(&applied?.warnings);
+    } else {
+        let sandbox = Sandbox::new(copy(client, &stored).await?.0, values::now())?;
+        stepwise::apply(client, sandbox, &stored, &new, options).await?;
     }
     report.print(global.output)?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn caller(client: &Client) -> anyhow::Result<Actor> {
-    let actor = client.who_am_i(v1::WhoAmIRequest::default()).await?.actor.unwrap_or_default();
-    // The state machine treats every kind of authentication alike.
-    let verified = if actor.verified == Verified::Assumed.to_string() { Verified::Assumed } else { Verified::Token };
-    Ok(Actor {
-        caller: actor.caller.parse()?,
-        on_behalf_of: wire::optional("on_behalf_of", &actor.on_behalf_of)?,
-        verified,
-    })
+/// Returns whether the cluster has certainly not applied a write.
+fn is_refusal(error: &portcullis_client::Error) -> bool {
+    !matches!(error.kind(), Kind::Unavailable | Kind::Internal)
+}
+
+/// Reads the configuration, with its digest if the cluster can change it in one write.
+async fn read(client: &Client, global: &Global) -> anyhow::Result<(Stored, Option<String>)> {
+    let digest = async || match client.get_configuration_digest(v1::GetConfigurationDigestRequest::default()).await {
+        Ok(answer) => Ok(answer.can_apply.then_some(answer.digest)),
+        Err(error) if may_be_unknown_method(&error) => Ok(None),
+        Err(error) => Err(error),
+    };
+    let mut before = digest().await?;
+    for _ in 0..READS_MAX {
+        let stored = Stored::read(client, global).await?;
+        let after = digest().await?;
+        if after == before {
+            return Ok((stored, after));
+        }
+        before = after;
+    }
+    bail!("{UNCHANGED}: the configuration kept changing while it was read: try again")
+}
+
+/// Returns the digest that a dry run prints. It stands for the stored configuration and for the changes.
+fn reviewed(stored: &str, report: &Report) -> anyhow::Result<String> {
+    let digest = Sha256::digest(serde_json::to_vec(&(&report.tenant, stored, &report.changes))?);
+    Ok(wire::page_token(Some(&digest[..DIGEST_BYTES])))
+}
+
+fn parse_digest(text: &str) -> Result<String, &'static str> {
+    let is_digest = text.len() == 2 * DIGEST_BYTES && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_digest.then(|| text.to_ascii_lowercase()).ok_or("give the digest that `apply --dry-run` printed")
+}
+
+/// Makes the change on a copy of the tenant, and compares who has access. A dry run is often made by another caller than the one who
+/// will apply the files, so it has none.
+async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomic: bool) -> anyhow::Result<Comparison> {
+    let old = &stored.configuration;
+    let (records, is_whole) = copy(client, stored).await?;
+    let universe = Universe::new(&records, [old, new]);
+    let now = values::now();
+    let mut sandbox = Sandbox::new(records, now)?;
+    let before = sandbox.snapshot()?;
+    if is_atomic {
+        change::rehearse(&mut sandbox, old, new)
+    } else {
+        stepwise::rehearse(&mut sandbox, old, new).map(drop)
+    }
+    .context(UNCHANGED)?;
+    let mut comparison = if is_whole {
+        universe.compare([&before, &*sandbox.snapshot()?], now)
+    } else {
+        let too_large = format!("the tenant has more than {COPIED_MAX} relationships, grants and restrictions");
+        Comparison { incomplete: Some(too_large), ..Comparison::default() }
+    };
+    for (is_left_out, what) in [
+        (old.entitlements != new.entitlements, "what can be requested under the changed entitlements"),
+        (old.routes != new.routes, "which requests the changed route rules let pass"),
+        (old.schema != new.schema, "access through contextual relationships, such as the groups in a token"),
+    ] {
+        comparison.not_compared.extend(is_left_out.then_some(what));
+    }
+    Ok(comparison)
 }
 
 /// Warns of likely mistakes in `new`, and of its items that `pruned` lacks.
@@ -143,90 +213,4 @@ async fn copy(client: &Client, stored: &Stored) -> anyhow::Result<(Vec<Record>, 
     records.extend(data);
     records.extend(stored.configuration.routes.values().map(|route| Record::Route(Box::new(route.clone()))));
     Ok((records, is_whole))
-}
-
-struct Sender<'a> {
-    client: &'a Client,
-    options: v1::WriteOptions,
-    /// The revision at which each role was last seen.
-    role_revisions: BTreeMap<RoleId, u64>,
-}
-
-impl Sender<'_> {
-    async fn send(&mut self, write: Write) -> Result<(), portcullis_client::Error> {
-        let (client, tenant, options) = (self.client, String::new(), Some(self.options.clone()));
-        match write {
-            Write::Schema(schema) => {
-                client.write_schema(v1::WriteSchemaRequest { tenant, schema, options }).await.map(drop)
-            }
-            Write::CreateRole(id, role) => {
-                let (id, permissions, inherits) = (id.to_string(), texts(&role.permissions), texts(&role.inherits));
-                let elevated_only = role.elevated_only;
-                let request = v1::CreateRoleRequest { tenant, id, permissions, inherits, options, elevated_only };
-                client.create_role(request).await.map(drop)
-            }
-            Write::UpdateRole(role_id, role) => {
-                let options = Some(self.if_unchanged(&role_id));
-                let (id, permissions, inherits) =
-                    (role_id.to_string(), texts(&role.permissions), texts(&role.inherits));
-                let elevated_only = Some(role.elevated_only);
-                let request = v1::UpdateRoleRequest { tenant, id, permissions, inherits, options, elevated_only };
-                let written = client.update_role(request).await?.role.unwrap_or_default();
-                self.role_revisions.insert(role_id, written.modified_revision);
-                Ok(())
-            }
-            Write::DeleteRole(id) => {
-                let options = Some(self.if_unchanged(&id));
-                client.delete_role(v1::DeleteRoleRequest { tenant, id: id.to_string(), options }).await.map(drop)
-            }
-            Write::CreateEntitlement(id, new) => {
-                let request =
-                    v1::CreateEntitlementRequest { tenant, entitlement: Some(entitlement(id, *new)), options };
-                client.create_entitlement(request).await.map(|answer| output::warnings(&answer.warnings))
-            }
-            Write::UpdateEntitlement(id, new) => {
-                let request =
-                    v1::UpdateEntitlementRequest { tenant, entitlement: Some(entitlement(id, *new)), options };
-                client.update_entitlement(request).await.map(|answer| output::warnings(&answer.warnings))
-            }
-            Write::DeleteEntitlement(id) => {
-                let request = v1::DeleteEntitlementRequest { tenant, id: id.to_string(), options };
-                client.delete_entitlement(request).await.map(drop)
-            }
-            Write::CreateSeparation(id, Separation { roles, max, kind }) => {
-                let new = portcullis_model::Separation { id, roles, most: max, kind, created: Revision(0) };
-                let separation = Some(wire::wire_separation(&new));
-                client.create_separation(v1::CreateSeparationRequest { tenant, separation, options }).await.map(drop)
-            }
-            Write::DeleteSeparation(id) => {
-                let request = v1::DeleteSeparationRequest { tenant, id: id.to_string(), options };
-                client.delete_separation(request).await.map(drop)
-            }
-            Write::Routes(put, delete) => {
-                let routes = put.into_iter().map(wire::wire_route).collect();
-                let request =
-                    v1::WriteRoutesRequest { tenant, routes, delete_ids: texts(&delete), replace_all: false, options };
-                client.write_routes(request).await.map(drop)
-            }
-        }
-    }
-
-    /// Returns options under which a write fails if another caller has changed the role since it was compared.
-    fn if_unchanged(&self, id: &RoleId) -> v1::WriteOptions {
-        let precondition = self.role_revisions.get(id).map(|&revision| v1::Precondition {
-            target: Some(v1::precondition::Target::Role(id.to_string())),
-            expectation: v1::precondition::Expectation::AtRevision.into(),
-            revision,
-        });
-        v1::WriteOptions { preconditions: precondition.into_iter().collect(), ..self.options.clone() }
-    }
-}
-
-fn entitlement(id: EntitlementId, Entitlement { policy, strict }: Entitlement) -> v1::Entitlement {
-    let whole = portcullis_model::Entitlement { id, policy, created: Revision(0), modified: Revision(0) };
-    v1::Entitlement { strict: Some(strict), ..wire::wire_entitlement(&whole) }
-}
-
-fn texts<'a, T: ToString + 'a>(items: impl IntoIterator<Item = &'a T>) -> Vec<String> {
-    items.into_iter().map(ToString::to_string).collect()
 }

@@ -19,6 +19,9 @@ pub(super) struct Report {
     pub(super) tenant: String,
     pub(super) dry_run: bool,
     pub(super) changes: Vec<Difference>,
+    /// What `--expect` takes. Absent without changes, and before cluster version 11.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) digest: Option<String>,
     /// Only in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) access: Option<Comparison>,
@@ -89,6 +92,9 @@ impl Report {
             lines.extend(shown.map(|line| format!("  {}", line.replace('\t', "    "))));
         }
         lines.extend(self.access.iter().flat_map(access_lines));
+        if self.dry_run {
+            lines.extend(self.digest.iter().map(|digest| format!("digest: {digest}")));
+        }
         let count = |action: &str| self.changes.iter().filter(|change| change.action == action).count();
         let (tenant, [created, updated, deleted]) = (&self.tenant, ["create", "update", "delete"].map(count));
         lines.push(match (self.changes.is_empty(), self.dry_run) {
@@ -102,7 +108,7 @@ impl Report {
     }
 }
 
-fn access_lines(Comparison { changes, conditional, incomplete }: &Comparison) -> Vec<String> {
+fn access_lines(Comparison { changes, conditional, incomplete, not_compared }: &Comparison) -> Vec<String> {
     let is_gain = |change: &&Change| change.after > change.before.max(Access::Deny);
     let (gains, losses): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(is_gain);
     let at_least = if incomplete.is_some() { "at least " } else { "" };
@@ -125,6 +131,7 @@ fn access_lines(Comparison { changes, conditional, incomplete }: &Comparison) ->
     let note =
         || format!("  {conditional} results depend on a caveat before and after, and may differ for some contexts");
     lines.extend((*conditional > 0).then(note));
+    lines.extend(not_compared.iter().map(|what| format!("  not compared: {what}")));
     lines.extend(incomplete.iter().map(|reason| format!("  the comparison is incomplete: {reason}")));
     lines
 }

@@ -7,7 +7,7 @@ use portcullis_machine::{Command, Outcome};
 use portcullis_model::Timestamp;
 
 use crate::command::configuration::sandbox::Sandbox;
-use crate::command::configuration::{Configuration, plan};
+use crate::command::configuration::{Configuration, change};
 use crate::command::validation_file::Grant;
 
 /// Writes the configuration and the grants as a cluster would, and returns the roles and grants for the evaluator.
@@ -17,7 +17,9 @@ pub(super) fn facts(configuration: &Configuration, grants: &[Grant], now: Timest
         return Ok(Vec::new());
     }
     let mut sandbox = Sandbox::new(Vec::new(), now)?;
-    plan::rehearse(&mut sandbox, &Configuration::default(), configuration)?;
+    if *configuration != Configuration::default() {
+        change::rehearse(&mut sandbox, &Configuration::default(), configuration)?;
+    }
     let mut facts: Vec<Fact> = configuration.model_roles().map(Fact::Role).collect();
     for (number, Grant { subject, role, scope }) in (1..).zip(grants) {
         let (subject, role, scope) = (subject.0.clone(), role.0.clone(), scope.0.clone());

@@ -80,8 +80,8 @@ impl Draw<'_> {
             "on_narrow": self.pick(&["NARROWED_KEEP", "NARROWED_CLAMP", "NARROWED_REVOKE"]),
         });
         if self.chance(if is_system { 0.2 } else { 0.75 }) {
-            let rule = json!({"approvals": pick(self.rng, &[1, 1, 2]), "reviewers": [everyone]});
-            entitlement["steps"] = json!([{"alternatives": [rule]}]);
+            let quorum = json!({"approvals": pick(self.rng, &[1, 1, 2]), "reviewers": [everyone]});
+            entitlement["steps"] = json!([{"alternatives": [quorum]}]);
             entitlement["strict"] = self.chance(0.7).into();
             entitlement["emergency"] = self.chance(0.05).into();
         }

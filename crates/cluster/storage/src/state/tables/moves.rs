@@ -55,7 +55,7 @@ pub(super) fn update(resident: &mut Resident, tenant: &TenantId, put: &Put) {
     match put {
         Put::Transit(transit) => resident.put_transit(transit),
         Put::Arrival(arrival) => resident.put_arrival(tenant, *arrival),
-        Put::Copy { rows } => rows.iter().for_each(|row| super::update(resident, row)),
+        Put::Copy { rows } => super::update_all(resident, rows),
         Put::Event(_) => {}
     }
 }

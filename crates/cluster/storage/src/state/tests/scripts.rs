@@ -12,7 +12,7 @@ use portcullis_model::Tenant;
 use super::*;
 use crate::state::reads::Reads;
 use crate::state::store::ApplyError;
-use crate::state::tables::update;
+use crate::state::tables::update_all;
 
 /// A store that script facts are written to. Scripts contain grants that no command could create, such as of a
 /// nonexistent role, so facts are written directly as effects.
@@ -68,7 +68,7 @@ pub(super) fn apply_change(bench: &mut Bench, effects: Vec<Effect>) {
     let (result, repeats) = (Ok(Outcome::Done), None);
     let change = Change { revision, tenant, actor, reason, at: NOW, salt, metadata, command, result, repeats, effects };
     bench.store.write(at(bench.next), None, Some((&change, 1))).unwrap();
-    change.effects.iter().for_each(|effect| update(bench.store.resident_mut(), effect));
+    update_all(bench.store.resident_mut(), &change.effects);
     bench.store.spill();
     bench.store.publish().unwrap();
     bench.next += 1;

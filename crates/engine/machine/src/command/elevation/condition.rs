@@ -76,6 +76,13 @@ pub(super) fn check_all(policy: &Policy, old: Option<&Policy>, version: u32) -> 
     Ok(())
 }
 
+/// Returns the texts of a policy that are compiled: its conditions, and last its ticket pattern.
+pub(crate) fn condition_texts(policy: &Policy) -> [Option<&str>; 4] {
+    let ticket = if let portcullis_model::Justification::Ticket(it) = &policy.justification { Some(it) } else { None };
+    [policy.approve_if.as_ref(), policy.deny_if.as_ref(), policy.require.as_ref(), ticket]
+        .map(|it| it.map(String::as_str))
+}
+
 /// Compiles the conditions and the ticket pattern of a stored entitlement. The process keeps those that exceed the budget for
 /// patterns, so that `apply` does not compile them. Problems are left for `apply` to report.
 pub fn precompile_conditions(policy: &Policy) {

@@ -44,7 +44,7 @@ impl WriteRole {
         write_set
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         match &self.role {
             RoleContents::New(role) => {
                 check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
@@ -61,7 +61,7 @@ impl WriteRole {
         }
         let (outcome, mut effects) = role.change(context)?;
         check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
-        let changes = self.state_changes(context, &role.id)?;
+        let changes = state_changes(context, &role.id, self.elevated_only)?;
         let count = changes.len() as u64;
         effects.extend(changes);
         if self.elevated_only {
@@ -71,27 +71,31 @@ impl WriteRole {
         effects.push(Effect::Elevation { tenant: context.tenant.clone(), put });
         Ok((outcome, effects))
     }
+}
 
-    /// Returns the effects that make the role's standing grants dormant, or reactivate them.
-    fn state_changes<S: State>(&self, context: &Context<'_, S>, role: &RoleId) -> Result<Vec<Effect>, Stop> {
-        let Context { state, tenant, .. } = context;
-        let filter = GrantFilter { role: Some(role.clone()), ..GrantFilter::default() };
-        let max = limit::ENDED_BY_FILTER_MAX;
-        let live = state.live_grants(tenant, &filter, max + 1)?;
-        if live.len() > max {
-            return Err(Refusal::TooManyGrants { of: role.to_string(), max: max as u64 }.into());
-        }
-        let mut changes = Vec::new();
-        for grant in live {
-            if state.terms(tenant, &grant.id)?.is_some_and(|terms| terms.entitlement.is_some()) {
-                continue;
-            }
-            let state = if self.elevated_only { GrantState::Dormant } else { state_from_window(&grant, context.clock) };
-            let grant = Box::new(Grant { state, modified: context.revision, ..grant });
-            changes.push(Effect::PutGrant { tenant: (*tenant).clone(), grant });
-        }
-        Ok(changes)
+/// Returns the effects that make the role's standing grants dormant, or reactivate them.
+pub(crate) fn state_changes<S: State>(
+    context: &Context<'_, S>,
+    role: &RoleId,
+    elevated_only: bool,
+) -> Result<Vec<Effect>, Stop> {
+    let Context { state, tenant, .. } = context;
+    let filter = GrantFilter { role: Some(role.clone()), ..GrantFilter::default() };
+    let max = limit::ENDED_BY_FILTER_MAX;
+    let live = state.live_grants(tenant, &filter, max + 1)?;
+    if live.len() > max {
+        return Err(Refusal::TooManyGrants { of: role.to_string(), max: max as u64 }.into());
     }
+    let mut changes = Vec::new();
+    for grant in live {
+        if state.terms(tenant, &grant.id)?.is_some_and(|terms| terms.entitlement.is_some()) {
+            continue;
+        }
+        let state = if elevated_only { GrantState::Dormant } else { state_from_window(&grant, context.clock) };
+        let grant = Box::new(Grant { state, modified: context.revision, ..grant });
+        changes.push(Effect::PutGrant { tenant: (*tenant).clone(), grant });
+    }
+    Ok(changes)
 }
 
 /// Returns the state that a grant's window implies.

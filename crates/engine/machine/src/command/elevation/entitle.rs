@@ -73,7 +73,7 @@ impl PutEntitlement {
     }
 
     /// Writes the entitlement. A `strict` of `None` keeps the setting.
-    pub(super) fn write<S: State>(
+    pub(crate) fn write<S: State>(
         &self,
         context: &Context<'_, S>,
         strict: Option<bool>,
@@ -146,11 +146,11 @@ impl DeleteEntitlement {
 
 /// Refuses a policy that is inconsistent or refers to something that does not exist.
 fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Policy>) -> Result<(), Stop> {
-    let Context { state, tenant, .. } = context;
-    check_policy(context.version, policy, old)?;
+    // A change of the whole configuration has compiled its conditions, each once.
+    check_policy(context.version, policy, if context.end_state.is_some() { Some(policy) } else { old })?;
     // What an update keeps may have been deleted since, which must not prevent it from narrowing access.
     let old = old.filter(|_| context.version >= since::UNIFORM_ELEVATION);
-    if old.is_none_or(|old| old.role != policy.role) && !state.has_role(tenant, &policy.role)? {
+    if old.is_none_or(|old| old.role != policy.role) && !context.has_role(&policy.role)? {
         return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
     }
     let known: BTreeSet<&Subject> = old.into_iter().flat_map(subjects).collect();
@@ -207,7 +207,7 @@ pub(crate) fn check_policy(version: u32, policy: &Policy, old: Option<&Policy>) 
 /// Refuses a userset of a permission: requesters and reviewers are resolved through relations only.
 pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Subject) -> Result<(), Stop> {
     let Subject::Userset { object, relation } = subject else { return Ok(()) };
-    let schema = context.state.schema(context.tenant)?;
+    let schema = context.schema()?;
     let definition = schema.as_ref().and_then(|schema| schema.definition(&object.object_type));
     match definition.and_then(|definition| definition.member(relation.as_str())) {
         Some(Member::Permission(_))

@@ -39,33 +39,43 @@ impl CreateSeparation {
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let Context { state, tenant, revision, .. } = context;
-        let Self { id, roles, max, kind } = self.clone();
-        let known = state.separations(tenant)?;
-        if known.iter().any(|set| set.id == id) {
-            return Err(Refusal::SeparationExists(id).into());
+        let known = context.state.separations(context.tenant)?;
+        if known.iter().any(|set| set.id == self.id) {
+            return Err(Refusal::SeparationExists(self.id.clone()).into());
         }
-        if known.len() >= limit::SEPARATIONS_MAX {
+        let set = self.validate(context, known.len())?;
+        check_holders(context, std::slice::from_ref(&set))?;
+        Ok(((), vec![effect(context, Put::Separation(Box::new(set)))]))
+    }
+
+    /// Checks the separation itself, beside a number of others.
+    pub(crate) fn validate<S: State>(&self, context: &Context<'_, S>, others: usize) -> Result<Separation, Stop> {
+        let Self { id, roles, max, kind } = self.clone();
+        if others >= limit::SEPARATIONS_MAX {
             let what = super::wording::SEPARATIONS.text(context.version);
-            let given = known.len() as u64 + 1;
+            let given = others as u64 + 1;
             return Err(crate::Refusal::TooMany { what, given, max: limit::SEPARATIONS_MAX as u64 }.into());
         }
         if roles.len() > limit::SEPARATED_ROLES_MAX || max == 0 || roles.len() <= max as usize {
             return Err(Refusal::SeparationInvalid { roles: roles.len() as u64, max: u64::from(max) }.into());
         }
         for role in &roles {
-            if !state.has_role(tenant, role)? {
+            if !context.has_role(role)? {
                 return Err(crate::Refusal::RoleMissing(role.clone()).into());
             }
         }
-        let set = Separation { id, roles, most: max, kind, created: *revision };
-        for role in with_heirs(context, set.roles.iter().cloned())? {
-            for grant in granted(context, &GrantFilter { role: Some(role), ..GrantFilter::default() })? {
-                enforce(context, std::slice::from_ref(&set), &grant, &[])?;
-            }
-        }
-        Ok(((), vec![effect(context, Put::Separation(Box::new(set)))]))
+        Ok(Separation { id, roles, most: max, kind, created: context.revision })
     }
+}
+
+/// Refuses separations that the live grants violate.
+pub(crate) fn check_holders<S: State>(context: &Context<'_, S>, sets: &[Separation]) -> Result<(), Stop> {
+    for role in with_heirs(context, sets.iter().flat_map(|set| &set.roles).cloned())? {
+        for grant in granted(context, &GrantFilter { role: Some(role), ..GrantFilter::default() })? {
+            enforce(context, sets, &grant, &[])?;
+        }
+    }
+    Ok(())
 }
 
 impl DeleteSeparation {
@@ -75,7 +85,7 @@ impl DeleteSeparation {
         WriteSet::default()
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         if !context.state.separations(context.tenant)?.iter().any(|set| set.id == self.id) {
             return Err(Refusal::SeparationMissing(self.id.clone()).into());
         }
@@ -189,7 +199,9 @@ fn granted<S: State>(context: &Context<'_, S>, filter: &GrantFilter) -> Result<V
     if found.len() > max {
         return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
     }
-    found.retain(|grant| !is_over(grant, context.clock));
+    found.retain(|grant| {
+        !is_over(grant, context.clock) && !context.end_state.is_some_and(|end| end.has_ended(&grant.id))
+    });
     Ok(found)
 }
 
@@ -216,9 +228,7 @@ fn included<S: State>(
     context: &Context<'_, S>,
     roles: impl IntoIterator<Item = RoleId>,
 ) -> Result<BTreeSet<RoleId>, Stop> {
-    closure(roles, |role| {
-        Ok(context.state.role(context.tenant, role)?.into_iter().flat_map(|role| role.inherits).collect())
-    })
+    closure(roles, |role| Ok(context.role_parents(role)?))
 }
 
 /// Returns the roles and all roles that inherit them.
@@ -226,7 +236,7 @@ fn with_heirs<S: State>(
     context: &Context<'_, S>,
     roles: impl IntoIterator<Item = RoleId>,
 ) -> Result<BTreeSet<RoleId>, Stop> {
-    closure(roles, |role| Ok(context.state.role_heirs(context.tenant, role)?))
+    closure(roles, |role| Ok(context.role_heirs(role)?))
 }
 
 fn closure(

@@ -15,6 +15,21 @@ pub(crate) fn check<S: State>(
     permissions: &BTreeSet<PermissionPattern>,
     inherits: &BTreeSet<RoleId>,
 ) -> Result<(), Stop> {
+    check_size(role, permissions, inherits)?;
+    let mut path = vec![role.clone()];
+    let mut finished = BTreeMap::new();
+    let mut longest = 0;
+    for parent in inherits {
+        longest = longest.max(descend(context, role, parent, &mut path, &mut finished)?);
+    }
+    if context.version >= since::INHERITANCE_UPWARDS { check_heirs(context, role, inherits, longest) } else { Ok(()) }
+}
+
+pub(crate) fn check_size(
+    role: &RoleId,
+    permissions: &BTreeSet<PermissionPattern>,
+    inherits: &BTreeSet<RoleId>,
+) -> Result<(), Stop> {
     let given = permissions.len() + inherits.len();
     if given > limit::ROLE_ENTRIES_MAX {
         return Err(Refusal::TooMany {
@@ -24,13 +39,7 @@ pub(crate) fn check<S: State>(
         }
         .into());
     }
-    let mut path = vec![role.clone()];
-    let mut finished = BTreeMap::new();
-    let mut longest = 0;
-    for parent in inherits {
-        longest = longest.max(descend(context, role, parent, &mut path, &mut finished)?);
-    }
-    if context.version >= since::INHERITANCE_UPWARDS { check_heirs(context, role, inherits, longest) } else { Ok(()) }
+    Ok(())
 }
 
 /// Checks the chain length of the roles that inherit `role`. `longest` is the length of the longest chain below `role`.

@@ -92,7 +92,7 @@ impl DeleteTenant {
         for request in all(|max| state.pending_requests_on(system, &scope, max))? {
             effects.push(crate::elevation::cancel(context, request));
         }
-        for id in state.entitlements_on(system, &scope)? {
+        for id in state.entitlements(system)?.into_iter().filter(|it| it.policy.scope == scope).map(|it| it.id) {
             // Its grants on this tenant are revoked already. Older versions let those on tenants below it run out.
             let ends_others = context.version >= since::COMPLETE_REMOVALS || state.is_strict(system, &id)?;
             let ((), deleted) = DeleteEntitlement { id }.decide(context)?;

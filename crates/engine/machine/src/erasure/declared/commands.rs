@@ -2,11 +2,15 @@
 
 use crate::elevation::{self, access_review};
 use crate::shard::moves;
-use crate::{command, idp, import, shard};
+use crate::{command, configuration, idp, import, shard};
 
 structs! {
     access_review::CompleteReview { tenant, id, version, filter }
     access_review::CreateReview { id, filter, reviewers, due, unanswered }
+    configuration::ApplyConfiguration {
+        expected as digest, schema, roles, entitlements, separations, deleted_separations, routes
+    }
+    configuration::EntitlementSpec { policy, strict }
     command::CreateGrant { id, subject, role, scope, start, end }
     command::CreateLock { id, target, end }
     command::DeactivateSubject { subject }

@@ -21,7 +21,7 @@ impersonal! {
     command::RedeliverEvents, command::ResetTime, command::RestoreCluster, command::RetireNode, command::RevokeGrants,
     command::RevokeJoinToken, command::RotateSigningKey, command::RotateWebhookSecret, command::SetHistoryRetention,
     command::SetLeaderPreference, command::SettleLeases, command::UpdateRole, command::WitnessHead,
-    command::WriteRoutes, command::WriteSchema,
+    command::WriteRoutes, command::WriteSchema, crate::configuration::RoleSpec, crate::configuration::SeparationSpec,
     command::CreateStore, command::WriteModel,
     crate::openfga::Model, crate::openfga::Store, model::Ulid,
     crate::Invariant, crate::Restriction, crate::StoredSchema, crate::metadata::Reserved, crate::invariant::precondition::Expected,

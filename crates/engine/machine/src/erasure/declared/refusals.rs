@@ -26,7 +26,11 @@ enums! {
         DeadLetterMissing { webhook, revision }, SigningKeysFull { max }, Witnessed(a), RiskMissing(a),
         OwnRestriction { who, restriction }, LastAdministratorKey, DeactivationMissing(a), Deactivated(a),
         LockOnGrants(a), Import(a), RouteMissing(a), RouteConflict { id, other }, RoutesFull { max }, Idp(a),
-        InvariantBroken(a), EntrySkipped(a), Shard(a), OpenFga(a)
+        InvariantBroken(a), EntrySkipped(a), Shard(a), OpenFga(a), Configuration(a)
+    }
+    crate::configuration::Refusal {
+        Changed, TooLarge { given, max }, TooManyPatterns { max }, RoleNamed { role, by as quoted },
+        Item { change as quoted, refusal }
     }
     crate::openfga::Refusal {
         NotAStore(a), SchemaOfStore(a), NoModel, ModelMissing(a), ModelExists(a), TupleMissing(a), ConditionDiffers(a)

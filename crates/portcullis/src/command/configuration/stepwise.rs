@@ -1,27 +1,33 @@
-//! Works out the writes that turn one configuration into another, and an order in which they are accepted.
+//! `apply` before cluster version 11: separate writes, in an order in which they are accepted. They are first tried on a local copy of
+//! the tenant, so that a mistake in the files changes nothing.
+
+mod narrowing;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context, anyhow, bail};
+use portcullis_cli::output;
+use portcullis_client::{Client, v1};
 use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole, WriteRoutes, WriteSchema};
 use portcullis_machine::elevation::{
     CreateSeparation, DeleteEntitlement, DeleteSeparation, PutEntitlement, RoleContents, WriteEntitlement, WriteRole,
 };
 use portcullis_machine::{Command, Operation};
-use portcullis_model::{EntitlementId, RoleId, Route, RouteId, SeparationId};
-use portcullis_schema::compile;
+use portcullis_model::{Actor, EntitlementId, RoleId, Route, RouteId, SeparationId, Verified};
+use portcullis_wire as wire;
 
-use super::narrowing::{ancestors, narrowed};
+use self::narrowing::{ancestors, narrowed};
+use super::change::{changed, entitlement, removed, separation, texts};
 use super::sandbox::Sandbox;
-use super::{Configuration, Entitlement, Role, Separation};
+use super::{Configuration, Entitlement, Role, Separation, Stored};
 
 /// The separation that enforces a new rule while the old one is replaced. The API cannot update a separation.
 const REPLACEMENT: &str = "apply.replacement";
 
 /// One call of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::command) enum Write {
+pub(super) enum Write {
     Schema(String),
     CreateRole(RoleId, Role),
     UpdateRole(RoleId, Role),
@@ -51,28 +57,44 @@ enum Phase {
     Widen,
 }
 
-/// Returns what a tenant has once `declared` is applied to `stored`. A schema cannot be deleted.
-pub(super) fn target(stored: &Configuration, declared: Configuration, prune: bool) -> Configuration {
-    let mut target = if prune { Configuration::default() } else { stored.clone() };
-    // An interrupted run leaves it behind.
-    target.separations.remove(&replacement());
-    let is_stored = |text: &String| stored.schema.as_ref().is_some_and(|old| compile(old).ok() == compile(text).ok());
-    target.schema = declared.schema.filter(|text| !is_stored(text)).or_else(|| stored.schema.clone());
-    target.roles.extend(declared.roles);
-    target.entitlements.extend(declared.entitlements);
-    target.separations.extend(declared.separations);
-    target.routes.extend(declared.routes);
-    target
+pub(super) async fn apply(
+    client: &Client,
+    mut sandbox: Sandbox,
+    stored: &Stored,
+    new: &Configuration,
+    options: v1::WriteOptions,
+) -> anyhow::Result<()> {
+    sandbox.actor = caller(client).await?;
+    let writes = rehearse(&mut sandbox, &stored.configuration, new).context("nothing was written")?;
+    drop(sandbox);
+    let mut sender = Sender { client, options, role_revisions: stored.role_revisions.clone() };
+    for (done, write) in writes.iter().enumerate() {
+        sender.send(write.clone()).await.with_context(|| match &writes[..done] {
+            [] => format!("cannot {write}"),
+            [.., last] => format!(
+                "cannot {write}; {done} of {} writes were made, up to \"{last}\", and running `apply` again does the rest",
+                writes.len()
+            ),
+        })?;
+    }
+    Ok(())
+}
+
+async fn caller(client: &Client) -> anyhow::Result<Actor> {
+    let actor = client.who_am_i(v1::WhoAmIRequest::default()).await?.actor.unwrap_or_default();
+    // The state machine treats every kind of authentication alike.
+    let verified = if actor.verified == Verified::Assumed.to_string() { Verified::Assumed } else { Verified::Token };
+    Ok(Actor {
+        caller: actor.caller.parse()?,
+        on_behalf_of: wire::optional("on_behalf_of", &actor.on_behalf_of)?,
+        verified,
+    })
 }
 
 /// Performs the writes from `old` to `new` in the sandbox, and returns them in that order.
 ///
 /// A step that is refused is tried again after the others, so the dependencies between items are those of the state machine.
-pub(in crate::command) fn rehearse(
-    sandbox: &mut Sandbox,
-    old: &Configuration,
-    new: &Configuration,
-) -> anyhow::Result<Vec<Write>> {
+pub(super) fn rehearse(sandbox: &mut Sandbox, old: &Configuration, new: &Configuration) -> anyhow::Result<Vec<Write>> {
     refuse_dangling_roles(old, new)?;
     // Each role of a new cycle would be refused only because the next is missing.
     for (id, role) in changed(&old.roles, &new.roles) {
@@ -183,19 +205,84 @@ fn role_steps(old: &BTreeMap<RoleId, Role>, new: &BTreeMap<RoleId, Role>) -> Vec
     steps
 }
 
-fn changed<'a, K: Ord, V: PartialEq>(
-    old: &'a BTreeMap<K, V>,
-    new: &'a BTreeMap<K, V>,
-) -> impl Iterator<Item = (&'a K, &'a V)> {
-    new.iter().filter(|(id, item)| old.get(id) != Some(item))
-}
-
-fn removed<'a, K: Clone + Ord, V>(old: &'a BTreeMap<K, V>, new: &'a BTreeMap<K, V>) -> impl Iterator<Item = K> + 'a {
-    old.keys().filter(|id| !new.contains_key(id)).cloned()
-}
-
 pub(super) fn replacement() -> SeparationId {
     REPLACEMENT.parse().expect("INVARIANT: the id matches the grammar")
+}
+
+struct Sender<'a> {
+    client: &'a Client,
+    options: v1::WriteOptions,
+    /// The revision at which each role was last seen.
+    role_revisions: BTreeMap<RoleId, u64>,
+}
+
+impl Sender<'_> {
+    async fn send(&mut self, write: Write) -> Result<(), portcullis_client::Error> {
+        let (client, tenant, options) = (self.client, String::new(), Some(self.options.clone()));
+        match write {
+            Write::Schema(schema) => {
+                client.write_schema(v1::WriteSchemaRequest { tenant, schema, options }).await.map(drop)
+            }
+            Write::CreateRole(id, role) => {
+                let (id, permissions, inherits) = (id.to_string(), texts(&role.permissions), texts(&role.inherits));
+                let elevated_only = role.elevated_only;
+                let request = v1::CreateRoleRequest { tenant, id, permissions, inherits, options, elevated_only };
+                client.create_role(request).await.map(drop)
+            }
+            Write::UpdateRole(role_id, role) => {
+                let options = Some(self.if_unchanged(&role_id));
+                let (id, permissions, inherits) =
+                    (role_id.to_string(), texts(&role.permissions), texts(&role.inherits));
+                let elevated_only = Some(role.elevated_only);
+                let request = v1::UpdateRoleRequest { tenant, id, permissions, inherits, options, elevated_only };
+                let written = client.update_role(request).await?.role.unwrap_or_default();
+                self.role_revisions.insert(role_id, written.modified_revision);
+                Ok(())
+            }
+            Write::DeleteRole(id) => {
+                let options = Some(self.if_unchanged(&id));
+                client.delete_role(v1::DeleteRoleRequest { tenant, id: id.to_string(), options }).await.map(drop)
+            }
+            Write::CreateEntitlement(id, new) => {
+                let request =
+                    v1::CreateEntitlementRequest { tenant, entitlement: Some(entitlement(id, *new)), options };
+                client.create_entitlement(request).await.map(|answer| output::warnings(&answer.warnings))
+            }
+            Write::UpdateEntitlement(id, new) => {
+                let request =
+                    v1::UpdateEntitlementRequest { tenant, entitlement: Some(entitlement(id, *new)), options };
+                client.update_entitlement(request).await.map(|answer| output::warnings(&answer.warnings))
+            }
+            Write::DeleteEntitlement(id) => {
+                let request = v1::DeleteEntitlementRequest { tenant, id: id.to_string(), options };
+                client.delete_entitlement(request).await.map(drop)
+            }
+            Write::CreateSeparation(id, new) => {
+                let separation = Some(separation(id, new));
+                client.create_separation(v1::CreateSeparationRequest { tenant, separation, options }).await.map(drop)
+            }
+            Write::DeleteSeparation(id) => {
+                let request = v1::DeleteSeparationRequest { tenant, id: id.to_string(), options };
+                client.delete_separation(request).await.map(drop)
+            }
+            Write::Routes(put, delete) => {
+                let routes = put.into_iter().map(wire::wire_route).collect();
+                let request =
+                    v1::WriteRoutesRequest { tenant, routes, delete_ids: texts(&delete), replace_all: false, options };
+                client.write_routes(request).await.map(drop)
+            }
+        }
+    }
+
+    /// Returns options under which a write fails if another caller has changed the role since it was compared.
+    fn if_unchanged(&self, id: &RoleId) -> v1::WriteOptions {
+        let precondition = self.role_revisions.get(id).map(|&revision| v1::Precondition {
+            target: Some(v1::precondition::Target::Role(id.to_string())),
+            expectation: v1::precondition::Expectation::AtRevision.into(),
+            revision,
+        });
+        v1::WriteOptions { preconditions: precondition.into_iter().collect(), ..self.options.clone() }
+    }
 }
 
 impl Write {
@@ -257,7 +344,7 @@ mod tests {
     use rand::seq::SliceRandom;
     use rand::{Rng, SeedableRng};
 
-    use super::super::narrowing::{covers, given};
+    use super::narrowing::{covers, given};
     use super::*;
 
     /// Returns roles that inherit each other in a random order, without a cycle.
@@ -284,6 +371,7 @@ mod tests {
     fn every_change_of_roles_has_an_order_in_which_nothing_is_gained_in_passing() {
         let rng = &mut StdRng::seed_from_u64(1);
         let mut sandbox = Sandbox::new(Vec::new(), Timestamp(1_800_000_000_000)).unwrap();
+        let mut at_once = Sandbox::new(Vec::new(), Timestamp(1_800_000_000_000)).unwrap();
         let mut old = Configuration::default();
         for round in 0..500 {
             let new = configuration(rng);
@@ -302,6 +390,9 @@ mod tests {
                 }
             }
             assert_eq!(roles, new.roles, "round {round}");
+            if old != new {
+                super::super::change::rehearse(&mut at_once, &old, &new).unwrap();
+            }
             old = new;
         }
     }
