@@ -19,6 +19,7 @@ use portcullis_model::{
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
+use crate::command::Stop;
 use crate::command::declaration::Intent;
 use crate::elevation::{Elevation, Put};
 use crate::openfga::{self, Exclusions};
@@ -362,4 +363,13 @@ fn elevation<S: State>(state: &S, change: &Change, tenant: &TenantId, put: &Put)
         | Put::RequestTerms(_)
         | Put::StrictRequest(_) => None,
     })
+}
+
+/// Returns the effects of a decision, or none if it is refused.
+pub(crate) fn unless_refused(decided: Result<Vec<Effect>, Stop>) -> Read<Vec<Effect>> {
+    match decided {
+        Ok(effects) => Ok(effects),
+        Err(Stop::Refused(_)) => Ok(Vec::new()),
+        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+    }
 }

@@ -39,12 +39,19 @@ fn configuration_after(
     previous: Option<&portcullis_machine::configuration::Refusal>,
 ) -> Option<portcullis_machine::configuration::Refusal> {
     use portcullis_machine::configuration::Refusal::{Changed, Item, RoleNamed, TooLarge, TooManyPatterns};
+    use portcullis_machine::configuration::{Part, Verb};
     Some(match previous {
         None => Changed,
         Some(Changed) => TooLarge { given: 300, max: 7 },
         Some(TooLarge { .. }) => TooManyPatterns { max: 7 },
-        Some(TooManyPatterns { .. }) => RoleNamed { role: "r".parse().unwrap(), by: "x".to_owned() },
-        Some(RoleNamed { .. }) => Item { change: "x".to_owned(), refusal: Box::new(Refusal::NotInitialised) },
+        Some(TooManyPatterns { .. }) => {
+            RoleNamed { role: "r".parse().unwrap(), by: Part::Separation("s".parse().unwrap()) }
+        }
+        Some(RoleNamed { .. }) => Item {
+            verb: Verb::Delete,
+            part: Part::Entitlement("e".parse().unwrap()),
+            refusal: Box::new(Refusal::NotInitialised),
+        },
         Some(Item { .. }) => return None,
     })
 }

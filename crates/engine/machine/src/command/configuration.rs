@@ -19,13 +19,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub(crate) use end_state::EndState;
-pub use refusal::Refusal;
+pub use refusal::{Part, Refusal, Verb};
 
-use super::elevation::{
-    self, CreateSeparation, DeleteEntitlement, DeleteSeparation, Put, PutEntitlement, RoleContents, WriteRole,
-};
-use super::{Context, Decided, Stop, UpdateRole, WriteRoutes, WriteSchema};
+use super::elevation::{self, CreateSeparation, DeleteEntitlement, DeleteSeparation, Put, PutEntitlement};
+use super::{Context, Decided, Stop, WriteRoutes, WriteSchema};
 use crate::invariant::rights;
+use crate::removal::unless_refused;
 use crate::{Effect, Read, State, Touch, WriteSet};
 
 /// The most roles, entitlements and separations that one command names.
@@ -126,24 +125,11 @@ impl ApplyConfiguration {
         Ok(((), effects))
     }
 
-    /// Returns what the parts do one by one, without those that are refused. A restore looks there for the grants that they end.
+    /// Returns what the entitlements do one by one, without those that are refused. A restore looks there for the grants that end.
     pub(crate) fn consequences<S: State>(&self, context: &Context<'_, S>) -> Read<Vec<Effect>> {
         let mut effects = Vec::new();
-        let mut add = |decided| match decided {
-            Ok(more) => {
-                effects.extend::<Vec<Effect>>(more);
-                Ok(())
-            }
-            Err(Stop::Refused(_)) => Ok(()),
-            Err(Stop::Unreadable(unreadable)) => Err(unreadable),
-        };
         for (id, new) in &self.entitlements {
-            add(write_entitlement(context, id, new.as_ref(), true))?;
-        }
-        for (id, role) in &self.roles {
-            let Some(RoleSpec { permissions, inherits, elevated_only: true }) = role.clone() else { continue };
-            let role = RoleContents::Changed(UpdateRole { id: id.clone(), permissions, inherits });
-            add(WriteRole { role, elevated_only: true }.decide(context).map(|(_, effects)| effects))?;
+            effects.extend(unless_refused(write_entitlement(context, id, new.as_ref(), true))?);
         }
         Ok(effects)
     }
@@ -158,7 +144,7 @@ impl ApplyConfiguration {
             if new.is_some() && old == new.as_ref() {
                 continue;
             }
-            let what = |refusal| within(refusal, old.is_some(), new.is_some(), "entitlement", id);
+            let what = |refusal| within(refusal, old.is_some(), new.is_some(), Part::Entitlement(id.clone()));
             if let Some(EntitlementSpec { policy, .. }) = new {
                 let old = old.map(|old| &old.policy);
                 let texts = elevation::condition_texts(policy);
@@ -177,7 +163,7 @@ impl ApplyConfiguration {
         }
         let kept = stored.iter().filter(|(id, _)| !self.entitlements.contains_key(*id));
         for (id, entitlement) in kept.chain(present(&self.entitlements)) {
-            self.check_kept([&entitlement.policy.role], || format!("entitlement `{id}`"))?;
+            self.check_kept([&entitlement.policy.role], || Part::Entitlement(id.clone()))?;
         }
         Ok(effects)
     }
@@ -196,11 +182,16 @@ impl ApplyConfiguration {
             }
         }
         let what = |stop, id: &SeparationId| {
-            within(stop, stored.contains_key(id) || self.deleted_separations.contains(id), true, "separation", id)
+            within(
+                stop,
+                stored.contains_key(id) || self.deleted_separations.contains(id),
+                true,
+                Part::Separation(id.clone()),
+            )
         };
         let mut affected = Vec::new();
         for (id, set) in &all {
-            self.check_kept(&set.roles, || format!("separation `{id}`"))?;
+            self.check_kept(&set.roles, || Part::Separation((*id).clone()))?;
             if !stored.contains_key(*id) || end.gains_any(&set.roles) {
                 let create =
                     CreateSeparation { id: (*id).clone(), roles: set.roles.clone(), max: set.max, kind: set.kind };
@@ -235,11 +226,7 @@ impl ApplyConfiguration {
     }
 
     /// Refuses to delete a role that `user` names. The single command allows that, but then it is not the end of a change.
-    fn check_kept<'a>(
-        &self,
-        roles: impl IntoIterator<Item = &'a RoleId>,
-        user: impl Fn() -> String,
-    ) -> Result<(), Stop> {
+    fn check_kept<'a>(&self, roles: impl IntoIterator<Item = &'a RoleId>, user: impl Fn() -> Part) -> Result<(), Stop> {
         let deleted = roles.into_iter().find(|role| self.roles.get(*role).is_some_and(Option::is_none));
         deleted.map_or(Ok(()), |role| Err(Refusal::RoleNamed { role: role.clone(), by: user() }.into()))
     }
@@ -270,15 +257,15 @@ fn present<K, V>(items: &BTreeMap<K, Option<V>>) -> impl Iterator<Item = (&K, &V
     items.iter().filter_map(|(id, item)| Some((id, item.as_ref()?)))
 }
 
-/// Names the item that a refusal is about. The text is stored.
-fn within(stop: Stop, existed: bool, exists: bool, kind: &str, id: &dyn std::fmt::Display) -> Stop {
+/// Names the item that a refusal is about.
+fn within(stop: Stop, existed: bool, exists: bool, part: Part) -> Stop {
     let Stop::Refused(refusal) = stop else { return stop };
     let verb = match (existed, exists) {
-        (_, false) => "delete",
-        (false, true) => "create",
-        (true, true) => "update",
+        (_, false) => Verb::Delete,
+        (false, true) => Verb::Create,
+        (true, true) => Verb::Update,
     };
-    Refusal::Item { change: format!("{verb} {kind} `{id}`"), refusal: Box::new(refusal) }.into()
+    Refusal::Item { verb, part, refusal: Box::new(refusal) }.into()
 }
 
 fn stored_entitlements<S: State>(state: &S, tenant: &TenantId) -> Read<BTreeMap<EntitlementId, EntitlementSpec>> {

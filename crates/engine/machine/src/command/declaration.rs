@@ -22,7 +22,7 @@ pub struct Declaration<'a> {
 pub enum Parties {
     /// Nobody: the caller acts by a right, which a restriction suspends.
     None,
-    /// The holder of a grant that the command extends.
+    /// The holder of a grant that the command extends or consumes.
     Holder,
     /// The caller, its key and the subject that it acts for.
     Caller,

@@ -69,6 +69,7 @@ pub use labelled::{GrantLabelled, RevokeLabelled};
 pub use locked::is_request_locked;
 pub(crate) use membership::lies_within;
 pub use membership::{Memberships, memberships};
+pub(crate) use narrowing::narrow;
 pub use preview::{Preview, preview};
 pub use refusal::Refusal;
 pub use renewal::{ReviewRenewal, approved_renewals};
@@ -124,10 +125,10 @@ commands! {
         #[strum(serialize = "EndGrant")]
         End(EndGrant) -> GrantOrRequest = {
             let (intent, parties) = match it.how {
-                Ending::Relinquish => (Removes, CallerUnlessHolder),
-                Ending::Consume => (Writes, Caller),
+                Ending::Relinquish => (Removes, if it.by_right { Parties::None } else { CallerUnlessHolder }),
+                Ending::Consume => (Writes, if it.by_right { Holder } else { Caller }),
             };
-            tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(if it.by_right { Parties::None } else { parties })
+            tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(parties)
         };
         #[strum(serialize = "CreateGrant")]
         Grant(Box<GrantLabelled>) -> Box<Grant> = tenant(ELEVATION, AddsOnly, Quota::Grant, Grants, Writes);

@@ -64,11 +64,17 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, parties: Parties, effect
     Ok(())
 }
 
-/// Refuses effects that create or extend a grant whose holder is restricted.
+/// Refuses effects that create, extend or consume a grant whose holder is restricted.
 fn check_holders<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Stop> {
     for effect in effects {
         if let Effect::PutGrant { tenant, grant } = effect
-            && context.state.grant(tenant, &grant.id)?.is_none_or(|old| old.window.end < grant.window.end)
+            && (matches!(grant.state, GrantState::Consumed { .. })
+                || context.state.grant(tenant, &grant.id)?.is_none_or(|old| old.window.end < grant.window.end))
+        {
+            check_holder(context, &grant.subject)?;
+        } else if let Effect::Elevation { tenant, put: Put::Terms(terms) } = effect
+            && context.state.terms(tenant, &terms.grant)?.is_some_and(|old| terms.uses_left < old.uses_left)
+            && let Some(grant) = context.state.grant(tenant, &terms.grant)?
         {
             check_holder(context, &grant.subject)?;
         }

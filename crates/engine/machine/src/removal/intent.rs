@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use portcullis_model::{GrantId, Relationship};
+use portcullis_model::{Entitlement, GrantId, Relationship};
 
-use super::{Reapplication, is_left_out};
+use super::{Reapplication, is_left_out, unless_refused};
 use crate::command::declaration::Intent;
-use crate::command::{Context, Stop, Update, revoke};
+use crate::command::{Context, Update, revoke};
 use crate::elevation::{self, Put};
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
@@ -36,6 +36,7 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
     let context = Context { reason: change.reason.as_ref(), ..original.context(state, &change.tenant) };
     let mut effects = named(&context, change)?;
     effects.extend(decided_again(&context, change)?);
+    effects.extend(implied(&context, change)?);
     let (mut grants, mut relationships): (BTreeSet<GrantId>, BTreeSet<Relationship>) = Default::default();
     let (mut requests, mut terms, mut entitlements) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     let mut is_new = |effect: &Effect| match effect {
@@ -169,11 +170,7 @@ fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Ve
         Command::ApplyConfiguration(change) => Ok((Outcome::Done, change.consequences(context)?)),
         command => command.decide(context),
     };
-    let mut effects = match decided {
-        Ok((_, effects)) => effects,
-        Err(Stop::Refused(_)) => return Ok(Vec::new()),
-        Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
-    };
+    let mut effects = unless_refused(decided.map(|(_, effects)| effects))?;
     let has = |expected: &Effect| {
         change.effects.iter().any(|had| std::mem::discriminant(had) == std::mem::discriminant(expected))
     };
@@ -186,5 +183,35 @@ fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Ve
         Effect::PutDeactivation { .. } => !has(effect),
         _ => !had_effect,
     });
+    Ok(effects)
+}
+
+/// Returns what the change's roles and entitlements do to the restored grants. They are reapplied even if the restored state refuses
+/// the command, because it lacks a role or a type that was added later.
+#[expect(clippy::wildcard_enum_match_arm, reason = "roles are marked and entitlements written by one effect")]
+fn implied<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
+    let Context { state, tenant, .. } = *context;
+    let puts = || {
+        change.effects.iter().filter_map(|effect| match effect {
+            Effect::Elevation { tenant: of, put } if of == tenant => Some(put),
+            _ => None,
+        })
+    };
+    let strict: BTreeSet<_> =
+        puts().filter_map(|put| if let Put::Strict(id, _) = put { Some(id) } else { None }).collect();
+    let mut effects = Vec::new();
+    for put in puts() {
+        if let Put::ElevatedOnly(role) = put
+            && !state.is_elevated_only(tenant, role)?
+        {
+            effects.extend(unless_refused(elevation::state_changes(context, role, true))?);
+        } else if let Put::Entitlement(later) = put
+            && later.created != later.modified
+            && let Some(restored) = state.entitlement(tenant, &later.id)?
+        {
+            let new = Entitlement { created: restored.created, ..Entitlement::clone(later) };
+            effects.extend(unless_refused(elevation::narrow(context, &restored, &new, strict.contains(&later.id)))?);
+        }
+    }
     Ok(effects)
 }

@@ -66,6 +66,11 @@ impl From<Stop> for Conflict {
     }
 }
 
+/// Returns the version of a role that an effect writes.
+fn written_role<'e>(effect: &'e Effect, of: &Role) -> Option<&'e Role> {
+    if let Effect::PutRole { role, .. } = effect { Some(role).filter(|role| role.id == of.id) } else { None }
+}
+
 impl Removals {
     /// Returns the effects that reapply `removals`, which [`Removals::of`] returned for `change`.
     pub fn reapplied<S: State>(state: &S, change: &Change, removals: &[Removal], new: &Reapplication) -> Effects {
@@ -75,6 +80,13 @@ impl Removals {
                 && let Some(instead) = new.part_of_configuration(state, &removal.effect, &effects)?
             {
                 effects.extend(instead);
+                continue;
+            }
+            // A change narrows a role twice if it also leaves out what a skipped change had removed.
+            if let (Effect::PutRole { tenant, role }, Some(before)) = (&removal.effect, &removal.role)
+                && let Some(earlier) = effects.iter().rev().find_map(|effect| written_role(effect, role))
+            {
+                effects.extend(new.narrowed(tenant, &earlier.clone(), before, role));
                 continue;
             }
             effects.extend(new.of(

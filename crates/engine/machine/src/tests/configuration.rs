@@ -1,12 +1,13 @@
 //! What a change of the configuration means to quotas and to a restore.
 
-use portcullis_model::Revision;
+use portcullis_model::{Revision, TenantId};
 
 use super::admin;
 use super::scripts::{last_change, state_after};
 use crate::elevation::Put;
+use crate::memory::Memory;
 use crate::removal::{Reapplication, Removals, Survey};
-use crate::{Demand, Effect};
+use crate::{Change, Demand, Effect, State};
 
 const SETUP: &str = "in system
 initialise 00112233445566778899aabbccddeeff 1
@@ -46,5 +47,48 @@ fn a_change_that_only_creates_entitlements_does_not_narrow() {
     for (parts, narrows) in [("create-entitlement new a doc:x user:ann", false), ("delete-entitlement e", true)] {
         let envelope = last_change(&state_after(SETUP), &format!("apply-configuration {parts}")).0;
         assert_eq!(Demand::of(&state_after(SETUP), Revision(20), &envelope).unwrap().narrows, narrows, "{parts}");
+    }
+}
+
+/// Returns the tenant after a restore to before an `accident`, which reapplies only the last of the `later` commands.
+fn restored_after(setup: &str, accident: &str, later: &str) -> Memory {
+    let mut restored = state_after(&format!("{SETUP}\n{setup}"));
+    let live = state_after(&format!("{SETUP}\n{setup}\n{accident}"));
+    let (skipped, change) = (last_change(&restored, accident).1, last_change(&live, later).1);
+    assert!(change.result.is_ok(), "{later}: {:?}", change.result);
+    let mut removals = Removals::new(Survey::default());
+    removals.of(&restored, &skipped).unwrap();
+    let removals = removals.of(&restored, &change).unwrap();
+    let new = Reapplication { revision: Revision(40), at: change.at, actor: admin() };
+    let effects = Removals::reapplied(&restored, &change, &removals, &new).unwrap();
+    restored.apply_change(&Change { revision: new.revision, effects, ..change });
+    restored
+}
+
+#[test]
+fn a_restore_ends_the_grants_of_a_change_that_relies_on_a_lost_addition() {
+    let standing = "create-role heir doc#h inherits a\ncreate-grant g user:bob a doc:x";
+    let requested = "create-entitlement p a doc:x user:* narrowed revoke\nas user:bob\nrequest g p user:bob a doc:x";
+    let lost = "create-role lost doc#l";
+    for (setup, later) in [
+        (
+            standing,
+            "apply-configuration elevated-only yes update-role a doc#a && elevated-only yes update-role heir doc#h inherits a",
+        ),
+        ("create-grant g user:bob a doc:x", &format!("{lost}\nelevated-only yes update-role a doc#a inherits lost")),
+        (requested, &format!("apply-configuration {lost} && create-entitlement p lost doc:x user:* narrowed revoke")),
+    ] {
+        let restored = restored_after(setup, "revoke-grants g", later);
+        let grant = restored.grant(&TenantId::default_tenant(), &"g".parse().unwrap()).unwrap().unwrap();
+        assert!(!grant.state.gives(), "{later}");
+    }
+}
+
+#[test]
+fn a_restore_removes_what_a_role_update_removed_and_what_it_left_out() {
+    for later in ["update-role r doc#c", "apply-configuration update-role r doc#c"] {
+        let restored = restored_after("create-role r doc#a doc#b doc#c", "update-role r doc#b doc#c", later);
+        let role = restored.role(&TenantId::default_tenant(), &"r".parse().unwrap()).unwrap().unwrap();
+        assert_eq!(role.permissions, ["doc#c".parse().unwrap()].into(), "{later}");
     }
 }

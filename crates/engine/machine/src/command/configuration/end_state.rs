@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use portcullis_model::{GrantId, Role, RoleId, TenantId, limit};
 use portcullis_schema::{Edition, Schema, Shared};
 
-use super::{ApplyConfiguration, RoleSpec, within};
+use super::{ApplyConfiguration, Part, RoleSpec, within};
 use crate::command::rbac::inheritance;
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
@@ -83,7 +83,7 @@ impl EndState {
         while let Some(id) = ahead.pop_front() {
             let is_new = self.changed.get(id).is_some_and(Option::is_none);
             let checked = self.check(id, &mut Vec::new(), &mut lengths);
-            checked.map_err(|refusal| within(refusal.into(), !is_new, true, "role", id))?;
+            checked.map_err(|refusal| within(refusal.into(), !is_new, true, Part::Role(id.clone())))?;
             ahead.extend(self.heirs.get(id).into_iter().flatten().filter(|heir| seen.insert(*heir)));
         }
         let mut changed: Vec<_> =

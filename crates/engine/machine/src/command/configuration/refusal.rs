@@ -1,6 +1,6 @@
 //! Refusals of a change of the configuration.
 
-use portcullis_model::RoleId;
+use portcullis_model::{EntitlementId, RoleId, SeparationId};
 use serde::{Deserialize, Serialize};
 
 use crate::RefusalKind;
@@ -15,10 +15,29 @@ pub enum Refusal {
     #[error("the change has over {max} different sets of conditions with regular expressions: apply it in parts")]
     TooManyPatterns { max: u64 },
     #[error("cannot delete role `{role}`: {by} names it: declare the role, or remove that too")]
-    RoleNamed { role: RoleId, by: String },
+    RoleNamed { role: RoleId, by: Part },
     /// The rules of a single command refuse one item.
-    #[error("cannot {change}: {refusal}")]
-    Item { change: String, refusal: Box<crate::Refusal> },
+    #[error("cannot {verb} {part}: {refusal}")]
+    Item { verb: Verb, part: Part, refusal: Box<crate::Refusal> },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub enum Verb {
+    Create,
+    Update,
+    Delete,
+}
+
+/// An item of a configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+pub enum Part {
+    #[strum(to_string = "role `{0}`")]
+    Role(RoleId),
+    #[strum(to_string = "entitlement `{0}`")]
+    Entitlement(EntitlementId),
+    #[strum(to_string = "separation `{0}`")]
+    Separation(SeparationId),
 }
 
 impl Refusal {

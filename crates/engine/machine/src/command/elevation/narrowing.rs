@@ -20,7 +20,7 @@ struct Kept {
 }
 
 /// Returns the effects of replacing `old` with `new` on the grants that were made under it.
-pub(super) fn narrow<S: State>(
+pub(crate) fn narrow<S: State>(
     context: &Context<'_, S>,
     old: &Entitlement,
     new: &Entitlement,

@@ -22,6 +22,7 @@ impersonal! {
     command::RevokeJoinToken, command::RotateSigningKey, command::RotateWebhookSecret, command::SetHistoryRetention,
     command::SetLeaderPreference, command::SettleLeases, command::UpdateRole, command::WitnessHead,
     command::WriteRoutes, command::WriteSchema, crate::configuration::RoleSpec, crate::configuration::SeparationSpec,
+    crate::configuration::Part, crate::configuration::Verb,
     command::CreateStore, command::WriteModel,
     crate::openfga::Model, crate::openfga::Store, model::Ulid,
     crate::Invariant, crate::Restriction, crate::StoredSchema, crate::metadata::Reserved, crate::invariant::precondition::Expected,

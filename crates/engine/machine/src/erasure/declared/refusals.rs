@@ -29,8 +29,7 @@ enums! {
         InvariantBroken(a), EntrySkipped(a), Shard(a), OpenFga(a), Configuration(a)
     }
     crate::configuration::Refusal {
-        Changed, TooLarge { given, max }, TooManyPatterns { max }, RoleNamed { role, by as quoted },
-        Item { change as quoted, refusal }
+        Changed, TooLarge { given, max }, TooManyPatterns { max }, RoleNamed { role, by }, Item { verb, part, refusal }
     }
     crate::openfga::Refusal {
         NotAStore(a), SchemaOfStore(a), NoModel, ModelMissing(a), ModelExists(a), TupleMissing(a), ConditionDiffers(a)
