@@ -138,6 +138,7 @@ async fn a_dry_run_names_who_gains_and_loses_access() -> anyhow::Result<()> {
         ),
         // The entitlement revokes the grants that it no longer covers.
         ("scope: document:a", "scope: document:z", &["user:ann edit document:a deny", "user:ann view document:a deny"]),
+        ("max: 90 minutes", "max: 2h", &[]),
         ("maxHolders: 3", "maxHolders: 4", &[]),
     ] {
         folder.write("config/all.yaml", CONFIGURATION.replace(from, to))?;
@@ -261,8 +262,10 @@ async fn a_mistake_anywhere_changes_nothing() -> anyhow::Result<()> {
     let imported = folder.pipe("relationship import -", b"roles: {unused: {}}").await?;
     assert!(imported.stderr.contains("configuration are not used"), "{imported:?}");
     let before = folder.run("config-export").await?.done();
+    folder.write("config/empty.zed", "")?;
     let valid = CONFIGURATION.replace("[document#edit]", "[document#edit, document#view]");
     for (from, to, says) in [
+        ("schema.zed", "empty.zed", "defines no type"),
         ("denyIf", "denyif", "unknown field `denyif`"),
         ("max: 90 minutes", "max: 90", "line 14"),
         ("max: 90 minutes", "max:", "`entitlements.urgent.max` has no value"),

@@ -212,7 +212,8 @@ pub(crate) async fn examine(
     let examined = async {
         let source = call.source_after(revision).await?;
         match call.node.reads().entitlement(&source, tenant, id)?.found.filter(|found| found.modified == revision) {
-            Some(entitlement) => likely_mistakes(call, &source, tenant, &entitlement, true).await,
+            // The files state every setting, and `apply` prints what changes.
+            Some(entitlement) => likely_mistakes(call, &source, tenant, &entitlement, false).await,
             None => Ok(Vec::new()),
         }
     };

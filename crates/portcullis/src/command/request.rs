@@ -279,7 +279,7 @@ fn confirm_gained(gained: v1::GetGainedPermissionsResponse) -> anyhow::Result<Op
         return Ok(None);
     }
     let what = if gained.history_missing {
-        "has changed since the request, and may have gained any of"
+        "may have changed since the request, and gained any of"
     } else {
         "has gained permissions since the request"
     };

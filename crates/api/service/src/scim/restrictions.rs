@@ -25,12 +25,14 @@ const STEM_CHARS_MAX: usize = 90;
 /// Makes the call's writes depend on the right to restrict a target under all its names.
 pub(crate) async fn assume_right(call: &CallContext, tenant: &TenantId, target: &Subject) -> Result<(), Error> {
     call.assume(Premise::Restricts(tenant.clone(), target.clone()));
-    let Subject::Object(subject) = target.clone() else { return Ok(()) };
     // A restriction under this name would stop nothing, and publish the secret.
-    if let Ok(key) = portcullis_identity::api_key::ApiKey::parse(subject.key.as_str()) {
+    if let Subject::Object(object) | Subject::Userset { object, .. } = target
+        && let Ok(key) = portcullis_identity::api_key::ApiKey::parse(object.key.as_str())
+    {
         let problem = format!("this is a whole API key, with its secret: name it as `api_key:{}`", key.id());
         return Err(crate::error::invalid("target", &problem));
     }
+    let Subject::Object(subject) = target.clone() else { return Ok(()) };
     for name in read_local(call, tenant, move |rows, tenant| names_beside(rows, tenant, &subject)).await? {
         call.assume(Premise::Restricts(tenant.clone(), Subject::Object(name)));
     }

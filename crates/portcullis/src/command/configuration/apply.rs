@@ -3,6 +3,7 @@
 //! The change is one write, which carries the digest of the configuration that it was planned against. A dry run makes it on a local
 //! copy of the tenant.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -11,7 +12,7 @@ use futures::TryStreamExt;
 use portcullis_cli::{Global, output, values};
 use portcullis_client::{Client, Kind, v1};
 use portcullis_machine::import::{Record, RecordKind};
-use portcullis_model::limit;
+use portcullis_model::{GrantId, limit};
 use portcullis_server::parse_record;
 use portcullis_wire as wire;
 use sha2::{Digest, Sha256};
@@ -25,7 +26,7 @@ use crate::args::Annotations;
 use crate::command::request::may_be_unknown_method;
 use crate::command::route;
 
-/// The most relationships, live grants and restrictions of a tenant that are copied.
+/// The most relationships, restrictions, and live grants with their requests, of a tenant that are copied.
 const COPIED_MAX: usize = 200_000;
 
 /// How often the configuration is read while others change it.
@@ -82,7 +83,8 @@ pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
         ensure!(bytes < max, "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts");
     } else {
         eprintln!(
-            "warning: before cluster version 11, `apply` makes separate writes, and other callers see the states between them"
+            "warning: before cluster version 11, `apply` makes separate writes, other callers see the states between them, \
+             and a dry run has no digest"
         );
     }
 
@@ -194,14 +196,15 @@ async fn copy(client: &Client, stored: &Stored) -> anyhow::Result<(Vec<Record>, 
     let mut messages = client.export_tenant(v1::ExportTenantRequest { id: stored.tenant.to_string() }).await?;
     let mut records = Vec::new();
     let mut data = Vec::new();
+    let mut requested = BTreeSet::new();
     let mut is_whole = true;
     'export: while let Some(message) = messages.try_next().await? {
         for line in message.records {
             let record = parse_record(&line).context("cannot read the tenant: upgrade this program")?;
             match record.kind() {
                 kind if kind <= RecordKind::Entitlement => records.push(record),
-                kind if kind > RecordKind::Grant => break 'export,
-                _ if matches!(&record, Record::Grant(one) if !one.grant.state.is_live()) => {}
+                kind if kind > RecordKind::Request => break 'export,
+                _ if !bears_on_access(&record, &mut requested) => {}
                 _ if data.len() < COPIED_MAX => data.push(record),
                 _ => {
                     (data, is_whole) = (Vec::new(), false);
@@ -213,4 +216,15 @@ async fn copy(client: &Client, stored: &Stored) -> anyhow::Result<(Vec<Record>, 
     records.extend(data);
     records.extend(stored.configuration.routes.values().map(|route| Record::Route(Box::new(route.clone()))));
     Ok((records, is_whole))
+}
+
+/// A changed entitlement judges a live grant by its request and its renewals. `requested` collects the ids of those grants.
+fn bears_on_access(record: &Record, requested: &mut BTreeSet<GrantId>) -> bool {
+    if let Record::Grant(one) = record {
+        requested.extend((one.grant.state.is_live() && one.terms.is_some()).then(|| one.grant.id.clone()));
+        return one.grant.state.is_live();
+    }
+    let Record::Request(one) = record else { return true };
+    let renews = one.strict.as_ref().and_then(|strict| strict.renews.as_ref());
+    requested.contains(renews.unwrap_or(&one.request.id))
 }

@@ -60,7 +60,13 @@ impl Loader {
         let Document { schema, schema_file, roles, entitlements, separations, routes } = document;
         if let Some(source) = schema_source(file, schema.as_deref(), schema_file.as_deref())? {
             self.declare(file, "the schema".to_owned())?;
-            source.compile()?;
+            // A truncated file would remove every condition that the schema puts on grants.
+            let has_types = source.compile()?.definitions().next().is_some();
+            ensure!(
+                has_types || schema_file.is_none(),
+                "the `schemaFile` of `{}` defines no type: give the whole schema, or remove the key",
+                file.display()
+            );
             self.configuration.schema = Some(source.text);
         }
         for (id, role) in roles {

@@ -207,7 +207,8 @@ async fn write(client: &Client, commits: &[Vec<Change>], options: v1::WriteOptio
         };
         let updates = commit.iter().map(update).collect();
         let request = v1::WriteRelationshipsRequest { tenant: String::new(), updates, options: Some(options.clone()) };
-        let progress = || format!("at least {done} of {total} changes were written, and another run does the rest");
+        let progress =
+            || format!("at least {done} of {total} changes were written: remove the cause, and run it again");
         client.write_relationships(request).await.with_context(progress)?;
         done += commit.len();
     }

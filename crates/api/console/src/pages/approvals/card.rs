@@ -106,7 +106,7 @@ async fn gained(cx: &Context, request: &AccessRequest) -> Result<Markup, Error> 
         found => found?,
     };
     let text = html! {
-        @if gained.history_missing { "The role has changed since this request was made, and may have gained any of these: " }
+        @if gained.history_missing { "The role may have changed since this request was made, and gained any of these: " }
         @else { "The role has gained these permissions since this request was made: " }
         (ui::ids(&gained.permissions))
     };
