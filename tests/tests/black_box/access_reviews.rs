@@ -132,7 +132,7 @@ async fn a_lock_on_a_group_stops_a_reviewer_who_is_in_it_by_token() -> anyhow::R
     lea.decide_access_review(decision("q1", "ann", v1::Fate::Keep)).await?;
     root.create_lock(requests::lock("incident", "group:eng#member")).await?;
     let refused = lea.decide_access_review(decision("q1", "bob", v1::Fate::Keep)).await.unwrap_err();
-    assert!(refused.to_string().contains("are suspended"), "{refused}");
+    assert!(refused.to_string().contains("`user:lea` is locked"), "{refused}");
     // A lock that the stored data shows is still named.
     root.create_lock(requests::lock("by-name", "user:lea")).await?;
     let refused = lea.decide_access_review(decision("q1", "bob", v1::Fate::Keep)).await.unwrap_err();

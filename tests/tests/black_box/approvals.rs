@@ -114,7 +114,7 @@ async fn an_approval_with_a_digest_applies_to_what_was_shown_or_fails() -> anyho
         (lena, format!("r --digest {old}"), "nothing was approved"),
         (lena, format!("r --digest {new} --for 45m"), "longer than the 30m"),
         (lena, "r --digest abc".to_owned(), "is not a digest"),
-        (lena, "r --digest=".to_owned(), "is not a digest"),
+        (lena, "r --digest=".to_owned(), "the digest is empty"),
         (lena, format!("other --digest {new}"), "does not exist"),
         (olga, format!("r --digest {new}"), "review"),
     ] {

@@ -121,6 +121,8 @@ async fn a_data_folder_of_another_cluster_is_refused() -> anyhow::Result<()> {
 async fn a_damaged_data_folder_is_refused() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     assert_allowed_after_writes(&cluster).await?;
+    // `ACKED` trails the log by 50 ms, which can be all of these writes.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     cluster.kill(1)?;
     let whole = cluster.node(1).data_dir.clone();
     let entries = largest_log(&whole.join("log/entries"))?;

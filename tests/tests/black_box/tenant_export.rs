@@ -111,7 +111,9 @@ async fn a_tenant_round_trips_and_behaves_as_before() -> anyhow::Result<()> {
     assert_fails(&target, "--as|user:olga|request|create|cool|--reason|again", "cool").await;
     assert_fails(&target, "--as|user:lena|review|approve|stale", "already cancelled").await;
     assert_fails(&target, "grant|user:max|payer|doc:a", "apart").await;
-    run(&target, "--as|user:leo|review|approve|half").await.done();
+    // An export has no history of its roles.
+    let approved = run(&target, "--as|user:leo|review|approve|half").await;
+    assert!(approved.status == Some(0) && approved.stderr.contains("may have changed"), "{approved:?}");
     assert_eq!(run(&target, "check|user:olga|own|doc:a").await.status, Some(0));
     run(&target, "relationship|delete|group:oncall#member@user:olga").await.done();
     assert_eq!(run(&target, "check|user:olga|own|doc:a").await.status, Some(1), "the entitlement is strict");

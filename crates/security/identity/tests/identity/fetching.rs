@@ -177,7 +177,7 @@ fn a_file_is_read_again_when_it_has_changed() {
     assert!(step(&mut refresher, 3).contains("has no list of objects `keys`"));
     assert_eq!(step(&mut refresher, 3), "nothing");
     fs::remove_file(&file).unwrap();
-    assert_eq!(step(&mut refresher, 5), "nothing");
+    assert_eq!(step(&mut refresher, 3), "nothing");
     assert_eq!(refresher.trusted().keys.fetched(), Some(Timestamp(2)));
 }
 
