@@ -69,7 +69,7 @@ pub use labelled::{GrantLabelled, RevokeLabelled};
 pub use locked::is_request_locked;
 pub(crate) use membership::lies_within;
 pub use membership::{Memberships, memberships};
-pub(crate) use narrowing::narrow;
+pub(crate) use narrowing::{holders, narrow};
 pub use preview::{Preview, preview};
 pub use refusal::Refusal;
 pub use renewal::{ReviewRenewal, approved_renewals};

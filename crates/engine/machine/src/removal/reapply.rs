@@ -13,8 +13,8 @@ use portcullis_model::{
 
 use super::{Removal, Removals, is_earlier, tightened};
 use crate::command::relationships::typed::check_restorable;
-use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema};
-use crate::elevation::{Put, cancel, end_ineligible, is_for, keep_approval_rules, remove_reviews};
+use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema, revoke};
+use crate::elevation::{Put, cancel, end_ineligible, holders, is_for, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
 use crate::{
     Change, Command, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect,
@@ -286,8 +286,14 @@ impl Reapplication {
         if let Effect::Elevation { tenant, put: Put::Entitlement(later) } = effect
             && !state.has_role(tenant, &later.policy.role)?
         {
-            // It now offers a role that is lost with the other additions, so it offers nothing.
-            return self.elevation(state, tenant, &Put::NoEntitlement(later.id.clone())).map(Some);
+            // It now offers a role that is lost with the other additions, so it offers nothing. Its grants end, because no later
+            // change of it could end them.
+            let mut effects = self.elevation(state, tenant, &Put::NoEntitlement(later.id.clone()))?;
+            if let Some(restored) = state.entitlement(tenant, &later.id)? {
+                let context = self.context(state, tenant);
+                effects.extend(revoke(&context, holders(&context, &restored)?).1);
+            }
+            return Ok(Some(effects));
         }
         if let Effect::Elevation { tenant, put: Put::Separation(later) } = effect
             && state.has_tenant(tenant)?

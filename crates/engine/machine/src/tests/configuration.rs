@@ -77,6 +77,8 @@ fn a_restore_ends_the_grants_of_a_change_that_relies_on_a_lost_addition() {
         ),
         ("create-grant g user:bob a doc:x", &format!("{lost}\nelevated-only yes update-role a doc#a inherits lost")),
         (requested, &format!("apply-configuration {lost} && create-entitlement p lost doc:x user:* narrowed revoke")),
+        // No later change of the entitlement could end them.
+        (requested, &format!("apply-configuration {lost} && create-entitlement p lost doc:x user:*")),
     ] {
         let restored = restored_after(setup, "revoke-grants g", later);
         let grant = restored.grant(&TenantId::default_tenant(), &"g".parse().unwrap()).unwrap().unwrap();
