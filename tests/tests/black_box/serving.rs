@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use portcullis_client::v1;
-use portcullis_tests::{Cluster, requests};
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::{Cluster, requests, wait};
 
 use crate::checks::{assert_allowed, make_viewer, may_view, views};
 use crate::shell::{CommandOutput, run_in};
@@ -122,7 +123,10 @@ async fn a_damaged_data_folder_is_refused() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     assert_allowed_after_writes(&cluster).await?;
     // `ACKED` trails the log by 50 ms, which can be all of these writes.
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    let acked = cluster.node(1).data_dir.join("log/ACKED");
+    let before = fs::read(&acked)?;
+    cluster.client(1).create_grant(requests::grant("", "user:zoe", "viewer", "document:plan")).await?;
+    wait::until_true("`ACKED` to be written", WAIT_TIMEOUT, async || Ok(fs::read(&acked)? != before)).await?;
     cluster.kill(1)?;
     let whole = cluster.node(1).data_dir.clone();
     let entries = largest_log(&whole.join("log/entries"))?;

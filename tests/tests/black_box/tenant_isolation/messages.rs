@@ -43,7 +43,7 @@ fn message(descriptor: &MessageDescriptor, about: About<'_>, rng: &mut StdRng) -
     for field in descriptor.fields() {
         let Some(value) = value(&field, about, rng) else { continue };
         let value = match field.name() {
-            "roles" => Value::List(vec![value, Value::String("another".to_owned())]),
+            "roles" if field.kind() == Kind::String => Value::List(vec![value, Value::String("another".to_owned())]),
             _ if field.is_list() => Value::List(vec![value]),
             _ => value,
         };
