@@ -261,6 +261,8 @@ impl Client {
                 | WriteError::Crowded(_)
                 | WriteError::AckTooEarly
                 | WriteError::NoCluster
+                | WriteError::Unproven(_)
+                | WriteError::Unreachable(_)
                 | WriteError::Failed(_),
             ) => Outcome::Nothing,
         }

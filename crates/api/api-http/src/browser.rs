@@ -61,6 +61,8 @@ impl Hosts {
         };
         let name = host.host();
         let refusal = match &self.0 {
+            // The name is that of the node which accepted the call, and has passed that node's rule.
+            _ if portcullis_transport::redirected_by().is_some() => None,
             Rule::Disabled => Some(format!(
                 "this node does not authenticate callers and its HTTP listener is not on loopback, so it serves no API \
                  there: start it with `--tls`, or with `--http-api-host {name}`"

@@ -137,11 +137,15 @@ impl CallContext {
         deadline: Instant,
     ) -> Result<Self, Error> {
         check_serves(&service.node)?;
+        let is_read = service.is_read(message);
         if let Some(tenant) = message.tenant_field() {
             if !service.node.shards().has_learnt_of_shards() {
                 Box::pin(service.node.shards().learn_of_shards(deadline)).await?;
             }
-            service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), deadline).await?;
+            service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), is_read, deadline).await?;
+        }
+        if !service.is_sharded() && service.lacks_home(message, &request.headers) {
+            Box::pin(service.node.shards().look_for_shards(deadline)).await?;
         }
         let routed = if service.is_sharded() || request.headers.contains_key(wire::SHARD_HEADER) {
             // Boxed so that it does not enlarge the future of every call.
@@ -406,7 +410,7 @@ impl CallContext {
         async move {
             let begun = Instant::now();
             let written = self.write_on_premises(write_request).await;
-            if !matches!(written, Err(WriteError::Refused { .. })) {
+            if !matches!(written, Err(WriteError::Refused { .. } | WriteError::Unproven(_))) {
                 portcullis_call::routing::note_write();
             }
             meter::wrote(&written, begun.elapsed());

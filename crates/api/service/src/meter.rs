@@ -149,6 +149,8 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
             | WriteError::ClockDeviates(_)
             | WriteError::RightLost(_)
             | WriteError::RightsChanging
+            | WriteError::Unproven(_)
+            | WriteError::Unreachable(_)
             | WriteError::Failed(_),
         ) => WRITES.failed.increment(1),
     }

@@ -2,7 +2,8 @@
 //!
 //! Offboarding takes several commits, because a command changes only one tenant and a bounded number of items. The first
 //! deactivates the subject, the next end its rights and credentials, and the rest remove further items. Each acts on whatever is
-//! left, so an interrupted offboarding is completed by repeating it.
+//! left, so an interrupted offboarding is completed by repeating it. The call waits for other shards only after its last commit, so
+//! that one which is unreachable keeps no step from being written.
 
 use portcullis_machine::command::{OffboardSubject, RevokeByFilter, SetNotBefore};
 use portcullis_machine::{Command, Operation, Outcome, Proposal};
@@ -123,7 +124,14 @@ async fn execute(
             batch.write(later, &mut report).await?;
         }
     }
-    own.call.await_child_tenants(&own.tenant).await?;
+    // Rights over one tenant matter only in its shard, and in those of its children.
+    let confirmed = if own.tenant == TenantId::system() || in_system.iter().any(|step| step.kind != Kind::Grant) {
+        own.call.node.shards().await_all(own.call.deadline).await.map_err(Error::from)
+    } else {
+        own.call.await_child_tenants(&own.tenant).await
+    };
+    let rest = if report.response.more { "; more items remain, which a repetition ends" } else { "" };
+    confirmed.map_err(|error| own.call.record_failure(error.with(|details| details.message.push_str(rest))))?;
     Ok(report.response)
 }
 
@@ -131,8 +139,7 @@ async fn execute(
 fn rights(call: &CallContext, tenant: &TenantId, subject: &Object) -> Option<Step> {
     let filter =
         GrantFilter { subject: Some(Subject::Object(subject.clone())), role: None, scope: Some(Right::scope(tenant)) };
-    (*tenant != TenantId::system())
-        .then(|| Step::in_system(&call.in_force_here(), RevokeByFilter { filter }, Kind::Grant))
+    (*tenant != TenantId::system()).then(|| Step::in_system(call, RevokeByFilter { filter }, Kind::Grant))
 }
 
 /// Returns the steps that end the subject's credentials, or none if the caller lacks the rights for that.
@@ -149,9 +156,8 @@ async fn credentials(call: &CallContext, subject: &Object) -> Result<Vec<Step>, 
     if !call.admission.is_proven() {
         return Ok(vec![Step::in_system(&call, keys, Kind::ApiKey)]);
     }
-    // Only the last step waits for all shards, so that one which is unreachable does not keep it from being written.
     let tokens = SetNotBefore { subject: subject.clone(), time: None };
-    Ok(vec![Step::in_system(&call.in_force_here(), keys, Kind::ApiKey), Step::in_system(&call, tokens, Kind::Tokens)])
+    Ok(vec![Step::in_system(&call, keys, Kind::ApiKey), Step::in_system(&call, tokens, Kind::Tokens)])
 }
 
 fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
@@ -168,11 +174,16 @@ fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
 impl Step {
     fn batch(call: &CallContext, tenant: &TenantId, subject: &Object, max: usize) -> Self {
         let command = OffboardSubject { subject: subject.clone(), max: max as u64 };
-        Self { call: call.context(), tenant: tenant.clone(), proposal: command.proposal().untyped(), kind: Kind::Grant }
+        Self {
+            call: call.in_force_here(),
+            tenant: tenant.clone(),
+            proposal: command.proposal().untyped(),
+            kind: Kind::Grant,
+        }
     }
 
     fn in_system(call: &CallContext, command: impl Operation, kind: Kind) -> Self {
-        Self { call: call.context(), tenant: TenantId::system(), proposal: command.proposal().untyped(), kind }
+        Self { call: call.in_force_here(), tenant: TenantId::system(), proposal: command.proposal().untyped(), kind }
     }
 
     /// Returns `false` for a revocation of rights that would find none.

@@ -22,7 +22,7 @@ impl Service {
         request: Request<Streamed<v1::ImportRelationshipsRequest>>,
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::requested_deadline(&request);
-        let default = self.default_tenant(&request).await?;
+        let default = self.default_tenant(&request, false).await?;
         let request = self.route_stream(request, &default, |first| &first.tenant).await?;
         let (caller, messages) = Caller::new(self, request).await?;
         let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
@@ -37,7 +37,7 @@ impl Service {
         request: Request<Streamed<v1::LoadRelationshipsRequest>>,
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::requested_deadline(&request);
-        let default = self.default_tenant(&request).await?;
+        let default = self.default_tenant(&request, false).await?;
         let request = self.route_stream(request, &default, |first| &first.tenant).await?;
         let (caller, messages) = Caller::new(self, request).await?;
         bulk::load(caller, messages.into_stream(), default, deadline).await

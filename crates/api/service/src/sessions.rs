@@ -8,7 +8,7 @@ use std::sync::Arc;
 use portcullis_identity::jwt::SignInClient;
 use portcullis_machine::idp::AdvanceNotBefore;
 use portcullis_model::{Object, Subject, TenantId, Timestamp};
-use portcullis_node::{AdministerError, Right};
+use portcullis_node::{AdministerError, Admission, Right};
 use portcullis_pki::ClusterKey;
 use portcullis_wire::{self as wire, v1};
 use sha2::{Digest, Sha256};
@@ -73,7 +73,7 @@ impl Service {
         let system = TenantId::system();
         let Request { headers, connection, .. } = request.clone();
         let message = v1::WhoAmIRequest { tenant: system.to_string() };
-        let call = match Call::new(self, Request { headers, connection, message }).await {
+        let mut call = match Call::new(self, Request { headers, connection, message }).await {
             Ok(call) => call.split().0,
             // The session of a locked user would otherwise work again once the lock is removed.
             Err(error) if error.details().code == Code::PermissionDenied => {
@@ -89,6 +89,10 @@ impl Service {
         // A copy of the cookie must not be able to fill the log.
         if call.node.auth().not_before(None, &subject) >= Some(session.mark()) {
             return Ok(());
+        }
+        // The user's name must not leave the shard of its tenant.
+        if self.is_sharded() {
+            call.admission = Admission::assumed(Subject::Object(subject.clone()));
         }
         let idempotency_key = call.node.process().new_key().to_string();
         let options =

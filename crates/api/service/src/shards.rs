@@ -13,10 +13,8 @@ use portcullis_identity::api_key;
 use portcullis_machine::shard::{
     BlockCaller, ChangeShard, CreateShard, Membership, Phase, PlaceTenant, ROOT_NAME, Refusal, Shard, ShardChange,
 };
-use portcullis_model::{
-    GrantFilter, KeyId, NodeId, Object, Reason, Region, SubjectFilter, TenantId, TupleFilter, Which,
-};
-use portcullis_node::{Right, ShardError, WriteError};
+use portcullis_model::{GrantFilter, KeyId, NodeId, Object, Reason, Region, TenantId};
+use portcullis_node::{ShardError, WriteError};
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
@@ -28,6 +26,8 @@ use crate::{Error, Request, Service, error, reason};
 const VOTERS_DEFAULT: usize = 3;
 /// How long a change waits for nodes that only have to hear of it. Those that are down hear of it later.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a deletion waits for the shard's last webhook events, or for a shard that does not answer.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Service {
     pub async fn create_shard(
@@ -63,6 +63,20 @@ impl Service {
             return Ok(v1::DeleteShardResponse {});
         }
         let shard = call.listed(&message.name).await?;
+        if shard.state == Phase::Serving {
+            // The root's refusals come first, such as that the shard has tenants.
+            call.try_change(&shard, ShardChange::Delete, message.reason.clone()).await?;
+            let now = Instant::now();
+            let deadline = now + DRAIN_TIMEOUT.min(call.deadline.saturating_duration_since(now) / 2);
+            let draining = call.node.shards().await_drained(shard.id, deadline).await;
+            if draining > 0 {
+                return Err(reason::SHARD_NOT_EMPTY.error(format!(
+                    "shard `{}` has yet to deliver the last events of its deleted tenants to {draining} of their webhooks: \
+                     repair the endpoints and repeat the call, or stop the shard's nodes first to discard the events",
+                    shard.name
+                )));
+            }
+        }
         call.change(&shard, ShardChange::Delete, message.reason).await?;
         call.notify_all().await;
         Ok(v1::DeleteShardResponse {})
@@ -108,9 +122,7 @@ impl Service {
         }
         // The shard's step cannot be undone, so the root's is tried first.
         let change = ShardChange::RemoveNode(node);
-        let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
-        let options = with_reason(message.reason.clone())?;
-        call.dry_run(call.write_request(TenantId::system(), Some(&options), command).await?.untyped()).await?;
+        call.try_change(&shard, change, message.reason.clone()).await?;
         call.node.shards().remove_member(shard.id, node, call.deadline).await?;
         call.change(&shard, change, message.reason).await?;
         call.notify_all().await;
@@ -211,17 +223,14 @@ impl CallContext {
     /// Waits for all shards if the rights over a tenant extend to others, which any shard may own, or it has just moved. It follows the revocation of such
     /// rights, also one that found none, because an earlier call may have revoked them.
     pub(crate) async fn await_child_tenants(&self, tenant: &TenantId) -> Result<(), Error> {
-        if !self.node.process().is_sharded() {
+        let shards = self.node.shards();
+        if !shards.exist().await? {
             return Ok(());
         }
-        let Object { object_type, key } = Right::scope(tenant);
-        let subject = SubjectFilter { object_type, which: Some(Which::One(key)), relation: None };
-        let filter = TupleFilter { subject: Some(subject), ..TupleFilter::default() };
         let source = self.source(None).await?;
-        let children = self.node.reads().relationships(&source, &TenantId::system(), &filter, None, 1)?.found.items;
         // A later fence has the revocation in its position (M2), and an earlier one may not.
-        if !children.is_empty() || self.node.shards().residence(tenant).is_none() {
-            self.node.shards().await_all(self.deadline).await?;
+        if shards.has_children(&source, tenant)? || shards.residence(tenant).is_none() {
+            shards.await_all(self.deadline).await?;
         }
         Ok(())
     }
@@ -291,6 +300,13 @@ impl CallContext {
         let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
         self.write(TenantId::system(), Some(&with_reason(reason)?), command).await?;
         Ok(self.node.shards().refresh(self.deadline).await?)
+    }
+
+    /// Fails as [`Self::change`] would, and changes nothing.
+    async fn try_change(&self, shard: &Shard, change: ShardChange, reason: String) -> Result<(), Error> {
+        let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
+        let request = self.write_request(TenantId::system(), Some(&with_reason(reason)?), command).await?;
+        self.dry_run(request.untyped()).await.map(drop)
     }
 
     /// Sends the directory to every node that answers in time.

@@ -142,7 +142,10 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
         }
     }
     if not_before {
-        let call = call.needing(&[Right::Signal], &TenantId::system()).await?;
+        let mut call = call.needing(&[Right::Signal], &TenantId::system()).await?;
+        if !call.node.is_root() && !call.admission.is_proven() {
+            call.admission.actor.caller = default_caller();
+        }
         let advance = AdvanceNotBefore { subject, time: event.issued.plus_ms(SECOND_MS) };
         // The event's types and its transmitter stay in the tenant's shard.
         write(&call, TenantId::system(), reason.filter(|_| call.node.is_root()), advance).await?;

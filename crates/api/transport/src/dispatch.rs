@@ -41,6 +41,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The most of a call's time that is kept for reporting a failure.
 const REPORT_TIME_MAX: Duration = Duration::from_millis(100);
 const TIMEOUT_HEADER: &str = "grpc-timeout";
+/// The timeout of the JSON API, in milliseconds. It overrides the other.
+const CONNECT_TIMEOUT_HEADER: &str = "connect-timeout-ms";
 
 /// The handlers of one replica.
 pub struct Handlers {
@@ -150,8 +152,8 @@ impl Dispatcher {
 
     /// Returns a shard's handlers if this node is a member that has received its state.
     fn hosted(&self, shard: GroupId) -> Option<Arc<Handlers>> {
-        let replica = self.root.process().replica(shard)?;
-        (replica.is_root() || replica.shards().progress().is_some()).then(|| self.handlers(shard))?
+        self.root.process().answering_replica(shard)?;
+        self.handlers(shard)
     }
 
     /// Runs a call at a replica of this process, and wherever that redirects it.
@@ -170,7 +172,8 @@ impl Dispatcher {
     }
 
     async fn follow(&self, mut call: Call, to: Redirect) -> Response {
-        let Redirect { shard, is_read, .. } = to;
+        let shard = to.shard;
+        let is_read = to.is_read || matches!(call.head.method, Method::GET | Method::HEAD);
         let shards = self.root.shards();
         call.hops += 1;
         let mut may_have_written = false;
@@ -231,7 +234,9 @@ impl Call {
 }
 
 fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {
-    parse_timeout(headers.get(TIMEOUT_HEADER)?.to_str().ok()?)
+    let text = |name| headers.get(name)?.to_str().ok();
+    let connect = text(CONNECT_TIMEOUT_HEADER).and_then(|millis| millis.parse().ok()).map(Duration::from_millis);
+    connect.or_else(|| parse_timeout(text(TIMEOUT_HEADER)?))
 }
 
 fn stopping(call: &Call) -> Response {

@@ -27,6 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 use crate::connection::{CONNECT_TIMEOUT, ConnectError, Dial, Dialler};
+use crate::dispatch::forward;
 use crate::peer::sender;
 use crate::serving::PEER_MESSAGE_BYTES_MAX;
 use crate::{meter, peer, tls};
@@ -40,8 +41,6 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection made by a [`Dial`] keeps the state of reset streams.
 const REMEMBERED_FOR: Duration = Duration::from_hours(1);
-/// The flow-control windows of a forwarded response and of their connection, in bytes.
-const FORWARD_WINDOWS: (u32, u32) = (512 * 1_024, 1 << 30);
 /// Maximum number of one-way messages queued per peer.
 const NOTES_MAX: usize = 1_024;
 /// Minimum interval between attempts to open a one-way stream.
@@ -203,10 +202,9 @@ impl GrpcTransport {
     fn new_channel(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Channel, ConnectError> {
         let mut endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         if purpose == Purpose::Forwarding {
-            // Clients that do not read their responses must not use up the window of the others.
             endpoint = endpoint
-                .initial_stream_window_size(FORWARD_WINDOWS.0)
-                .initial_connection_window_size(FORWARD_WINDOWS.1);
+                .initial_stream_window_size(forward::WINDOWS.0)
+                .initial_connection_window_size(forward::WINDOWS.1);
         }
         let keep_alive_timeout = match purpose {
             Purpose::Control | Purpose::Stream(_) | Purpose::Forwarding => KEEP_ALIVE_TIMEOUT,

@@ -49,9 +49,15 @@ impl Group {
 
     /// Returns the members according to the log, or none if the group has stopped. The status lags behind it at start-up.
     pub fn members(&self) -> BoxFuture<'_, BTreeMap<NodeId, Peer>> {
+        self.membership().map(|(_, members)| members).boxed()
+    }
+
+    /// Like [`Self::members`], with the index of the entry that lists them.
+    pub fn membership(&self) -> BoxFuture<'_, (u64, BTreeMap<NodeId, Peer>)> {
         let members = self.raft.with_raft_state(|state| {
-            let nodes = state.membership_state.effective().membership().nodes();
-            nodes.map(|(id, peer)| (NodeId(*id), peer.clone())).collect::<BTreeMap<_, _>>()
+            let effective = state.membership_state.effective();
+            let nodes = effective.membership().nodes().map(|(id, peer)| (NodeId(*id), peer.clone()));
+            (effective.log_id().as_ref().map_or(0, |id| id.index), nodes.collect::<BTreeMap<_, _>>())
         });
         members.map(Result::unwrap_or_default).boxed()
     }

@@ -1,7 +1,7 @@
 //! The node itself.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -191,7 +191,10 @@ impl Node {
 
     /// Returns whether this node acts for the cluster towards webhook receivers and the backup location.
     pub fn represents_cluster(&self) -> bool {
-        self.leader() == Some(self.id()) && self.process().withheld().is_none()
+        // A replica that has stopped still names itself as the leader.
+        self.leader() == Some(self.id())
+            && self.process().withheld().is_none()
+            && !self.is_stopping.load(Ordering::Acquire)
     }
 
     /// The group as this node sees it. Not linearizable.

@@ -8,6 +8,7 @@
 //! reaches, so a stale directory costs a detour and never an access.
 
 mod copy;
+mod deletion;
 mod directory;
 mod follow;
 mod health;
@@ -33,8 +34,8 @@ pub use locate::{Location, Residence};
 pub use manage::CopyStatus;
 pub(crate) use manage::follow_addresses;
 pub(crate) use messages::{Reply, Request, Suspect};
-pub use moves::MoveStatus;
 pub(crate) use moves::{MoveReply, MoveRequest, Obstacles, run_moves};
+pub use moves::{MoveStatus, Position};
 pub use recovered::ShardIdentity;
 pub(crate) use recovery::run_recovery;
 pub use remote::{ShardError, Unconfirmed};

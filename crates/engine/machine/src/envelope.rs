@@ -167,8 +167,10 @@ pub mod since {
     pub const CONFIGURATION: u32 = 11;
     /// An erasure records that it has begun, so that a leader can resume it.
     pub const RESUMED_ERASURE: u32 = 11;
-    /// The id of a block does not depend on the blocked name.
+    /// The id of a block does not depend on the blocked name, and blocks have a limit of their own.
     pub const BLOCK_IDS: u32 = 11;
+    /// A move keeps the versions of roles and grants and the idempotency keys of quotas, and can end without its destination.
+    pub const TRANSPARENT_MOVES: u32 = 11;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -153,7 +153,10 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Status { name } => status(client, output, name).await?,
         Command::Delete { name, reason } => {
             let request = v1::DeleteShardRequest { name: name.clone(), reason: reason.reason.unwrap_or_default() };
+            // A caller may delete a shard without the right to list it.
+            let listed = client.list_shards(v1::ListShardsRequest { with_health: true }).await.unwrap_or_default();
             output::one(output, &client.delete_shard(request).await?, |_| format!("shard {name} deleted"));
+            warn_of_leftovers(listed.shards.into_iter().find(|shard| shard.name == name).and_then(|it| it.health));
         }
         Command::AddNode { name, id, learner, reason } => {
             let request =
@@ -188,6 +191,18 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
     }
     Ok(())
+}
+
+/// Says what a deletion could not do, given the shard's health before it.
+fn warn_of_leftovers(health: Option<v1::ShardHealth>) {
+    let Some(health) = health else { return };
+    if health.leader == 0 {
+        eprintln!("warning: the shard had no leader, so any webhook events that it had not delivered are lost");
+    }
+    if !health.unreachable.is_empty() {
+        let nodes = cell(&health.unreachable);
+        eprintln!("warning: these nodes did not answer, and keep the shard's data until they reach the root: {nodes}");
+    }
 }
 
 /// Prints a table of shards and one of nodes. A CSV file holds one table, so it has only the first.

@@ -83,7 +83,9 @@ fn renew(
     // A node that replays the log passes through states that are older than its credentials, and that trust dropped CAs.
     let certificates = trust.authorities.iter().map(|authority| &authority.certificate);
     let is_same = trust.authorities.is_empty() || certificates.eq(&credentials.node_credentials().authorities);
-    let confirmed = node.confirmed_time().filter(|_| has_caught_up || is_same);
+    // A shard can confirm the time while the root has no majority.
+    let by_shard = || node.process().replicas().iter().find_map(|replica| replica.confirmed_time());
+    let confirmed = node.confirmed_time().or_else(by_shard).filter(|_| has_caught_up || is_same);
     // A certificate that is invalid across the clock's whole uncertainty interval cuts this node off from the peers
     // that would confirm the time.
     let clock = node.wall();

@@ -160,7 +160,7 @@ impl Replicas for Hosted {
 
 impl Router for Hosted {
     fn service(&self, shard: GroupId) -> Option<Service> {
-        self.shared.watched.node.process().replica(shard)?;
+        self.shared.watched.node.process().answering_replica(shard)?;
         Some(self.find(shard)?.service)
     }
 

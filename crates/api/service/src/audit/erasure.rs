@@ -38,6 +38,9 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         (Pass::Finish, []) => Erasing::after_search(),
         _ => Erasing::from_bytes(cursor).ok_or_else(invalid)?,
     };
+    if message.cursor.is_empty() && !call.node.process().is_sharded() {
+        call.node.shards().look_for_shards(call.deadline).await?;
+    }
     if message.cursor.is_empty() && call.node.process().is_sharded() {
         return Ok(v1::EraseSubjectResponse {
             next_cursor: Stage::first(&call).await?.cursor(&[]),

@@ -22,7 +22,7 @@ impl Service {
         &self,
         request: Request<v1::ReadRecordsRequest>,
     ) -> Result<Stream<v1::ReadRecordsResponse>, Error> {
-        let default = self.default_tenant(&request).await?;
+        let default = self.default_tenant(&request, true).await?;
         self.route_records(&request, &request.message.tenant, &default).await?;
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
@@ -81,7 +81,7 @@ impl Service {
         &self,
         request: Request<v1::ListRefusedCallsRequest>,
     ) -> Result<Stream<v1::ListRefusedCallsResponse>, Error> {
-        let default = self.default_tenant(&request).await?;
+        let default = self.default_tenant(&request, true).await?;
         self.route_records(&request, &request.message.tenant, &default).await?;
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::cache::AuthCache;
 use super::required_permissions::TENANT_HEADER;
 use super::{AUTHORIZATION, bearer};
+use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{self, with_leader_hint};
 use crate::credentials::secrets::grant_id;
 use crate::{Error, Request, Service, error};
@@ -21,11 +22,11 @@ const TAG_PREFIX: &str = "default-tenant:";
 
 impl Service {
     /// Sets the `portcullis-tenant` metadata to the default tenant of the caller's API key, unless it names a tenant.
-    pub async fn fill_tenant_header<T>(&self, request: &mut Request<T>) -> Result<(), Error> {
+    pub async fn fill_tenant_header<T: RequiresPermissions>(&self, request: &mut Request<T>) -> Result<(), Error> {
         if request.headers.get(TENANT_HEADER).is_some_and(|tenant| !tenant.is_empty()) {
             return Ok(());
         }
-        let tenant = self.default_tenant(request).await?;
+        let tenant = self.default_tenant(request, request.message.is_read()).await?;
         if !tenant.is_empty() {
             let value = HeaderValue::try_from(tenant).expect("INVARIANT: a tenant is printable ASCII");
             request.headers.insert(TENANT_HEADER, value);
@@ -34,9 +35,10 @@ impl Service {
     }
 
     /// Returns the tenant of a call whose message names none, or an empty string for `default`.
-    pub(crate) async fn default_tenant<T>(&self, request: &Request<T>) -> Result<String, Error> {
+    pub(crate) async fn default_tenant<T>(&self, request: &Request<T>, is_read: bool) -> Result<String, Error> {
         let mut tenant = String::new();
-        self.fill_tenant(&mut tenant, &request.headers, request.connection.as_ref(), call::deadline(request)).await?;
+        self.fill_tenant(&mut tenant, &request.headers, request.connection.as_ref(), is_read, call::deadline(request))
+            .await?;
         Ok(tenant)
     }
 
@@ -46,6 +48,7 @@ impl Service {
         tenant: &mut String,
         headers: &HeaderMap,
         connection: Option<&ConnectionInfo>,
+        is_read: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
         if tenant.is_empty()
@@ -67,7 +70,7 @@ impl Service {
         } else {
             // Authentication refuses a malformed or unknown key.
             let Ok(id) = ApiKey::parse(key).map(|key| key.id()) else { return Ok(()) };
-            let Some(found) = Box::pin(self.look_up_default(id, deadline)).await? else { return Ok(()) };
+            let Some(found) = Box::pin(self.look_up_default(id, is_read, deadline)).await? else { return Ok(()) };
             if let Some(cache) = cache {
                 *cache.default_tenant() = Some((presented.clone(), found.clone()));
             }
@@ -94,11 +97,16 @@ pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<T
 impl Service {
     /// Returns the default tenant of a key, or `None` if the key does not exist. Any state that contains the key has the right
     /// one, so only the absence of the key has to be confirmed by a fresh read.
-    async fn look_up_default(&self, id: KeyId, deadline: Instant) -> Result<Option<Option<TenantId>>, Error> {
+    async fn look_up_default(
+        &self,
+        id: KeyId,
+        is_read: bool,
+        deadline: Instant,
+    ) -> Result<Option<Option<TenantId>>, Error> {
         let mut replicas = self.node.process().replicas();
         replicas.retain(|replica| replica.shards().is_serving());
         let Some(freshest) = replicas.iter().min_by_key(|replica| !replica.holds_lease()) else {
-            return self.route_to(ROOT_GROUP, false).await.map(|()| None);
+            return self.route_to(ROOT_GROUP, is_read).await.map(|()| None);
         };
         let stale = replicas.iter().map(|replica| (replica, Freshness::MinimizeLatency));
         let reads: Vec<_> = stale.chain([(freshest, Freshness::Linearizable)]).collect();

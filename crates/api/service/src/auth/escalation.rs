@@ -25,26 +25,21 @@ impl CallContext {
         let RequestedGrant { tenant, role, scope, end } = requested;
         let who = self.admission.actor.person();
         let over = self.admission.tenant().unwrap_or(tenant);
-        let failed = |problem: DecideError| WriteError::Failed(problem.to_string());
         let keeps_right = match who {
             Subject::Object(who) => {
                 let holder = (who, self.admission.groups());
-                self.node
-                    .auth()
-                    .holds_right(holder, Right::Grant, over, Some(*end), self.deadline)
-                    .await
-                    .map_err(failed)?
+                self.node.auth().holds_right(holder, Right::Grant, over, Some(*end), self.deadline).await?
             }
             Subject::Userset { .. } | Subject::Wildcard(_) => false,
         };
-        match self.holding(requested, Some(*end)).await.map_err(failed)? {
+        match self.holding(requested, Some(*end)).await? {
             Holding::All(precondition) if keeps_right => return Ok(precondition),
             Holding::All(_) | Holding::Less => {}
             Holding::NoRole(revision) => {
                 return Err(WriteError::Refused { revision, refusal: Refusal::RoleMissing(role.clone()) });
             }
         }
-        Err(WriteError::RightLost(match self.holding(requested, None).await.map_err(failed)? {
+        Err(WriteError::RightLost(match self.holding(requested, None).await? {
             Holding::All(_) => format!(
                 "a grant of role `{role}` on `{scope}` would outlast the access that lets `{who}` grant it: \
                  set an earlier end, or grant `{who}` the `escalate` permission on `tenant:{over}` in tenant \

@@ -27,6 +27,13 @@ pub trait RequiresPermissions: Send + Sync {
 
     fn home(&self) -> Home<'_>;
 
+    /// Returns whether the call certainly changes nothing.
+    fn is_read(&self) -> bool {
+        let rights = self.rights();
+        let reads = |right: &Right| matches!(right, Right::Check | Right::Read | Right::Contextualize | Right::Audit);
+        !rights.is_empty() && rights.iter().all(reads)
+    }
+
     /// Returns the Rust name of the message type.
     fn type_name(&self) -> &'static str {
         std::any::type_name::<Self>()
@@ -54,10 +61,10 @@ fn is_set<T: Default + PartialEq>(field: &T) -> bool {
 
 /// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant,
 /// and `$field` is `tenant_field`. After `if`, a field of the request and the rights that replace the others when it is set.
-/// After `in`, the function that gives the request's [`Home`], if that is not the shard of its tenant.
+/// `as read` marks a read whose rights do not show that it is one. After `in`, the function that gives the request's [`Home`], if that is not the shard of its tenant.
 macro_rules! needs {
     ($over:expr => $($list:tt)+) => { needs! { $over, |_| None => $($list)+ } };
-    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])? $(in $home:expr)?;)+) => {$(
+    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])? $(as $read:ident)? $(in $home:expr)?;)+) => {$(
         impl RequiresPermissions for $message {
             fn rights(&self) -> &'static [Right] {
                 $(if is_set(&self.$flag) {
@@ -75,6 +82,10 @@ macro_rules! needs {
                 let field: fn(&mut Self) -> Option<&mut String> = $field;
                 field(self)
             }
+
+            $(fn is_read(&self) -> bool {
+                stringify!($read) == "read"
+            })?
 
             fn home(&self) -> Home<'_> {
                 let given: &[fn(&Self) -> Home<'_>] = &[$($home)?];
@@ -120,7 +131,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::WriteSchemaRequest: [Define, Escalate];
     v1::ReadSchemaRequest: [Read];
-    v1::ValidateSchemaRequest: [Define, Escalate] if item [Check, Read, Define, Escalate];
+    v1::ValidateSchemaRequest: [Define, Escalate] if item [Check, Read, Define, Escalate] as read;
 
     // A rule decides which permission a request needs, and deleting one may expose a laxer one.
     v1::WriteRoutesRequest: [Define, Escalate];
@@ -130,10 +141,10 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::GetConfigurationDigestRequest: [Read];
 
     // The required rights depend on the grants, so `grants/delegation.rs` checks them.
-    v1::GetGrantRequest: [];
-    v1::ListGrantsRequest: [];
+    v1::GetGrantRequest: [] as read;
+    v1::ListGrantsRequest: [] as read;
     v1::RevokeGrantsRequest: [];
-    v1::GetGrantTargetsRequest: [];
+    v1::GetGrantTargetsRequest: [] as read;
 
     v1::ReportTargetRequest: [Mirror];
     v1::ListTargetsRequest: [Read];
@@ -185,11 +196,11 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ListExternalSubjectsRequest: [Read];
     v1::GetEntitlementRequest: [Read];
     // Any caller may request access and see its own requests. Eligibility is checked when the request is applied.
-    v1::ListEntitlementsRequest: [];
+    v1::ListEntitlementsRequest: [] as read;
     v1::CreateAccessRequestRequest: [];
     v1::CreateAccessRequestWithKeepAliveRequest: [];
-    v1::GetAccessRequestRequest: [];
-    v1::ListAccessRequestsRequest: [];
+    v1::GetAccessRequestRequest: [] as read;
+    v1::ListAccessRequestsRequest: [] as read;
     v1::WithdrawAccessRequestRequest: [];
     v1::ReviewAccessRequestRequest: [Review];
     v1::ApproveAccessRequestRequest: [Review];
@@ -245,7 +256,7 @@ needs! { |message, _| Cow::Borrowed(&message.id) =>
 // A caller may ask about any tenant, and about another subject only where it may act for it.
 needs! { |message, headers| Cow::Borrowed(if headers.contains_key(AS) { message.tenant.as_str() } else { SYSTEM }),
     |message| Some(&mut message.tenant) =>
-    v1::WhoAmIRequest: [];
+    v1::WhoAmIRequest: [] as read;
 }
 
 needs! { |_, _| Cow::Borrowed(SYSTEM) =>
@@ -265,7 +276,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::TransferLeaderRequest: [Administer] in selected;
     v1::StateHashRequest: [Audit] in selected;
     // A backup holds all data, the audit log and the cluster key.
-    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read] in selected;
+    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read] as read in selected;
     v1::GetBackupStatusRequest: [Read] in selected;
     // The audit log covers all tenants.
     v1::GetTreeHeadRequest: [Audit] in selected;
@@ -279,7 +290,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     // Submitting another cluster's tree heads needs no read access to this one. Witnessed heads are visible to every
     // caller.
     v1::WitnessHeadRequest: [Witness];
-    v1::ListWitnessedHeadsRequest: [];
+    v1::ListWitnessedHeadsRequest: [] as read;
     v1::GetLeaseConfigRequest: [Read] in selected;
     v1::SetLeaseConfigRequest: [Administer] in selected;
     v1::GetLeaderPreferenceRequest: [Read] in selected;
@@ -312,7 +323,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::SetNotBeforeRequest: [Administer];
     v1::ListApiKeysRequest: [Read];
     // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.
-    v1::GetCurrentApiKeyRequest: [];
+    v1::GetCurrentApiKeyRequest: [] as read in |_| Home::Nearest;
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
     // Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use portcullis_machine::{Fact, Observed, Outcome, Precondition, Refusal, Target, since};
 use portcullis_model::{Revision, RoleId, Subject, TenantId};
-use portcullis_node::{Admission, Right, RightsError, ViewError, WriteError, WriteRequest, Written};
+use portcullis_node::{Admission, Right, RightsError, WriteError, WriteRequest, Written};
 use tokio::time::Instant;
 
 use super::CallContext;
@@ -150,6 +150,9 @@ impl CallContext {
     /// Executes a write if all premises hold when it is applied. While one may have changed, tests them again and retries.
     pub(super) async fn write_on_premises(mut self, write_request: WriteRequest) -> Result<Written, WriteError> {
         let gives = self.premises.lock().iter().any(|premise| matches!(premise, Premise::Gives(_)));
+        if write_request.tenant.as_str() == "system" {
+            self.node.auth().check_blocks(&self.admission, &write_request, self.deadline).await?;
+        }
         let mut attempts = 0;
         loop {
             let mut write_request = write_request.clone();
@@ -166,7 +169,9 @@ impl CallContext {
             let again = self.reauthorize(revision).await;
             let is_over = Instant::now() >= self.deadline || (gives && attempts == ESCALATION_CHECKS_MAX);
             match again {
-                Ok(()) | Err(WriteError::Failed(_)) if is_over => return Err(WriteError::RightsChanging),
+                Ok(()) | Err(WriteError::Failed(_) | WriteError::Unproven(_)) if is_over => {
+                    return Err(WriteError::RightsChanging);
+                }
                 again => again?,
             }
         }
@@ -195,7 +200,7 @@ impl CallContext {
                 Premise::Gives(requested) => preconditions.extend(self.check_escalation(&requested).await?),
                 // Narrowing a key's role reduces rights, which the precondition of the admission detects.
                 Premise::KeyCovers(role) => {
-                    if !self.key_holds(&role).await.map_err(|problem| WriteError::Failed(problem.to_string()))? {
+                    if !self.key_holds(&role).await? {
                         return Err(WriteError::RightLost(format!("the API key no longer covers role `{role}`")));
                     }
                 }
@@ -210,9 +215,7 @@ impl CallContext {
                         Err(problem) => preconditions.extend(self.spare_administrators(tenant, target, problem).await?),
                     }
                 }
-                Premise::Observed(observed)
-                    if self.node.reads().is_true(&observed).map_err(|problem| failed(&problem))? =>
-                {
+                Premise::Observed(observed) if self.node.reads().is_true(&observed)? => {
                     preconditions.extend(self.unchanged(observed));
                 }
                 Premise::Observed(_) => return Err(WriteError::RightsChanging),
@@ -238,9 +241,9 @@ impl CallContext {
         if !problem.is_denial() {
             return Err(problem.into());
         }
-        self.node.prove_fresh(self.deadline).await.map_err(|problem| failed(&problem))?;
+        self.node.prove_fresh(self.deadline).await?;
         let observed = Observed { tenant, fact: Fact::NoAdministrator(target.clone()) };
-        if self.node.reads().is_true(&observed).map_err(|problem| failed(&problem))? {
+        if self.node.reads().is_true(&observed)? {
             return Ok(self.unchanged(observed));
         }
         Err(WriteError::RightLost(format!("restricting `{target}` would suspend an administrator, and {problem}")))
@@ -255,8 +258,4 @@ impl CallContext {
         let Fact::Grant(id, None) = observed.fact else { return None };
         Some(Precondition::Missing(Target::Grant(id)))
     }
-}
-
-fn failed(problem: &ViewError) -> WriteError {
-    WriteError::Failed(problem.to_string())
 }

@@ -63,7 +63,7 @@ pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::L
 
 pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::DropAuthorityResponse, Error> {
     let fingerprint: Fingerprint = wire::field("fingerprint", &call.message.fingerprint)?;
-    if call.node.process().is_sharded() {
+    if call.node.shards().exist().await? {
         // A node that has not heard of the newer authority could never reach the others again.
         let shards = call.node.shards();
         shards.refresh(call.deadline).await?;

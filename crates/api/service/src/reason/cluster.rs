@@ -84,8 +84,8 @@ reasons! {
             "The shard's creation has not finished.",
             "Start its nodes and repeat `shard create`, or delete it.";
         SHARD_NOT_EMPTY: FailedPrecondition,
-            "The shard to delete has tenants.",
-            "Move or delete them first.";
+            "The shard to delete has tenants, or undelivered webhook events of deleted ones.",
+            "Move or delete them first, or wait for the deliveries.";
         SHARD_UNREACHABLE: Unavailable,
             "The call needs a shard or a node that this node cannot reach. A change of members may have taken \
              effect.",
@@ -112,6 +112,9 @@ reasons! {
         BACKUP_NEEDS_RECIPIENT: FailedPrecondition,
             "The backup of a secured cluster must be encrypted.",
             "Give a [recipient](backups.md#encryption-and-rights).";
+        BACKUP_LOCATION_MISSING: FailedPrecondition,
+            "The destination of a [move](../operate/moving-tenants.md) needs backups, and has no location for them.",
+            "Give the shard a [location](backups.md#locations-of-shards).";
         BACKUP_INTERRUPTED: Unavailable,
             "The node is stopping, the cluster is still being initialised, or the caller stopped reading.",
             "Discard what was received, and start again.";

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use portcullis_consensus::{NodeRole, Peer};
 use portcullis_machine::shard::{Membership, Phase, ROOT_NAME, Shard};
-use portcullis_model::{GroupId, TenantId};
+use portcullis_model::{GroupId, NodeId, TenantId};
 use portcullis_node::{Directory, Freshness, Node, ROOT_GROUP, ShardHealth};
 use portcullis_wire::{self as wire, v1};
 
@@ -89,6 +89,11 @@ impl CallContext {
             },
             None => v1::ShardHealth { unreachable: [&shard.voters[..], &shard.learners].concat(), ..<_>::default() },
         });
+        let directory = self.node.process().directory();
+        let (Some(listed), Some(health)) = (directory.named(&shard.name), &mut shard.health) else { return };
+        let is_outside = |id: &&NodeId| directory.nodes.get(id).is_some_and(|it| !listed.allows(it.region.as_ref()));
+        let alarm = |id| format!("the node is outside the shard's regions: run `shard remove-node` (node {id})");
+        health.alarms.extend(listed.members.keys().filter(is_outside).map(alarm));
     }
 }
 

@@ -9,7 +9,7 @@ use http::HeaderMap;
 use portcullis_call::routing::{self, Redirect, Stay, Undelivered};
 use portcullis_machine::shard::{ROOT_NAME, Refusal};
 use portcullis_model::{GroupId, Revision, TenantId, limit};
-use portcullis_node::{Location, ROOT_GROUP, Right};
+use portcullis_node::{Location, ROOT_GROUP};
 use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
@@ -28,6 +28,8 @@ pub enum Home<'a> {
     /// In the shard that its metadata names, or else in the root.
     Selected,
     Shard(GroupId),
+    /// In any shard, because it reads only what all of them have of `system`. One at this node is preferred.
+    Nearest,
     /// Its handler routes it, once it knows the tenant.
     Later,
 }
@@ -83,9 +85,7 @@ impl Service {
         headers: &HeaderMap,
         deadline: Instant,
     ) -> Result<Routed, Error> {
-        let rights = message.rights();
-        let reads = |right: &Right| matches!(right, Right::Check | Right::Read | Right::Contextualize | Right::Audit);
-        let is_read = !rights.is_empty() && rights.iter().all(reads);
+        let is_read = self.is_read(message);
         let tenant = match message.tenant_field() {
             Some(tenant) => tenant.clone(),
             None => message.over(headers).into_owned(),
@@ -97,6 +97,29 @@ impl Service {
         self.route(home, headers, is_read, deadline).await
     }
 
+    /// Returns whether the client's call certainly changes nothing. A form of the console reads before it writes.
+    pub(crate) fn is_read(&self, message: &dyn RequiresPermissions) -> bool {
+        message.is_read() && !self.is_pinned
+    }
+
+    /// Returns whether a message names a tenant or a shard that this replica lacks. A node that knows of no shard may be behind.
+    pub(crate) fn lacks_home(&self, message: &mut dyn RequiresPermissions, headers: &HeaderMap) -> bool {
+        match message.home() {
+            Home::OfRights => match message.tenant_field() {
+                Some(tenant) => self.lacks(tenant),
+                None => self.lacks(&message.over(headers)),
+            },
+            Home::Tenant(tenant) => self.lacks(tenant),
+            Home::Named(name) => name != ROOT_NAME,
+            Home::Shard(shard) => shard != ROOT_GROUP,
+            Home::Selected | Home::Nearest | Home::Later => false,
+        }
+    }
+
+    fn lacks(&self, tenant: &str) -> bool {
+        !tenant.is_empty() && wire::tenant(tenant).is_ok_and(|tenant| self.node.shards().residence(&tenant).is_none())
+    }
+
     /// Routes a streamed request by the tenant of its first message.
     pub(crate) async fn route_stream<M: Send + 'static>(
         &self,
@@ -104,10 +127,10 @@ impl Service {
         default: &str,
         tenant: fn(&M) -> &str,
     ) -> Result<Request<Streamed<M>>, Error> {
-        if !self.is_sharded() && !request.headers.contains_key(SHARD_HEADER) {
+        let deadline = crate::call::deadline(&request);
+        if !self.node.shards().exist().await? && !request.headers.contains_key(SHARD_HEADER) {
             return Ok(request);
         }
-        let deadline = crate::call::deadline(&request);
         let Request { headers, connection, message } = request;
         let mut messages = message.into_stream();
         let first = messages.try_next().await?;
@@ -124,6 +147,9 @@ impl Service {
         is_read: bool,
         deadline: Instant,
     ) -> Result<Routed, Error> {
+        if !self.is_sharded() && matches!(home, Home::Tenant(tenant) if self.lacks(tenant)) {
+            self.node.shards().look_for_shards(deadline).await?;
+        }
         let selected = headers.get(SHARD_HEADER).map(|name| name.to_str().unwrap_or("?"));
         let shard = match (home, selected) {
             (Home::Later, _) => return Ok(Routed::ToShard),
@@ -137,6 +163,8 @@ impl Service {
                 ));
             }
             (Home::Shard(shard), None) => shard,
+            (Home::Nearest, None) if routing::origin().is_some() => self.node.group_id(),
+            (Home::Nearest, None) => self.node.shards().nearest(),
             // The root reports an invalid name, after it has authenticated the caller.
             (Home::Tenant(tenant), None) => match wire::tenant(tenant) {
                 Ok(tenant) if self.is_sharded() => return self.route_by_tenant(tenant, is_read, deadline).await,

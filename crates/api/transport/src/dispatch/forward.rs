@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -25,11 +26,16 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::{Call, Dispatcher, Protocol, TIMEOUT_HEADER, requested_timeout};
+use super::{CONNECT_TIMEOUT_HEADER, Call, Dispatcher, Protocol, TIMEOUT_HEADER, requested_timeout};
 use crate::ConnectionInfo;
 
-/// The largest value of a `grpc-timeout`, which has at most eight digits.
-const TIMEOUT_MS_MAX: u128 = 99_999_999;
+/// The most of a call's time that is kept for the way to the host and back.
+const REPLY_TIME_MAX: Duration = Duration::from_millis(300);
+/// The path of `Peer.Forward`. Its calls have connections of their own.
+pub(crate) const PATH: &str = "/portcullis.peer.v1.Peer/Forward";
+/// The flow-control windows of a forwarded call and of its connection in both directions, in bytes. A call that is not being
+/// read must not use up the window of the others.
+pub(crate) const WINDOWS: (u32, u32) = (512 * 1_024, 1 << 30);
 
 pub(crate) type Parts = BoxStream<'static, Result<ForwardPart, Status>>;
 
@@ -49,8 +55,12 @@ pub(super) async fn send(from: &Dispatcher, call: &Call, to: Redirect, host: Nod
     let client = from.transport.forwarding(host, &address.peer).map_err(|error| failed(error.to_string()))?;
     let mut headers = call.head.headers.clone();
     // The host must give up in time for its error to reach the client. A stream may have a longer timeout than a call.
-    if requested_timeout(&headers).is_some_and(|timeout| timeout <= crate::DEADLINE_MAX) {
-        let left_ms = call.deadline.saturating_duration_since(Instant::now()).as_millis().min(TIMEOUT_MS_MAX);
+    let is_timed = requested_timeout(&headers).is_some_and(|timeout| timeout <= crate::DEADLINE_MAX);
+    let deadline = if is_timed { call.deadline } else { Instant::now() + crate::DEADLINE_MAX };
+    if is_timed {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let left_ms = left.saturating_sub((left / 10).min(REPLY_TIME_MAX)).as_millis();
+        headers.remove(CONNECT_TIMEOUT_HEADER);
         headers.extend(
             HeaderValue::try_from(format!("{left_ms}m")).map(|left| (HeaderName::from_static(TIMEOUT_HEADER), left)),
         );
@@ -93,6 +103,7 @@ pub(super) async fn send(from: &Dispatcher, call: &Call, to: Redirect, host: Nod
     tokio::select! {
         response = begun => response.map_err(|status| failed(status.message().to_owned())),
         () = from.root.shards().until_silent(shard, host) => Err(failed("it has stopped answering".to_owned())),
+        () = tokio::time::sleep_until(deadline) => Err(failed("it did not answer in time".to_owned())),
     }
 }
 

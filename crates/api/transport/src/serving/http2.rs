@@ -33,6 +33,7 @@ use super::services::Services;
 use super::{gzip, request, respond};
 use crate::ConnectionInfo;
 use crate::call_meter::MeasuredCall;
+use crate::dispatch::forward;
 
 /// The most calls that a connection runs itself before it lets other tasks run. Further ones get tasks of their own, which
 /// other threads may take.
@@ -64,7 +65,8 @@ where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let account = &slot.account;
-    let mut calls = Calls { services, account, arrived: super::connection_info(&connection), inline: Vec::new() };
+    let mut calls =
+        Calls { services, account, arrived: super::connection_info(&connection), inline: Vec::new(), forwards: false };
     let mut overdue = pin!(super::overdue(&slot));
     let mut stop = pin!(super::until_stopped(&mut stopped));
     let handshake = account.limits().http2().handshake::<_, Chunk>(GuardedIo::new(connection, Arc::clone(account)));
@@ -102,6 +104,8 @@ struct Calls<'a> {
     arrived: Option<ConnectionInfo>,
     /// The inline calls that have not begun.
     inline: Vec<BoxFuture<'static, ()>>,
+    /// Whether the connection has the windows for forwarded calls.
+    forwards: bool,
 }
 
 impl Calls<'_> {
@@ -117,7 +121,14 @@ impl Calls<'_> {
         let mut will_repeat = !self.services.inline.is_empty();
         loop {
             match if will_repeat { connection.poll_accept(&mut unwoken) } else { connection.poll_accept(context) } {
-                Poll::Ready(Some(Ok((request, respond)))) => self.accept(request, respond, &mut room),
+                Poll::Ready(Some(Ok((request, respond)))) => {
+                    if !self.forwards && !self.services.are_measured() && request.uri().path() == forward::PATH {
+                        connection.set_target_window_size(forward::WINDOWS.1);
+                        // This fails until the peer has acknowledged the first settings, and is then tried at the next call.
+                        self.forwards = connection.set_initial_window_size(forward::WINDOWS.0).is_ok();
+                    }
+                    self.accept(request, respond, &mut room);
+                }
                 Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Pending if self.inline.is_empty() && !will_repeat => return Poll::Pending,

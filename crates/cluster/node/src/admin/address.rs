@@ -13,6 +13,7 @@ use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use portcullis_consensus::{MembershipError, Peer};
+use portcullis_machine::shard::Shard;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 use serde::{Deserialize, Serialize};
@@ -205,9 +206,25 @@ impl<'n> Admin<'n> {
         if !self.node.group.status().leads {
             return Answer::NotLeader;
         }
-        if self.is_registered(id) {
-            // Each of its shards checks the move before it follows it.
-            return self.register_as_leader(id, peer).await;
+        let directory = self.node.process.directory();
+        let old = if self.node.is_root() { directory.nodes.get(&id) } else { None };
+        let excludes = |shard: &&Shard| shard.members.contains_key(&id) && !shard.allows(peer.region.as_ref());
+        if old.is_some_and(|old| old.region != peer.region)
+            && let Some(Shard { name, .. }) = directory.shards().find(excludes)
+        {
+            return Answer::Failed(format!(
+                "node {id} hosts shard `{name}`, whose regions do not include its new one: first run `shard remove-node \
+                 {name} {id}`"
+            ));
+        }
+        if let Some(old) = old
+            && self.is_registered(id)
+        {
+            // Each of its shards also waits for the node's lease before it follows the move.
+            return match self.check_move(id, &old.peer, &peer.peer).await {
+                Ok(()) => self.register_as_leader(id, peer).await,
+                Err(why) => Answer::Failed(why.to_string()),
+            };
         }
         let Some(registered) = self.members().await.remove(&id) else {
             return Answer::Failed(MembershipError::NotMember(id).to_string());

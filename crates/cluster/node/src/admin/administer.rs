@@ -12,8 +12,8 @@ use portcullis_machine::command::{
 use portcullis_machine::shard::{RegisterNode, Registration};
 use portcullis_machine::{Operation, Proposal, Refusal, placeholder};
 use portcullis_model::{
-    Authority, BuiltInRole, ClusterId, Grant, GrantFilter, IdempotencyKey, NodeId, Object, Region, Right, Subject,
-    TenantId, Trust,
+    Authority, BuiltInRole, ClusterId, Grant, GrantFilter, GrantId, IdempotencyKey, NodeId, Object, Region, Right,
+    Subject, TenantId, Trust,
 };
 use portcullis_storage::codec;
 use tokio::time::Instant;
@@ -128,7 +128,7 @@ impl Admin<'_> {
         }
         match admin {
             Some(admin) if !self.is_administered(deadline).await? => {
-                self.node.writes().write_internal(administrator(admin), deadline).await.map_err(not_written)?;
+                self.node.writes().write_internal(administrator(admin, None), deadline).await.map_err(not_written)?;
                 Ok(cluster)
             }
             Some(_) | None => initialised,
@@ -263,6 +263,12 @@ impl Admin<'_> {
     }
 
     pub(crate) async fn administer_as_leader(self, change: Change) -> Answer {
+        // The checks below must know the nodes outside the root, also one that has just joined.
+        if self.node.is_root()
+            && let Err(error) = self.node.shards().read_directory().boxed().await
+        {
+            return Answer::Failed(error.to_string());
+        }
         let done = match change {
             Change::Join { id, peer, client, region, command_version } => {
                 let peer = Peer { peer, client, region };
@@ -289,10 +295,20 @@ impl Admin<'_> {
             Change::AddToShard { id, peer, is_voter } => {
                 return self.add_to_shard_as_leader(id, peer, is_voter).boxed().await;
             }
+            Change::AddNode { id, .. } if self.is_registered(id) => {
+                return Answer::Failed(format!(
+                    "node id {id} belongs to a node outside the root: see `shard list`, and choose a new id"
+                ));
+            }
             Change::AddNode { id, peer, client, region } => match self.refuse_retired(id) {
                 None => self.node.group.add_learner(id, Peer { peer, client, region }).await,
                 Some(failed) => return failed,
             },
+            Change::Promote { id } if self.is_registered(id) => {
+                return Answer::Failed(format!(
+                    "node {id} is outside the root, and cannot vote in it: use `shard add-node` for another shard"
+                ));
+            }
             Change::Promote { id } => return self.promote_as_leader(id).await,
             Change::AutoPromote { id, voters, replace_after } => {
                 return self.auto_promote_as_leader(id, voters, replace_after).boxed().await;
@@ -337,6 +353,11 @@ impl Admin<'_> {
     ) -> Answer {
         if let Err(why) = self.node.check_version(id, version) {
             return Answer::Failed(why.to_string());
+        }
+        if !hosts_root && self.members().await.contains_key(&id) {
+            return Answer::Failed(format!(
+                "node id {id} belongs to a member of the root: join without `--without-root`, or choose a new id"
+            ));
         }
         match self.node.writes().write_as_leader(write_request, None).await {
             Answer::Wrote(proposed) => match proposed.reply.result {
@@ -503,9 +524,10 @@ impl Admin<'_> {
 }
 
 /// Returns the command that makes `admin` a cluster administrator.
-pub(crate) fn administrator(admin: Object) -> Proposal<Box<Grant>> {
+pub(crate) fn administrator(admin: Object, id: Option<GrantId>) -> Proposal<Box<Grant>> {
+    let generates_id = id.is_none();
     Box::new(CreateGrant {
-        id: placeholder(),
+        id: id.unwrap_or_else(placeholder),
         subject: Subject::Object(admin),
         role: BuiltInRole::Admin.id(),
         scope: Right::scope(&TenantId::system()),
@@ -513,7 +535,7 @@ pub(crate) fn administrator(admin: Object) -> Proposal<Box<Grant>> {
         end: End::Never,
     })
     .proposal()
-    .generating_id(true)
+    .generating_id(generates_id)
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]

@@ -16,7 +16,7 @@ use crate::admin::administer::{AdministerError, Newcomer, not_written};
 use crate::admin::recovery::Recovery;
 use crate::facets::Admin;
 use crate::internal::{Answer, Change};
-use crate::write::propose::WriteError;
+use crate::write::propose::{InForce, WriteError};
 
 /// How long an applicant may repeat its request with the same [`Applicant::attempt`].
 pub const ATTEMPT_LIFETIME: Duration = Duration::from_mins(5);
@@ -57,7 +57,7 @@ impl<'n> Admin<'n> {
     pub fn register_first_key(self, first: &Recovery, deadline: Instant) -> BoxFuture<'n, Result<(), AdministerError>> {
         let write_request = self.node.writes().internal_write_request(first.key_grant());
         async move {
-            match self.node.writes().write(write_request, deadline).await {
+            match self.node.writes().write_until(write_request, InForce::Here, deadline).await {
                 Ok(_) | Err(WriteError::Refused { refusal: Refusal::GrantExists(_), .. }) => Ok(()),
                 Err(error) => Err(not_written(error)),
             }

@@ -14,13 +14,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use portcullis_consensus::{NodeRole, NodeStatus};
 use portcullis_machine::command::{CreateGrant, End};
-use portcullis_machine::{Operation, Proposal, placeholder};
+use portcullis_machine::{Operation, Proposal, Refusal, placeholder};
 use portcullis_model::{BuiltInRole, Grant, GrantFilter, Object, Reason, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::admin::administer::administrator;
 use crate::node::Node;
+use crate::write::propose::{InForce, WriteError};
 use crate::write::write_request::WriteRequest;
 
 const FILE: &str = "recovery.json";
@@ -56,6 +57,12 @@ impl Recovery {
         }
         file.write_all(serde_json::to_string(self)?.as_bytes())?;
         file.sync_all()
+    }
+
+    /// Returns the command that grants `admin`. Its id comes from the key's, so that a repeated attempt makes no second grant.
+    fn admin_grant(&self) -> Proposal<Box<Grant>> {
+        let id = self.key.key.as_str().split_once('.').and_then(|(id, _)| format!("recovery.{id}").parse().ok());
+        administrator(self.admin.clone(), id)
     }
 
     /// Returns the command that makes the API key valid.
@@ -141,11 +148,13 @@ fn is_made(node: &Node, recovery: &Recovery) -> bool {
 
 async fn make(node: &Arc<Node>, recovery: &Recovery) {
     // The key's grant comes last, because nodes use it to detect completion.
-    for command in [administrator(recovery.admin.clone()), recovery.key_grant()] {
+    for command in [recovery.admin_grant(), recovery.key_grant()] {
         let reason = Reason::new("recovered from the data folders of a majority of voters").ok();
         let write_request = WriteRequest { reason, ..node.writes().internal_write_request(command) };
-        if let Err(error) = node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await {
-            return tracing::warn!(%error, "administrator recovery failed; retrying");
+        // The recovery must not depend on another shard. Each copies the grants when it can.
+        match node.writes().write_until(write_request, InForce::Here, Instant::now() + WRITE_TIMEOUT).await {
+            Ok(_) | Err(WriteError::Refused { refusal: Refusal::GrantExists(_), .. }) => {}
+            Err(error) => return tracing::warn!(%error, "administrator recovery failed; retrying"),
         }
     }
 }

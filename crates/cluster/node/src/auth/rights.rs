@@ -5,6 +5,7 @@
 //! tenants. A caller acting on behalf of another subject has that subject's rights, and needs only the right to act for
 //! it.
 
+mod blocks;
 mod error;
 mod suspension;
 
@@ -205,6 +206,7 @@ impl<'n> Auth<'n> {
         let now = self.node.wall();
         if last.may_revoke(*counted, &TenantId::system())
             || now.latest() >= *until
+            || self.node.shards().may_be_deleted()
             || !self.stays_unsuspended(request, actor, &last, *counted)
         {
             return None;
@@ -228,6 +230,9 @@ impl<'n> Auth<'n> {
             self.node.checks().decide(Freshness::Linearizable, &system, deadline, evaluate).await?;
         match found {
             Finding::Allowed(actor) => {
+                if self.node.shards().may_be_deleted() {
+                    self.node.shards().require_listed(deadline).await?;
+                }
                 let is_exempt = self.check_suspension(&request, &actor, &served, deadline).await?;
                 // An exemption rests on further rights, whose expiry is unknown, so it is not cached.
                 let until = if is_exempt { ANY_TIME } else { until };
@@ -261,7 +266,7 @@ impl<'n> Auth<'n> {
         deadline: Instant,
     ) -> Result<Admission, WriteError> {
         let reached = self.node.group.unless_cut_off(self.node.group.wait_published(revision.0, deadline)).await;
-        reached.map_err(|error| WriteError::Failed(error.to_string()))?;
+        reached.map_err(crate::ViewError::from)?;
         Ok(self.admit_again(admission, deadline).await?)
     }
 

@@ -12,7 +12,7 @@ use portcullis_storage::state::{Claim, Stay, Supply};
 
 use super::write_request;
 use crate::ListedStore;
-use crate::shards::moves::{Outbox, Supplied};
+use crate::shards::moves::{Outbox, RowBatch, Since};
 use crate::shards::{
     Directory, Location, MoveReply, MoveRequest, MoveStatus, Reply, Request, ShardError, ShardHealth, Suspect,
     Unconfirmed,
@@ -103,7 +103,8 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
             began_at: Timestamp(2_000),
         })),
         Some(Request::Rename(_)) => Request::IsErasing("user:a".parse().unwrap()),
-        Some(Request::IsErasing(_)) => return None,
+        Some(Request::IsErasing(_)) => Request::Draining,
+        Some(Request::Draining) => return None,
     })
 }
 
@@ -138,7 +139,8 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
         }
         Some(Reply::Stores(_)) => Reply::Renamed(Some(Erasing::after_search())),
         Some(Reply::Renamed(_)) => Reply::IsErasing(true),
-        Some(Reply::IsErasing(_)) => return None,
+        Some(Reply::IsErasing(_)) => Reply::Draining(2),
+        Some(Reply::Draining(_)) => return None,
     })
 }
 
@@ -171,7 +173,13 @@ fn move_request_after(previous: Option<&MoveRequest>) -> Option<MoveRequest> {
         Some(MoveRequest::Fence(_)) => MoveRequest::Rows { cursor: Some(cursor()), at_least: Revision(300) },
         Some(MoveRequest::Rows { .. }) => MoveRequest::Events { after: Revision(7), at_least: Revision(300) },
         Some(MoveRequest::Events { .. }) => MoveRequest::Status,
-        Some(MoveRequest::Status) => return None,
+        Some(MoveRequest::Status) => {
+            let kinds = [crate::ChangeKind::Relationship, crate::ChangeKind::RiskScore].into();
+            let filter =
+                crate::WatchFilter { kinds, types: ["user".parse().unwrap()].into(), relationships: Vec::new() };
+            MoveRequest::HasChanged(Since::Time(Timestamp(2_000)), Some(filter))
+        }
+        Some(MoveRequest::HasChanged(..)) => return None,
     })
 }
 
@@ -180,12 +188,13 @@ fn move_reply_after(previous: Option<&MoveReply>) -> Option<MoveReply> {
         None => MoveReply::Status(MoveStatus { stage: Some(Stage::Settled), obstacle: Some("why".to_owned()) }),
         Some(MoveReply::Status(_)) => {
             let batch = Batch { rows: Vec::new(), thresholds: vec![Revision(9)], next: cursor() };
-            MoveReply::Rows(Supplied { batch, upto: Revision(300), position: Revision(7), stage: Stage::Left })
+            MoveReply::Rows(RowBatch { batch, upto: Revision(300), position: Revision(7), stage: Stage::Left })
         }
         Some(MoveReply::Rows(_)) => {
             let (webhooks, events) = (Vec::new(), Vec::new());
             MoveReply::Events(Outbox { webhooks, events, reached: Revision(300), is_complete: true, letters_bytes: 9 })
         }
-        Some(MoveReply::Events(_)) => return None,
+        Some(MoveReply::Events(_)) => MoveReply::HasChanged(true),
+        Some(MoveReply::HasChanged(_)) => return None,
     })
 }

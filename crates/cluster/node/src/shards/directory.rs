@@ -167,7 +167,7 @@ impl Directory {
         let body = bytes.split_first_chunk::<32>().filter(|(sum, body)| Sha256::digest(body)[..] == sum[..]);
         body.and_then(|(_, body)| codec::decode(body).ok()).ok_or_else(|| {
             io::Error::other(format!(
-                "its file `{FILE}` is damaged: replace it with that of another node, or delete it"
+                "its file `{FILE}` is damaged: replace it with that of another node, or delete it if the root is running"
             ))
         })
     }

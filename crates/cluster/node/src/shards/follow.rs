@@ -1,7 +1,8 @@
 //! Keeps every node's directory current.
 //!
 //! A member of the root reads it from its own replica. The root's leader sends it to the other nodes when it changes, which
-//! also tells a new node where the root is. They ask for it besides, and so learn that they were removed.
+//! also tells a new node where the root is, and again to a node that has lost it. They ask for it besides, and so learn that they
+//! were removed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -27,12 +28,15 @@ const GREETED: usize = 5;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the root's members may take to be applied before the directory is read without it.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a node that knows no earlier members waits instead.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The difference from the root's time up to which a node's own clock is good enough to issue its certificates.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 60_000;
 
 /// The leader's last attempt to send the directory to a node.
 struct Delivery {
     revision: Revision,
+    begun: Instant,
     /// `None` once the node has taken it.
     attempt: Option<JoinHandle<bool>>,
 }
@@ -44,7 +48,9 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
     loop {
         let Some(node) = node.upgrade() else { return };
         let shards = node.shards();
-        if let Err(error) = shards.read_directory().await {
+        if let Err(error) = shards.read_directory_within(Instant::now() + MEMBERS_TIMEOUT).await
+            && !matches!(error, ShardError::Unreachable { .. })
+        {
             tracing::warn!(%error, "cannot read the directory of shards");
         }
         if node.process.directory().revision > Revision::default()
@@ -85,20 +91,29 @@ fn deliver(node: &Arc<Node>, deliveries: &mut BTreeMap<NodeId, Delivery>) {
     let directory = node.process.directory();
     deliveries.retain(|id, _| directory.nodes.contains_key(id));
     for (id, _) in directory.outside() {
+        let mut was_taken = false;
         if let Some(delivery) = deliveries.get_mut(&id) {
             let has_arrived = match delivery.attempt.take_if(|attempt| attempt.is_finished()) {
                 Some(attempt) => matches!(attempt.now_or_never(), Some(Ok(true))),
                 None if delivery.attempt.is_some() => continue,
                 None => true,
             };
-            if has_arrived && delivery.revision == directory.revision {
+            was_taken = has_arrived && delivery.revision == directory.revision;
+            if was_taken && delivery.begun.elapsed() < ASK_EVERY {
                 continue;
             }
         }
         let node = Arc::clone(node);
-        let deadline = Instant::now() + SEND_TIMEOUT;
-        let attempt = tokio::spawn(async move { node.shards().send_directory(&[id], deadline).await.is_ok() });
-        deliveries.insert(id, Delivery { revision: directory.revision, attempt: Some(attempt) });
+        let begun = Instant::now();
+        let attempt = tokio::spawn(async move {
+            let (shards, deadline) = (node.shards(), begun + SEND_TIMEOUT);
+            // A node outside the root answers for the root only if it has lost its directory. It then knows nobody to ask.
+            if was_taken && shards.call_node(id, ROOT_GROUP, Request::Ping, deadline).await.is_err() {
+                return true;
+            }
+            shards.send_directory(&[id], deadline).await.is_ok()
+        });
+        deliveries.insert(id, Delivery { revision: directory.revision, begun, attempt: Some(attempt) });
     }
 }
 
@@ -109,7 +124,7 @@ impl<'n> Shards<'n> {
             let root = self.root()?;
             if !root.is_outside() {
                 root.prove_fresh(deadline).await.map_err(|error| root.shards().unreachable(ROOT_GROUP, &error))?;
-                return root.shards().read_directory().await;
+                return root.shards().read_directory_within(deadline).await;
             }
             let known = root.process.directory().revision;
             let Reply::Directory(directory, time) = self.call(ROOT_GROUP, Request::Follow(known), deadline).await?
@@ -128,17 +143,22 @@ impl<'n> Shards<'n> {
     }
 
     /// Reads the directory from this replica of the root, if it may have changed.
-    pub(super) async fn read_directory(self) -> Result<(), ShardError> {
+    pub(crate) async fn read_directory(self) -> Result<(), ShardError> {
+        self.read_directory_within(Instant::now() + FIRST_READ_TIMEOUT).await
+    }
+
+    /// Succeeds only if the directory has everything in this replica's state.
+    pub(super) async fn read_directory_within(self, deadline: Instant) -> Result<(), ShardError> {
         let node = self.node;
         let read_at = || node.process.shards.read_at.lock().expect("INVARIANT: nothing panics while holding it");
         let Some(head) = node.reader.shard_head().map_err(|error| ShardError::failed(&error))? else { return Ok(()) };
-        let mut members = node.group.members().await;
+        let (listed_at, mut members) = node.group.membership().await;
         let before = read_at().clone();
         if before.as_ref().is_none_or(|(_, before)| *before != members) {
             // The members are those of the log. Other nodes order directories by their revisions, so those must include them.
-            let last = node.group.status().last_log.unwrap_or(0);
-            if node.group.wait_published(last, Instant::now() + MEMBERS_TIMEOUT).await.is_err() {
-                let Some((_, before)) = &before else { return Ok(()) };
+            let deadline = if before.is_some() { Instant::now() + MEMBERS_TIMEOUT } else { deadline };
+            if let Err(error) = node.group.wait_published(listed_at, deadline).await {
+                let Some((_, before)) = &before else { return Err(self.unreachable(ROOT_GROUP, &error)) };
                 members = before.clone();
             }
         }

@@ -1,6 +1,6 @@
 //! Keeps the replicas of a process in line with the directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -48,6 +48,8 @@ pub(crate) struct Host {
     pub(super) agrees_with_root: AtomicBool,
     /// The registered address that is known not to belong to another process.
     verified: Mutex<Option<String>>,
+    /// The shards whose regions exclude this node, once that has been logged.
+    misplaced: Mutex<BTreeSet<GroupId>>,
     /// The last replica of each shard that has stopped. A call in progress keeps its database locked.
     stopped: Mutex<BTreeMap<GroupId, Weak<Node>>>,
 }
@@ -66,6 +68,7 @@ impl Host {
             copied: Mutex::default(),
             agrees_with_root: AtomicBool::new(false),
             verified: Mutex::default(),
+            misplaced: Mutex::default(),
             stopped: Mutex::default(),
         }
     }
@@ -109,6 +112,11 @@ impl Process {
         if group == ROOT_GROUP { self.hosts_root().then_some(root) } else { root.hosted.load().get(&group).cloned() }
     }
 
+    /// Like [`Self::replica`], unless it is a new member that has yet to receive its state. Its calls are forwarded until then.
+    pub fn answering_replica(&self, group: GroupId) -> Option<Arc<Node>> {
+        self.replica(group).filter(|replica| replica.has_shard_state())
+    }
+
     /// Returns the replicas of all shards that it is a member of, beginning with the root.
     pub fn replicas(&self) -> Vec<Arc<Node>> {
         let others = self.root().map(|root| root.hosted.load().values().cloned().collect::<Vec<_>>());
@@ -142,6 +150,10 @@ impl Node {
     /// Returns whether this is the empty replica of the root on a node that is no member of it.
     pub fn is_outside(&self) -> bool {
         self.is_root() && !self.process.hosts_root()
+    }
+
+    pub(super) fn has_shard_state(&self) -> bool {
+        self.is_root() || self.is_serving.load(Ordering::Acquire) || self.shards().progress().is_some()
     }
 
     pub fn shard_name(&self) -> String {
@@ -188,6 +200,9 @@ impl Shards<'_> {
             let _changing = process.shards.changing.lock().await;
             let directory = process.directory();
             let me = root.id();
+            for shard in directory.shards.values().filter(|shard| shard.is_deleted() || shard.removed.contains(&me)) {
+                leave(&root, shard).await;
+            }
             if directory.retired.contains(&me) && !directory.nodes.contains_key(&me) && root.is_outside() {
                 return root.fail_permanently(format!("node id {me} is retired: wipe the node's data folder"));
             }
@@ -213,10 +228,9 @@ impl Shards<'_> {
                 }
             }
             for shard in directory.shards.values() {
-                if shard.is_deleted() || shard.removed.contains(&me) {
-                    leave(&root, shard).await;
-                } else if shard.members.contains_key(&me)
+                if shard.members.contains_key(&me)
                     && !is_running(shard.id)
+                    && is_in_regions(process, shard)
                     && owns_its_id(&root, &directory).await
                 {
                     match superseded_by(&process.folder_of(shard.id)) {
@@ -242,6 +256,19 @@ impl Shards<'_> {
         let replicas = self.node.hosted.swap(Arc::default());
         futures::future::join_all(replicas.values().map(|replica| replica.stop())).await;
     }
+}
+
+/// Returns `false` if this process was started in another region than the shard allows, whichever region it is registered in.
+fn is_in_regions(process: &Process, shard: &Shard) -> bool {
+    let Some(region) = process.config.region.as_ref().filter(|region| !shard.allows(Some(region))) else { return true };
+    if process.shards.misplaced.lock().expect("INVARIANT: nothing panics while holding it").insert(shard.id) {
+        tracing::warn!(
+            shard = shard.name,
+            %region,
+            "this node is outside the regions of a shard, and does not host it: correct `--region`, or run `shard remove-node`"
+        );
+    }
+    false
 }
 
 /// Returns whether this process may act under its id. One on a copy of the data folder could end the original's lease. A member

@@ -7,18 +7,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use portcullis_machine::shard::moves::{Stage, Transit};
-use portcullis_model::{GroupId, Revision, TenantId, Timestamp, Token};
+use portcullis_model::{GroupId, Object, Revision, SubjectFilter, TenantId, Timestamp, Token, TupleFilter, Which};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::resident::Resident;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ShardError;
+use crate::auth::right::Right;
 use crate::facets::Shards;
 use crate::node::Node;
+use crate::read::list::Source;
 use crate::read::view::ViewError;
 
-/// How long a call for an unknown tenant waits for a newer state, and then for a newer directory.
+/// How long a call for a tenant that its shard lacks waits for a newer state, and then for a newer directory.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a source delays new calls for a fence that does not come.
 const PAUSE_MS_MAX: u64 = 300;
@@ -55,12 +57,13 @@ impl Shards<'_> {
         let mut refreshes = 0;
         loop {
             let location = self.latest_location(tenant, known);
-            let Some(replica) = self.node.process.replica(location.shard) else { return Ok(location) };
+            let Some(replica) = self.node.process.answering_replica(location.shard) else { return Ok(location) };
             let (next, owns, transit) = {
                 let view = replica.reader.view();
                 (view.revision.0 + 1, view.resident.owns(tenant), view.resident.transit(tenant).cloned())
             };
-            let soon = deadline.min(Instant::now() + REFRESH_TIMEOUT);
+            // A root that is still catching up would later deny that another shard's tenant exists.
+            let soon = if replica.is_root() { deadline } else { deadline.min(Instant::now() + REFRESH_TIMEOUT) };
             match transit.as_deref() {
                 Some(Transit { stage: Stage::Leaving { paused: Some(at), .. }, .. }) if is_new => {
                     let left = PAUSE_MS_MAX.saturating_sub(replica.wall().reading.0.abs_diff(at.0));
@@ -98,6 +101,14 @@ impl Shards<'_> {
         resident.created(tenant).filter(|_| !resident.is_held(tenant))
     }
 
+    /// Returns whether the rights over a tenant extend to others, which any shard may own.
+    pub fn has_children(self, source: &Source, tenant: &TenantId) -> Result<bool, ViewError> {
+        let Object { object_type, key } = Right::scope(tenant);
+        let subject = SubjectFilter { object_type, which: Some(Which::One(key)), relation: None };
+        let filter = TupleFilter { subject: Some(subject), ..TupleFilter::default() };
+        Ok(!self.node.reads().relationships(source, &TenantId::system(), &filter, None, 1)?.found.items.is_empty())
+    }
+
     /// Returns whether this replica has taken part in a move.
     pub fn has_moved_tenants(self) -> bool {
         self.node.reader.view().resident.transits().next().is_some()
@@ -132,6 +143,23 @@ impl Shards<'_> {
             self.read_directory().await?;
         }
         if node.process.is_sharded() { Ok(()) } else { self.require_recovered(true) }
+    }
+
+    /// Makes a node that knows of no shard find out whether there is one, before it denies that a tenant or a shard exists. A
+    /// replica that is not fresh gives its own answer.
+    pub async fn look_for_shards(self, deadline: Instant) -> Result<(), ShardError> {
+        if self.node.cluster().is_none() || self.node.prove_fresh(deadline).await.is_err() {
+            return Ok(());
+        }
+        self.read_directory_within(deadline).await
+    }
+
+    /// Returns whether this replica's state has shards. Unlike [`Process::is_sharded`](crate::Process::is_sharded), it does not lag.
+    pub async fn exist(self) -> Result<bool, ShardError> {
+        if !self.node.process.is_sharded() {
+            self.read_directory().await?;
+        }
+        Ok(self.node.process.is_sharded())
     }
 
     /// Returns whether [`Self::learn_of_shards`] has nothing to do.

@@ -75,6 +75,8 @@ pub(crate) enum Request {
     Rename(Box<RenameStep>),
     /// Asks the root whether its erasure of a subject is unfinished.
     IsErasing(Object),
+    /// Asks a shard how many webhooks of deleted tenants have undelivered events.
+    Draining,
 }
 
 /// A subject that uses rights over a tenant.
@@ -114,6 +116,7 @@ pub(crate) enum Reply {
     /// The progress of an erasure, unless nothing is left to rename.
     Renamed(Option<Erasing>),
     IsErasing(bool),
+    Draining(u64),
 }
 
 impl Request {
@@ -158,6 +161,7 @@ impl<'n> Shards<'n> {
                 | Request::Stores(_)
                 | Request::Rename(_)
                 | Request::IsErasing(_)
+                | Request::Draining
                 | Request::IsRecorded(..) => self.node.process.replica(group),
             };
             let Some(replica) = replica else {
@@ -250,6 +254,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             let found = node.history().unfinished(&subject).await.map_err(|error| ShardError::failed(&error))?;
             return Ok(Reply::IsErasing(found.is_some()));
         }
+        Request::Draining => return shards.draining(deadline).await.map(Reply::Draining),
         Request::IsRecorded(caller, key) => {
             node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
             let record = node.reads().recorded(&IdempotencyRecordKey { tenant: TenantId::system(), caller, key });

@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use portcullis_consensus::Traffic;
 use portcullis_model::{GroupId, NodeId};
-use portcullis_storage::codec;
+use portcullis_storage::{ROOT_GROUP, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -105,6 +105,13 @@ impl<'n> Shards<'n> {
             }
         }
         .boxed()
+    }
+
+    /// Returns the first of this node's shards that can probably authorize a caller by itself, or else the root.
+    pub fn nearest(self) -> GroupId {
+        let serves = |shards: Shards<'_>| shards.is_ready() && shards.is_serving() && !shards.may_be_deleted();
+        let found = self.node.process.replicas().into_iter().find(|replica| serves(replica.shards()));
+        found.map_or(ROOT_GROUP, |replica| replica.group_id)
     }
 
     /// Returns when a host has stopped answering. A connection notices that only after several seconds.
@@ -227,7 +234,8 @@ impl<'n> Shards<'n> {
 
     /// Returns whether this replica can probably serve a linearizable call.
     pub fn is_ready(self) -> bool {
-        self.node.holds_lease() || (self.node.leader().is_some() && self.node.admin().is_in_contact())
+        let node = self.node;
+        (node.holds_lease() || (node.leader().is_some() && node.admin().is_in_contact())) && node.has_shard_state()
     }
 
     pub fn unreachable(self, group: GroupId, why: &impl Display) -> ShardError {

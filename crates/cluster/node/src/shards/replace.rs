@@ -7,13 +7,15 @@ use futures::future::join_all;
 use portcullis_consensus::{NodeRole, NodeStatus};
 use portcullis_machine::shard::{ChangeShard, Membership, Shard, ShardChange};
 use portcullis_model::NodeId;
+use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
-use super::{Directory, ShardError};
+use super::{Directory, Request, ShardError};
 use crate::facets::Shards;
 
 /// A replacement has to copy the shard before it can vote.
 const STEP_TIMEOUT: Duration = Duration::from_mins(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Shards<'_> {
     /// Runs at the root's leader, and may be repeated. It changes nothing unless every shard has a node to take the place.
@@ -57,6 +59,9 @@ impl Shards<'_> {
                 "replaced a node in a shard"
             );
         }
+        // The node deletes the shards' data when it hears of this. Once it is retired, it would only be told to stop.
+        let adopt = Request::Adopt(Directory::clone(&self.node.process.directory()).into());
+        let _ = self.call_host(old, ROOT_GROUP, adopt, Instant::now() + LEAVE_TIMEOUT).await;
         Ok(())
     }
 
@@ -77,7 +82,7 @@ fn choose(directory: &Directory, shard: &Shard, old: NodeId, running: &BTreeSet<
             && !shard.removed.contains(id)
             && !directory.retired.contains(id)
             && !shard.replacements.values().any(|taken| taken == *id)
-            && (shard.regions.is_empty() || region(id).is_some_and(|it| shard.regions.contains(it)))
+            && shard.allows(region(id))
     };
     let rank = |id: &&NodeId| (region(id) != region(&old), !shard.members.contains_key(id), directory.load(**id));
     running.iter().filter(may_join).min_by_key(rank).copied().ok_or_else(|| {

@@ -51,7 +51,13 @@ impl<'n> Shards<'n> {
 
     /// Waits until every shard has copied every change that the root acknowledged before the call.
     pub fn await_all(self, deadline: Instant) -> BoxFuture<'n, Result<(), ShardError>> {
-        async move { self.call(ROOT_GROUP, Request::AwaitAll, deadline).await.map(drop) }.boxed()
+        async move {
+            if self.exist().await? {
+                self.call(ROOT_GROUP, Request::AwaitAll, deadline).await?;
+            }
+            Ok(())
+        }
+        .boxed()
     }
 
     /// Returns whether the root would answer a caller's write to `system` under this key with an earlier result.

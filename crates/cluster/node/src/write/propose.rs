@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::facets::Writes;
 use crate::internal::Answer;
 use crate::quotas::quota::OverQuota;
+use crate::read::view::ViewError;
 use crate::shards::{ShardError, Unconfirmed};
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
@@ -129,6 +130,12 @@ pub enum WriteError {
         "concurrent changes invalidated the caller's rights, or the data that the write relies on: retry the request"
     )]
     RightsChanging,
+    /// The caller's rights could not be tested on a fresh state. Nothing was changed; a retry is safe.
+    #[error(transparent)]
+    Unproven(Box<ViewError>),
+    /// A shard that has a say in the caller's rights did not answer. Nothing was changed; a retry is safe.
+    #[error(transparent)]
+    Unreachable(ShardError),
     /// This node cannot accept the write. Nothing was changed; a retry at another node is safe.
     #[error("this node cannot accept the write: {0}")]
     Failed(String),
@@ -139,6 +146,12 @@ pub enum WriteError {
     /// The leader's reply belongs to another kind of command, which only a faulty build can cause.
     #[error("the write was applied, but returned an outcome of an unexpected type")]
     UnexpectedOutcome,
+}
+
+impl From<ViewError> for WriteError {
+    fn from(error: ViewError) -> Self {
+        Self::Unproven(Box::new(error))
+    }
 }
 
 /// The shards in which a write to `system` is in force when it returns.

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::{ClusterId, GroupId, NodeId, Object, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use block::ID_PREFIX as BLOCK_ID_PREFIX;
 pub use block::{BlockCaller, is_block};
 pub use copy::{CopySystem, InitialiseShard};
 pub use directory::{ChangeShard, CreateShard, RegisterNode, ShardChange};
@@ -213,6 +214,11 @@ impl Shard {
         }
     }
 
+    /// Returns whether a node in this region may host the shard.
+    pub fn allows(&self, region: Option<&Region>) -> bool {
+        self.regions.is_empty() || region.is_some_and(|region| self.regions.contains(region))
+    }
+
     pub fn is_deleted(&self) -> bool {
         self.state == Phase::Deleted
     }
@@ -257,6 +263,18 @@ impl Command {
     /// Returns whether the root acknowledges this command only when it is in force in every shard.
     pub fn waits_for_shards(&self, tenant: &TenantId) -> bool {
         match self.declaration().scope {
+            // No shard copies these, and a failure would lose the secret of a webhook.
+            _ if matches!(
+                self,
+                Self::CreateWebhook(_)
+                    | Self::RotateWebhookSecret(_)
+                    | Self::RedeliverEvents(_)
+                    | Self::DeleteWebhook(_)
+                    | Self::RaiseAlert(_)
+            ) =>
+            {
+                false
+            }
             Scope::Rights => true,
             Scope::Cluster => false,
             // Both remove rows of `system`.

@@ -3,7 +3,9 @@
 use portcullis_model::{KeyId, Object, TenantId};
 
 use crate::auth::right::Right;
+use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
+use crate::read::view::ViewError;
 use crate::write::propose::WriteError;
 
 #[derive(Debug, thiserror::Error)]
@@ -57,10 +59,48 @@ impl RightsError {
 
 impl From<RightsError> for WriteError {
     fn from(error: RightsError) -> Self {
-        if let RightsError::Undecided(_) | RightsError::Shard(_) = error {
-            Self::Failed(error.to_string())
-        } else {
-            Self::RightLost(error.to_string())
+        match error {
+            RightsError::Undecided(error) => error.into(),
+            RightsError::Shard(error) => Self::Unreachable(error),
+            RightsError::KeyUnknown(_)
+            | RightsError::Outdated(_)
+            | RightsError::Expired(_)
+            | RightsError::Missing { .. }
+            | RightsError::KeyNarrow { .. }
+            | RightsError::Locked(..)
+            | RightsError::Suspended(..) => Self::RightLost(error.to_string()),
+        }
+    }
+}
+
+impl From<DecideError> for WriteError {
+    fn from(error: DecideError) -> Self {
+        match error {
+            DecideError::View(error) => error.into(),
+            DecideError::OverQuota(over) => over.into(),
+            DecideError::Crowded(crowded) => crowded.into(),
+            DecideError::Check(CheckError::TenantMoving(tenant)) => ViewError::Moving(tenant).into(),
+            DecideError::Check(CheckError::Undecided | CheckError::Overtaken) => Self::RightsChanging,
+            DecideError::Check(error) => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_consensus::ReadError;
+
+    use super::*;
+
+    #[test]
+    fn a_stale_node_and_a_handover_are_not_failures_of_the_node() {
+        let tenant = TenantId::default_tenant();
+        let stale = ViewError::from(ReadError::NoLeader);
+        for (undecided, expected) in [
+            (DecideError::from(stale.clone()), stale),
+            (CheckError::TenantMoving(tenant.clone()).into(), ViewError::Moving(tenant)),
+        ] {
+            assert_eq!(WriteError::from(RightsError::Undecided(undecided)), WriteError::Unproven(expected.into()));
         }
     }
 }

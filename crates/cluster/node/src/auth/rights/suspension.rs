@@ -72,7 +72,7 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
     both.into_iter().flatten().filter(|holder| !holder.needs.is_empty())
 }
 
-fn key_of(actor: &Actor) -> Option<KeyId> {
+pub(super) fn key_of(actor: &Actor) -> Option<KeyId> {
     if let Verified::ApiKey(id) = actor.verified { Some(id) } else { None }
 }
 
@@ -262,7 +262,7 @@ impl<'n> Auth<'n> {
         })
     }
 
-    async fn ask_owner(self, suspect: Suspect, deadline: Instant) -> Result<bool, RightsError> {
+    pub(super) async fn ask_owner(self, suspect: Suspect, deadline: Instant) -> Result<bool, RightsError> {
         let shard = suspect.location.shard;
         let reply = self.node.shards().call(shard, shards::Request::IsSuspended(suspect.into()), deadline).await?;
         Ok(reply != Reply::IsSuspended(false))

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::relationships::{schemaless, typed};
 use crate::command::{Context, Decided, End, Stop};
 use crate::idp::is_signal_lock;
+use crate::shard::BLOCK_ID_PREFIX;
 use crate::{Effect, Refusal, State, Touch, WriteSet, since};
 
 /// Locks a subject or an object, which denies all access that the lock covers.
@@ -40,7 +41,14 @@ impl CreateLock {
         let shares_limit = |lock: &&Lock| {
             context.version < since::SIGNAL_LOCKS || is_signal_lock(&lock.id) == is_signal_lock(&self.id)
         };
-        if locks.iter().filter(shares_limit).count() >= limit::LOCKS_MAX {
+        // Nor must a shard's blocks depend on how many locks it has copied from the root.
+        let is_block = |id: &LockId| {
+            context.version >= since::BLOCK_IDS
+                && **tenant == TenantId::system()
+                && id.as_str().starts_with(BLOCK_ID_PREFIX)
+        };
+        let of_same_kind = |lock: &&Lock| is_block(&lock.id) == is_block(&self.id);
+        if locks.iter().filter(shares_limit).filter(of_same_kind).count() >= limit::LOCKS_MAX {
             return Err(Refusal::LocksFull { max: limit::LOCKS_MAX as u64 }.into());
         }
         let lock = Box::new(Lock {

@@ -12,7 +12,7 @@ use crate::command::{Context, CreateLock, Decided, End, Stop};
 use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Begins the id of every block, and of no other lock of `system`.
-pub(super) const ID_PREFIX: &str = "shard-block-";
+pub(crate) const ID_PREFIX: &str = "shard-block-";
 /// Begins the id of a block, before its revision. Ids outlive an erasure, so they must not depend on the name.
 const REVISION_PREFIX: &str = "shard-block-at-";
 

@@ -1,0 +1,140 @@
+//! Keeps a caller that a shard blocks from changing the rights over that shard's tenants, which the root stores.
+//!
+//! Only the shard knows its blocks, so the root asks each shard that a write to `system` may affect. The cluster's administrators
+//! are exempt, and a write that only ends access goes ahead without the answer of a shard that is unreachable.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, try_join_all};
+use portcullis_machine::command::Adds;
+use portcullis_machine::{Command, key_object};
+use portcullis_model::{GroupId, Object, Revision, Subject, TenantId, limit};
+use tokio::time::Instant;
+
+use super::suspension::key_of;
+use super::{Admission, RightsError};
+use crate::auth::right::Right;
+use crate::facets::Auth;
+use crate::read::list::Source;
+use crate::read::view::{Freshness, ViewError};
+use crate::shards::{Location, Suspect};
+use crate::write::propose::WriteError;
+use crate::write::write_request::WriteRequest;
+
+/// The rights with which a caller changes those of others.
+const OVER_RIGHTS: [Right; 5] = [Right::Grant, Right::Revoke, Right::Write, Right::Define, Right::Review];
+/// How long a revocation waits for a shard's answer.
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl<'n> Auth<'n> {
+    /// Fails if the write may change the rights over a tenant whose shard blocks the caller.
+    pub fn check_blocks(
+        self,
+        admission: &'n Admission,
+        write: &'n WriteRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<(), WriteError>> {
+        async move {
+            let Some(request) = admission.decided.as_ref().map(|decided| &decided.request) else { return Ok(()) };
+            let (command, system) = (write.proposal.command(), TenantId::system());
+            if !(self.node.is_root()
+                && command.waits_for_shards(&write.tenant)
+                && request.needs.iter().any(|right| OVER_RIGHTS.contains(right))
+                && self.node.shards().exist().await.map_err(WriteError::Unreachable)?)
+            {
+                return Ok(());
+            }
+            let Subject::Object(caller) = &admission.actor.caller else { return Ok(()) };
+            let other = request.on_behalf_of.iter().map(|other| (other, [].as_slice()));
+            for holder in std::iter::once((caller, admission.token_groups())).chain(other) {
+                if !self.holds_right(holder, Right::Administer, &system, None, deadline).await? {
+                    let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
+                    let shards = self.affected_shards(&source, &request.tenant, command)?;
+                    let asked = shards.into_iter().map(|of| self.ask_about(holder.0, admission, write, of, deadline));
+                    try_join_all(asked).await?;
+                }
+            }
+            Ok(())
+        }
+        .boxed()
+    }
+
+    /// Returns the shards whose tenants a write may affect, each with one of those. `over` is the tenant that authorized it.
+    fn affected_shards(
+        self,
+        source: &Source,
+        over: &TenantId,
+        command: &Command,
+    ) -> Result<BTreeMap<GroupId, TenantId>, ViewError> {
+        let (reads, system) = (self.node.reads(), TenantId::system());
+        let mut scopes = Vec::new();
+        if let Command::RevokeGrants(revoke) = command {
+            for id in &revoke.ids {
+                scopes.extend(reads.grant(source, &system, id)?.found.map(|grant| grant.scope));
+            }
+        } else if let Command::RevokeByFilter(revoke) = command {
+            let grants = reads.grants(source, &system, (&revoke.filter, true), None, limit::ENDED_BY_FILTER_MAX)?;
+            scopes.extend(grants.found.items.into_iter().map(|grant| grant.scope));
+        } else {
+            scopes.push(Right::scope(over));
+        }
+        scopes.sort_unstable();
+        scopes.dedup();
+        let directory = self.node.process.directory();
+        let mut shards = BTreeMap::new();
+        for Object { object_type, key } in scopes {
+            match key.as_str().parse::<TenantId>() {
+                Ok(tenant)
+                    if object_type == Right::object_type()
+                        && tenant != system
+                        && !self.node.shards().has_children(source, &tenant)? =>
+                {
+                    shards.extend(self.node.shards().placement(&tenant)?.map(|placed| (placed.shard, tenant)));
+                }
+                Ok(_) | Err(_) => {
+                    return Ok(directory.tenants.iter().map(|(tenant, shard)| (*shard, tenant.clone())).collect());
+                }
+            }
+        }
+        Ok(shards)
+    }
+
+    async fn ask_about(
+        self,
+        subject: &Object,
+        admission: &Admission,
+        write: &WriteRequest,
+        (shard, tenant): (GroupId, TenantId),
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        // These add no rows, and can still give access.
+        let may_widen = matches!(
+            write.proposal.command(),
+            Command::DeleteLock(_) | Command::ReactivateSubject(_) | Command::UpdateRole(_)
+        );
+        let only_ends = write.adds() == Adds::Not && !may_widen;
+        let now = Instant::now();
+        let soon = now + REVOCATION_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
+        // Without rights to suspend, only a block makes the answer positive.
+        let suspect = Suspect {
+            tenant,
+            subject: subject.clone(),
+            groups: Vec::new(),
+            needs: Vec::new(),
+            is_lockable: false,
+            key: key_of(&admission.actor).map(key_object),
+            location: Location { epoch: Revision::default(), shard },
+        };
+        match self.ask_owner(suspect, if only_ends { soon } else { deadline }).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(WriteError::RightLost(format!(
+                "`{subject}` is blocked in shard `{}`, so it may not change the rights over its tenants: see `shard status`",
+                self.node.process.directory().name_of(shard)
+            ))),
+            Err(RightsError::Shard(_)) if only_ends => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
