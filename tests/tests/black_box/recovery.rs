@@ -218,6 +218,24 @@ async fn the_leader_backs_up_when_the_location_is_not_restorable() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_status_fails_once_scheduled_backups_have_stopped() -> anyhow::Result<()> {
+    let mut fleet = Fleet::new().await?;
+    found(&mut fleet, "--node-id 1", &[]).await?;
+    let never = fleet.run(1, "backup status").await?;
+    assert!(never.status == Some(0) && never.stderr.contains("warning: the cluster makes no backups"), "{never:?}");
+    fleet.start('a', 1, "--node-id 1 --backup-to DIR/backups")?;
+    wait::until_true("a backup", WAIT_TIMEOUT, async || {
+        Ok(fleet.run(1, "backup list DIR/backups -o json").await?.stdout.contains(r#""shard":"root""#))
+    })
+    .await?;
+    fleet.start('a', 1, "--node-id 1")?;
+    fleet.until_done(1, "role list").await?;
+    let stopped = fleet.run(1, "backup status").await?;
+    assert!(stopped.status == Some(2) && stopped.stderr.contains("have stopped"), "{stopped:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn backups_of_one_revision_that_begin_in_the_same_second_are_all_stored() -> anyhow::Result<()> {
     let mut fleet = Fleet::new().await?;
     found(&mut fleet, "--node-id 1", &[]).await?;

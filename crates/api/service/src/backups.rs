@@ -45,8 +45,10 @@ pub struct Backups {
     pub schedule: Option<BackupSchedule>,
     /// The schedules of the shards that have a location of their own.
     pub shards: BTreeMap<String, BackupSchedule>,
-    /// Why a shard has no schedule although others have.
+    /// Why a replica has no schedule although it had one, or the root has.
     pub lacks_location: Option<String>,
+    /// That reason for each shard that had a location of its own when the node ran before.
+    pub stopped: BTreeMap<String, String>,
     streams: Arc<Semaphore>,
     /// Held while a status examines the location, which may outlast the call.
     examining: Arc<tokio::sync::Mutex<()>>,
@@ -78,6 +80,7 @@ impl Backups {
             schedule,
             shards: BTreeMap::new(),
             lacks_location: None,
+            stopped: BTreeMap::new(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             examining: Arc::default(),
             tenant_exports: Arc::new(Semaphore::new(crate::tenant_export::STREAMS_MAX)),
@@ -92,9 +95,13 @@ impl Backups {
             regions.is_empty().then(|| BackupSchedule { store, ..root.clone() })
         };
         let schedule = self.shards.get(name).cloned().or_else(|| beside_root(self.schedule.as_ref()?));
-        let lacks_location = (schedule.is_none() && self.schedule.is_some()).then(|| {
-            format!("shard `{name}` has no location in its regions: start its nodes with `--shard-backup-to {name}=LOCATION`")
-        });
+        let lacks_location = match (&schedule, &self.schedule) {
+            (Some(_), _) => None,
+            (None, Some(_)) => Some(format!(
+                "shard `{name}` has no backup location in its regions: start its nodes with `--shard-backup-to {name}=LOCATION`"
+            )),
+            (None, None) => self.stopped.get(name).or(self.lacks_location.as_ref()).cloned(),
+        };
         Self { schedule, lacks_location, ..self.clone() }
     }
 }
@@ -142,7 +149,11 @@ impl Service {
     ) -> Result<v1::GetBackupStatusResponse, Error> {
         let call = Call::new(self, request).await?;
         let (Some(schedule), Some(cluster)) = (&self.backups.schedule, call.node.history().series()) else {
-            let problems = self.backups.lacks_location.iter().cloned().collect();
+            // Another member may have had a schedule, although this one never had.
+            let problems = match &self.backups.lacks_location {
+                Some(why) => vec![why.clone()],
+                None => failures(&call.node.status().await.1),
+            };
             return Ok(v1::GetBackupStatusResponse { problems, ..<_>::default() });
         };
         let store = schedule.store.clone();
@@ -152,11 +163,7 @@ impl Service {
         let listing = tokio::time::timeout_at(call.deadline, listing);
         let defect = self.defect(schedule, call.deadline);
         let (listed, archive, defect, (_, members)) = tokio::join!(listing, archive, defect, call.node.status());
-        let failures = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
-        let mut problems: Vec<String> = failures
-            .filter(|(_, alarm)| matches!(alarm, Alarm::BackupFailed { .. } | Alarm::ArchiveFailed { .. }))
-            .map(|(node, alarm)| format!("node {node}: {alarm}"))
-            .collect();
+        let mut problems = failures(&members);
         let listed = match listed {
             Ok(Ok(listed)) => listed.map_err(|problem| problem.to_string()),
             Ok(Err(_)) | Err(_) => Err(format!("`{}` was not listed in time", schedule.store)),
@@ -227,6 +234,14 @@ enum ArchiveError {
     Store(#[from] StoreError),
     #[error(transparent)]
     View(#[from] ViewError),
+}
+
+fn failures(members: &[portcullis_node::MemberStatus]) -> Vec<String> {
+    let alarms = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
+    alarms
+        .filter(|(_, alarm)| matches!(alarm, Alarm::BackupFailed { .. } | Alarm::ArchiveFailed { .. }))
+        .map(|(node, alarm)| format!("node {node}: {alarm}"))
+        .collect()
 }
 
 /// Returns the end of the change archive and the age of the first change after it, if this node archives changes.

@@ -2,6 +2,7 @@
 //!
 //! A name carries the cluster, time and revision, so that backups can be listed and expired without their key.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use portcullis_model::{ClusterId, Revision, Timestamp};
 
 use crate::store::{Entry, Store, StoreError};
+use crate::{BackupReader, Identities, Receipt};
 
 /// How long a writer waits before it backs up again, if its name was taken. Names have whole seconds, so backups of one
 /// revision that begin in the same second get the same one. The other file is no substitute: its recipients may differ.
@@ -52,9 +54,35 @@ pub fn list_of(store: &Store, cluster: ClusterId) -> Result<Vec<Listed>, StoreEr
     Ok(found)
 }
 
-/// Splits the result of [`list_of`] into the backups to delete and those to keep.
-pub fn expired(backups: &[Listed], keep: NonZeroUsize) -> (&[Listed], &[Listed]) {
-    backups.split_at(backups.len().saturating_sub(keep.get()))
+/// Returns the backups of [`list_of`] that make up the schedule: the first, and each that is at least an interval away from the previous
+/// of them. The others were made in between, for a move, for a repair or by hand.
+pub fn scheduled(backups: &[Listed], every: Duration) -> Vec<&Listed> {
+    let mut scheduled: Vec<&Listed> = Vec::new();
+    for backup in backups {
+        let distance = |last: &&Listed| Duration::from_millis(backup.created_at.0.abs_diff(last.created_at.0));
+        if scheduled.last().is_none_or(|last| distance(last) >= every) {
+            scheduled.push(backup);
+        }
+    }
+    scheduled
+}
+
+/// Splits the result of [`list_of`] into the backups to delete and those to keep: the newest `keep` of the schedule, and the newest
+/// `keep` of all.
+pub fn expired(backups: &[Listed], every: Duration, keep: NonZeroUsize) -> (Vec<&Listed>, Vec<&Listed>) {
+    let newest =
+        scheduled(backups, every).into_iter().rev().take(keep.get()).chain(backups.iter().rev().take(keep.get()));
+    let kept: BTreeSet<&str> = newest.map(|backup| backup.name.as_str()).collect();
+    backups.iter().partition(|backup| !kept.contains(backup.name.as_str()))
+}
+
+/// Returns the name of the shard that a backup is of, unless it is encrypted and no schedule has recorded that.
+pub fn shard_of(store: &Store, backup: &Listed) -> Option<String> {
+    if let Ok(Some(Receipt { shard: Some(shard), .. })) = Receipt::read(store, backup.cluster) {
+        return Some(shard);
+    }
+    let reader = BackupReader::new(store.get(&backup.name).ok()?, &Identities::default()).ok()?;
+    Some(reader.manifest().shard_name().to_owned())
 }
 
 /// Whether a location names a folder, a bucket or a prefix that ends with `/`, rather than a file.
@@ -102,7 +130,21 @@ mod tests {
         }
         store.put(&name(other, Timestamp(0), Revision(1)), b"x").unwrap();
         let backups = list_of(&store, own).unwrap();
-        let (deleted, kept) = expired(&backups, NonZeroUsize::new(2).unwrap());
+        let (deleted, kept) = expired(&backups, Duration::from_secs(1), NonZeroUsize::new(2).unwrap());
         assert_eq!((deleted.len(), &deleted[0].name, kept.len()), (1, &names[0], 2));
+    }
+
+    #[test]
+    fn backups_between_scheduled_ones_displace_none_of_them() {
+        let at = |hour: u32| Listed {
+            name: hour.to_string(),
+            cluster: ClusterId([1; 16]),
+            created_at: Timestamp(i64::from(hour) * 3_600_000),
+            revision: Revision(hour.into()),
+            bytes: 1,
+        };
+        let backups = [0, 24, 48, 49, 50, 51, 52, 72].map(at);
+        let (_, kept) = expired(&backups, Duration::from_hours(24), NonZeroUsize::new(3).unwrap());
+        assert_eq!(kept.iter().map(|backup| backup.revision.0).collect::<Vec<_>>(), [24, 48, 51, 52, 72]);
     }
 }

@@ -55,6 +55,10 @@ pub struct BackedUpShard {
 pub struct Secret(pub [u8; 32]);
 
 impl Manifest {
+    pub fn shard_name(&self) -> &str {
+        self.shard.as_ref().map_or(portcullis_machine::shard::ROOT_NAME, |shard| &shard.name)
+    }
+
     /// Describes a dump. Returns `None` if its cluster is not initialised.
     pub fn of(dump: &Dump, node: u64, created_at: Timestamp, cluster_key: Option<Secret>) -> Option<Self> {
         let (term, index) = dump.header.applied?;

@@ -35,6 +35,8 @@ pub struct Receipt {
     pub keys: [u8; 32],
     /// The end of the archive before the backup began. It is the default without an archive.
     pub archive: Head,
+    /// The name of the shard. Receipts from before version 0.4.0 have none.
+    pub shard: Option<String>,
 }
 
 /// How closely a location is examined.

@@ -2,6 +2,7 @@
 
 mod create;
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -93,6 +94,7 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
         let status = statuses.remove(0)?;
         output::one(output, &status, describe);
         ensure!(status.problems.is_empty(), "{}", status.problems.join("; "));
+        warn_unless(status.interval.is_some());
         return Ok(());
     }
     let is_scheduled = statuses.iter().flatten().any(|status| status.interval.is_some());
@@ -117,7 +119,14 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
         problems.extend(status.problems.iter().map(|problem| format!("shard `{name}`: {problem}")));
     }
     ensure!(problems.is_empty(), "{}", problems.join("; "));
+    warn_unless(is_scheduled);
     Ok(())
+}
+
+fn warn_unless(is_scheduled: bool) {
+    if !is_scheduled {
+        output::warnings(&["the cluster makes no backups, so it cannot be restored if its disks are lost".to_owned()]);
+    }
 }
 
 fn describe(status: &v1::GetBackupStatusResponse) -> String {
@@ -218,19 +227,23 @@ fn list(output: Output, location: &str) -> anyhow::Result<()> {
     if store.folder().is_some_and(|folder| !folder.is_dir()) {
         bail!("`{location}` is not a folder: give the folder that holds the backups");
     }
-    let describe = |backup: catalog::Listed| v1::Backup {
-        cluster_id: backup.cluster.to_string(),
-        revision: backup.revision.0,
-        created_at: Some(portcullis_wire::wire_timestamp(backup.created_at)),
-        size_bytes: backup.bytes,
-        location: store.locate(&backup.name),
-    };
-    let backups: Vec<_> = catalog::list(&store)?.into_iter().map(describe).collect();
-    output::many(output, &backups, &["created", "revision", "size", "cluster", "location"], |backup| {
-        let created = backup.created_at.unwrap_or_default().to_string();
-        let bytes = backup.size_bytes;
+    let (mut shards, mut rows) = (BTreeMap::new(), Vec::new());
+    for listed in catalog::list(&store)? {
+        let shard = shards.entry(listed.cluster).or_insert_with(|| catalog::shard_of(&store, &listed)).clone();
+        let created_at = portcullis_wire::wire_timestamp(listed.created_at);
+        let (cluster_id, location, bytes) = (listed.cluster.to_string(), store.locate(&listed.name), listed.bytes);
+        let revision = listed.revision.0;
+        if output == Output::Json {
+            let backup = v1::Backup { cluster_id, revision, created_at: Some(created_at), size_bytes: bytes, location };
+            let mut document = portcullis_wire::json::to_json(&backup)?;
+            document["shard"] = shard.unwrap_or_default().into();
+            output::line(document);
+            continue;
+        }
         let size = if output == Output::Table { HumanBytes(bytes).to_string() } else { bytes.to_string() };
-        vec![created, backup.revision.to_string(), size, backup.cluster_id.clone(), backup.location.clone()]
-    });
+        let shard = shard.unwrap_or_else(|| "-".to_owned());
+        rows.push(vec![created_at.to_string(), revision.to_string(), size, cluster_id, location, shard]);
+    }
+    output::rows(output, &["created", "revision", "size", "cluster", "location", "shard"], &rows);
     Ok(())
 }

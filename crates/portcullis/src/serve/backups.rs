@@ -18,7 +18,7 @@ use crate::command::shard;
 /// The longest interval, which is a year.
 const EVERY_S_MAX: u64 = 366 * 24 * 60 * 60;
 
-/// The file in the data folder that names the location, for `cluster force-new`.
+/// The file in the data folder that names the location, for `cluster force-new` and to notice that backups have stopped.
 const LOCATION_FILE: &str = "backup-to";
 
 /// Returns the location that the node of a data folder last had for the root, or for another shard.
@@ -57,7 +57,23 @@ pub(super) fn start(settings: &Settings, data_dir: &Path) -> anyhow::Result<Back
                 .with_context(|| format!("cannot write `{}`", path.display()))?;
         }
     }
-    get(settings)
+    let mut backups = get(settings)?;
+    let stopped = |path: &Path, flag: &str| {
+        format!(
+            "backups were scheduled, and have stopped: start the node with `--{flag}LOCATION`, or delete `{}` and restart it \
+             to do without them",
+            path.display()
+        )
+    };
+    for entry in std::fs::read_dir(data_dir).into_iter().flatten().flatten() {
+        let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+        if name == LOCATION_FILE && backups.schedule.is_none() {
+            backups.lacks_location = Some(stopped(&path, "backup-to "));
+        } else if let Some((LOCATION_FILE, shard)) = name.split_once('.') {
+            backups.stopped.insert(shard.to_owned(), stopped(&path, &format!("shard-backup-to {shard}=")));
+        }
+    }
+    Ok(backups)
 }
 
 /// Builds the backup configuration, without accessing the destinations.

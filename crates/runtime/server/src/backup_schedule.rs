@@ -1,6 +1,6 @@
 //! Scheduled backups and their retention.
 //!
-//! The leader backs up when the newest backup in the store is one interval old. The store is the schedule's only state,
+//! The leader backs up when the newest scheduled backup in the store is one interval old. The store is the schedule's only state,
 //! so restarts and leader changes neither skip nor repeat a backup. If a former leader finishes one late, both are valid.
 //!
 //! The leader also examines the location, and backs up at once if the present state could not be restored from it.
@@ -83,6 +83,9 @@ struct Summed<'a>(&'a mut dyn Write, Checksum);
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiver<bool>) {
     if serving.backups.schedule.is_some() || serving.backups.lacks_location.is_some() {
         node.shards().set_backed_up(Revision::default());
+    }
+    if let Some(why) = &serving.backups.lacks_location {
+        node.shards().set_missing_backup_location(why);
     }
     node.monitor().set_backup_failure(serving.backups.lacks_location.clone());
     let Some(schedule) = serving.backups.schedule.clone() else { return };
@@ -191,12 +194,13 @@ impl Scheduler {
         };
         count_backup("schedule", true);
         node.shards().set_backed_up(receipt.revision);
-        (term.failure, term.examine_at) = (None, term.examine_at.min(began + every));
+        (term.failure, term.examine_at) =
+            (None, term.examine_at.min(began + if left.is_zero() { every } else { left }));
         let finding = self.examine(node, location, if is_due { Depth::Names } else { Depth::Contents }).await?;
         if finding != LocationFinding::Restorable {
             term.mend_at = Instant::now() + MEND_AGAIN_AFTER;
             term.read_at = Instant::now();
-        } else if is_due {
+        } else if left.is_zero() {
             term.retention_failure = self.expire(node, location, receipt).await.err().map(|error| {
                 tracing::warn!(%error, "cannot delete expired backups");
                 format!("it was written, but older ones cannot be expired: {error}")
@@ -248,8 +252,9 @@ impl Scheduler {
         let Some(newest) = listed.last() else { return Ok(Duration::ZERO) };
         self.export(newest);
         node.shards().set_backed_up(newest.revision);
+        let last = catalog::scheduled(&listed, self.schedule.every).pop().unwrap_or(newest);
         // The clock of the previous leader may be ahead, but must not postpone the backup by more than an interval.
-        let age = Duration::from_millis(node.wall().reading.0.abs_diff(newest.created_at.0));
+        let age = Duration::from_millis(node.wall().reading.0.abs_diff(last.created_at.0));
         Ok(self.schedule.every.saturating_sub(age))
     }
 
@@ -286,6 +291,7 @@ impl Scheduler {
             audit: AuditMark { size: manifest.audit_size, root: manifest.audit_root },
             keys: location.keys,
             archive: head,
+            shard: Some(manifest.shard_name().to_owned()),
         };
         let scheduler = self.clone();
         in_background(move || scheduler.write(job, receipt))?.await?
@@ -325,16 +331,16 @@ impl Scheduler {
     async fn expire(&self, node: &Node, location: &BackupLocation, receipt: Receipt) -> Result<(), Failure> {
         // The setting may have been removed, or differ on this node.
         let prunes_archive = self.prunes_archive && node.history().pruned().is_ok_and(|pruned| pruned.0 == 0);
-        let BackupSchedule { store, keep, .. } = self.schedule.clone();
+        let BackupSchedule { store, every, keep, .. } = self.schedule.clone();
         let archive = location.archive();
         let expired = in_background(move || {
             let listed = catalog::list_of(&store, receipt.cluster)?;
-            let (expired, kept) = catalog::expired(&listed, keep);
+            let (expired, kept) = catalog::expired(&listed, every, keep);
             for backup in expired.iter().filter(|backup| backup.name != receipt.name) {
                 store.delete(&backup.name)?;
                 tracing::info!(location = store.locate(&backup.name), "deleted an expired backup");
             }
-            if let Some(oldest) = kept.first().filter(|_| prunes_archive) {
+            if prunes_archive && let Some(oldest) = kept.first() {
                 archive.prune(oldest.revision.min(receipt.archive.revision))?;
             }
             store.remove_abandoned()
