@@ -20,6 +20,7 @@ mod features;
 mod idp;
 mod ledger;
 mod model;
+mod moves;
 mod port;
 mod probes;
 mod replay;

@@ -308,6 +308,8 @@ impl Host {
                 state_buffer_bytes: BUFFER_BYTES,
                 wal_bytes: WAL_BYTES,
                 opening_threads: 1,
+                // The tenants of generated histories are small, and must span many batches nevertheless.
+                move_batch_rows: if world.shape.serves_api { 3 } else { Databases::default().move_batch_rows },
                 ..Databases::default()
             },
         }

@@ -192,7 +192,9 @@ async fn likely_mistakes(
     replaces: bool,
 ) -> Result<Vec<String>, Error> {
     let mut warnings = Vec::new();
-    if replaces && entitlement.created != entitlement.modified {
+    // The write may be a retry of one from before the tenant moved here.
+    let has_history = call.node.reads().tenant_created(tenant) <= Some(entitlement.modified);
+    if replaces && entitlement.created != entitlement.modified && has_history {
         let before = call.source_before(entitlement.modified).await?;
         let old = call.node.reads().entitlement(&before, tenant, &entitlement.id)?.found;
         warnings.extend(old.and_then(|old| warnings::dropped(&old.policy, &entitlement.policy)));

@@ -102,7 +102,7 @@ pub use scim::{SCIM_TYPE, ScimOperation, ScimRequest, ScimResponse};
 pub use sessions::{SessionId, SessionUser};
 pub use shards::routing::{Home, Router};
 pub use signals::{SIGNAL_ERROR, SignalRequest};
-pub use stores::{ChangePosition, ChangeQuery, TimedChange};
+pub use stores::{ChangePosition, ChangeQuery, TimedChange, TupleChanges};
 pub use subjects::Groups;
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;

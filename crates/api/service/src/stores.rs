@@ -16,7 +16,7 @@ use crate::call::CallContext;
 use crate::error::Cause;
 use crate::{Error, Transaction, error, tenants};
 
-pub use changes::{ChangePosition, ChangeQuery, TimedChange};
+pub use changes::{ChangePosition, ChangeQuery, TimedChange, TupleChanges};
 
 /// How many tenants are read at a time in search of stores.
 const TENANTS_PER_STEP: usize = 1_000;

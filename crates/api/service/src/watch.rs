@@ -207,7 +207,7 @@ async fn response(node: Weak<Node>, tenant: TenantId, event: WatchEvent) -> Resu
     let position = Some(wire::position(node.group_id(), event.position()));
     let derived = Derived::of_change(&node, &tenant, event.position(), &grants(&event)).await;
     Ok(match event {
-        WatchEvent::Checkpoint(_) => {
+        WatchEvent::Checkpoint(_) | WatchEvent::Handover(_) => {
             v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() }
         }
         WatchEvent::Commit(commit) => v1::WatchResponse {
@@ -220,7 +220,7 @@ async fn response(node: Weak<Node>, tenant: TenantId, event: WatchEvent) -> Resu
             changes: commit
                 .effects
                 .iter()
-                .filter_map(|effect| change(&node, effect, &commit.effects, &derived).transpose())
+                .filter_map(|effect| change(&node, commit.revision, effect, &commit.effects, &derived).transpose())
                 .map(|change| change.map(|change| v1::Change { change: Some(change) }))
                 .collect::<Result<_, _>>()?,
         },
@@ -235,14 +235,20 @@ fn grants(event: &WatchEvent) -> Vec<Grant> {
 }
 
 /// Converts an effect to a watch change. `all` holds every effect of the same commit.
-fn change(node: &Node, effect: &Effect, all: &[Effect], derived: &Derived) -> Result<Option<Change>, ViewError> {
+fn change(
+    node: &Node,
+    revision: Revision,
+    effect: &Effect,
+    all: &[Effect],
+    derived: &Derived,
+) -> Result<Option<Change>, ViewError> {
     let Some((tenant, item)) = effect.item() else { return Ok(None) };
     Ok(Some(match item {
         Item::Relationship(relationship, Stored::Plain) => Change::RelationshipTouched(relationship.to_string()),
         Item::Relationship(_, Stored::Qualified(tuple)) => Change::RelationshipTouched(tuple.to_string()),
         Item::Relationship(relationship, Stored::Deleted) => Change::RelationshipDeleted(relationship.to_string()),
         Item::Grant(grant) => {
-            let message = wire::wire_grant_under(grant, node.reads().terms_of(tenant, grant)?.as_ref());
+            let message = wire::wire_grant_under(grant, node.reads().terms_of(tenant, grant, revision)?.as_ref());
             Change::Grant(Box::new(derived.add_to(grant, message)))
         }
         Item::Role(id, Some(role)) => Change::Role(wire::wire_role(role, is_elevated_only(all, id))),

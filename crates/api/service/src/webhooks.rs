@@ -169,7 +169,10 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant)?;
-        let list = paging::list("dead-letters", &[tenant.as_str(), &message.id]);
+        // A move renumbers the dead letters, so an earlier token would skip some.
+        let arrived = call.node.shards().arrived_at(&tenant).map(|at| format!("\0{}.{at}", call.node.group_id()));
+        let list =
+            paging::list("dead-letters", &[tenant.as_str(), &(message.id.clone() + &arrived.unwrap_or_default())]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let webhook = read_status(&call, &message.tenant, &message.id).await?.found.webhook.id;
         let source = call.source(None).await?;

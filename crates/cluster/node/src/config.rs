@@ -62,6 +62,8 @@ pub struct Databases {
     pub wal_bytes: u64,
     /// The number of threads that open each database's tables.
     pub opening_threads: u16,
+    /// The number of rows at which a batch of a tenant's move is full.
+    pub move_batch_rows: usize,
 }
 
 impl Databases {
@@ -99,6 +101,7 @@ impl Default for Databases {
             lookup_cache_bytes: 128 * 1_024 * 1_024,
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
+            move_batch_rows: 1_000,
         }
     }
 }

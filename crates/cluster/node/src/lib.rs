@@ -71,7 +71,8 @@ pub use read::suspended::Suspension;
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{
-    CopyStatus, Directory, Location, MoveStatus, Residence, ShardError, ShardHealth, ShardIdentity, Unconfirmed,
+    CopyStatus, Directory, Location, MoveStatus, Position, Residence, ShardError, ShardHealth, ShardIdentity,
+    Unconfirmed,
 };
 pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;

@@ -56,6 +56,8 @@ pub enum WatchEvent {
     Commit(Commit),
     /// All changes up to this revision have been delivered.
     Checkpoint(Revision),
+    /// The last checkpoint before the tenant moves. The next shard accepts it, so it is sent even if no others are.
+    Handover(Revision),
 }
 
 /// The changes of one command, delivered together.
@@ -77,7 +79,7 @@ impl WatchEvent {
     pub fn position(&self) -> Revision {
         match self {
             Self::Commit(commit) => commit.revision,
-            Self::Checkpoint(revision) => *revision,
+            Self::Checkpoint(revision) | Self::Handover(revision) => *revision,
         }
     }
 }
@@ -132,12 +134,20 @@ impl Watches<'_> {
 
     /// Starts a watch after a token, or after every write acknowledged anywhere before the call. Waits until `deadline`
     /// for this node to reach that revision.
-    pub async fn watch(self, watched: Watched, since: Option<Token>, deadline: Instant) -> Result<Watcher, WatchError> {
+    pub async fn watch(
+        self,
+        watched: Watched,
+        mut since: Option<Token>,
+        deadline: Instant,
+    ) -> Result<Watcher, WatchError> {
         let permit = Permit::take(&self.node.shared(), &watched.tenant)?;
         self.node.process.points.wait(Point::WatchBegun).await;
         // Subscribe first, so that every later change wakes the watcher.
         let subscription = notifier::subscribe(&self.node.shared(), &watched.tenant);
-        let since = since.map(|token| self.after_move(&watched.tenant, token)).transpose()?;
+        if let Some(token) = &mut since {
+            let (shards, position) = (self.node.shards(), crate::Position::Token(*token));
+            *token = shards.resume(&watched.tenant, position, Some(&watched.filter), deadline).await?.unwrap_or(*token);
+        }
         let served = match since {
             Some(token) => {
                 // The token is a position here, which only this shard's revisions can be.
@@ -174,16 +184,6 @@ impl Watches<'_> {
             next_checkpoint: Instant::now(),
             permit,
         })
-    }
-
-    /// Continues a watch of a tenant's previous shard if it has missed nothing there.
-    fn after_move(self, tenant: &TenantId, token: Token) -> Result<Token, ViewError> {
-        match self.node.reader.view().resident.arrival(tenant) {
-            Some(arrival) if token.group == arrival.from && token.revision >= arrival.last_watched => {
-                Ok(Token { group: self.node.group_id, revision: arrival.revision })
-            }
-            Some(_) | None => self.node.shards().require_since_arrival(tenant, token, false).map(|()| token),
-        }
     }
 
     fn check_not_stale(self) -> Result<(), WatchError> {
@@ -261,9 +261,8 @@ impl Watcher {
                 self.permit.node.process.points.pass(Point::WatchBeforeCommit);
                 return Ok(WatchEvent::Commit(commit));
             }
-            // The next shard accepts this position.
             if self.has_left {
-                return Ok(WatchEvent::Checkpoint(self.position));
+                return Ok(WatchEvent::Handover(self.position));
             }
             let quiet = self.permit.node.watchers.notifier.quiet();
             if self.subscription.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {

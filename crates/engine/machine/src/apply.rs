@@ -1,13 +1,14 @@
 //! Applies one command.
 
 use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
+use sha2::{Digest, Sha256};
 
 use crate::command::{Context, Stop};
 use crate::invariant::{administrators, admission, restriction, rights};
 use crate::shard::moves;
 use crate::{
-    Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Precondition,
-    Read, Refusal, State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
+    Change, Command, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome,
+    Precondition, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
@@ -50,10 +51,14 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     // Eviction is lazy, so an expired record may still be stored.
     let is_held = moves::is_held(state, envelope.version, &envelope.tenant)?;
     let key = envelope.idempotency.as_ref().filter(|_| !is_held).map(|idempotency| record_key(&envelope, idempotency));
-    let repeated = match &key {
+    let mut repeated = match &key {
         Some(key) => state.idempotency_record(key)?.filter(|old| !is_expired(old, clock)),
         None => None,
     };
+    let movable = movable_key(state, &envelope)?;
+    if let (None, Some(key)) = (&repeated, &movable) {
+        repeated = state.idempotency_record(key)?.filter(|old| !is_expired(old, clock));
+    }
     // Evictions are the first effects, so that evicting an expired record cannot delete a new one with the same key.
     // They also accompany refusals, which add records too.
     let mut effects = if is_held { Vec::new() } else { evictions(state, &envelope.tenant, clock)? };
@@ -99,7 +104,11 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
             if let (Some(idempotency), true) =
                 (idempotency, is_final && can_store_record(state, &envelope.tenant, &effects)?)
             {
-                effects.push(remember(&envelope, idempotency, revision, clock, stored.clone()));
+                effects.push(remember(record_key(&envelope, idempotency), idempotency, &context, stored.clone()));
+                if let Some(key) = movable {
+                    effects.extend(evictions(state, &key.tenant, clock)?);
+                    effects.push(remember(key, idempotency, &context, stored.clone()));
+                }
             }
             (result, stored)
         }
@@ -188,7 +197,8 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     // This precedes the preconditions, which would otherwise be evaluated on partial data.
     if !moves::is_copying(command) {
         if moves::is_held(state, *version, tenant)? {
-            return Err(shard::Refusal::Moving(tenant.clone()).into());
+            let refusal = if state.is_withheld(tenant)? { shard::Refusal::Disputed } else { shard::Refusal::Moving };
+            return Err(refusal(tenant.clone()).into());
         }
         import::check_complete(context, command)?;
     }
@@ -197,7 +207,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     for precondition in &envelope.preconditions {
         precondition.check(context, command)?;
     }
-    let (outcome, mut effects) = command.decide(context)?;
+    let (mut outcome, mut effects) = command.decide(context)?;
     if context.is_gated {
         let parties = command.declaration().parties;
         admission::check(context, parties, &effects)?;
@@ -212,7 +222,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     }
     // Restrictions are checked on the effects, so that one rule covers every command that could weaken them.
     // An imported tenant had no restrictions before its import.
-    if !matches!(command, crate::Command::ImportRecords(_)) {
+    if !matches!(command, Command::ImportRecords(_)) {
         restriction::check(context, &effects)?;
     }
     // These revocations are consequences and not the caller's own changes, so they follow the checks above. They
@@ -240,6 +250,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
             effects.push(Effect::RightsReduced(revision));
         }
     }
+    moves::keep_versions_rising(context, &mut outcome, &mut effects)?;
     effects.extend(shard::advance_head(context, &effects)?);
     Ok((outcome, effects))
 }
@@ -252,6 +263,26 @@ fn record_key(envelope: &Envelope, idempotency: &Idempotency) -> IdempotencyReco
     }
 }
 
+/// Returns the key of a second record of a change of quotas. The first is in `system`, and stays behind when the tenant moves.
+fn movable_key<S: State>(state: &S, envelope: &Envelope) -> Read<Option<IdempotencyRecordKey>> {
+    let (Command::ConfigureTenant(configure), Some(idempotency)) = (&envelope.command, &envelope.idempotency) else {
+        return Ok(None);
+    };
+    let tenant = &configure.id;
+    if envelope.version < since::TRANSPARENT_MOVES
+        || *tenant == envelope.tenant
+        || !state.has_tenant(tenant)?
+        || moves::is_held(state, envelope.version, tenant)?
+    {
+        return Ok(None);
+    }
+    // The caller may use the same key for a write in the tenant.
+    let digest = Sha256::digest(idempotency.key.as_str());
+    let digest = u128::from_be_bytes(std::array::from_fn(|index| digest[index]));
+    let key = format!("quotas-{digest:032x}").parse().expect("INVARIANT: it is short and printable");
+    Ok(Some(IdempotencyRecordKey { tenant: tenant.clone(), caller: envelope.actor.caller.clone(), key }))
+}
+
 /// Returns whether the tenant can store an idempotency record: it exists after this command.
 fn can_store_record<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
     // The effects are not applied yet, so the state alone does not show this.
@@ -260,20 +291,15 @@ fn can_store_record<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) 
     Ok(!dropped && (created || state.has_tenant(tenant)?))
 }
 
-fn remember(
-    envelope: &Envelope,
+fn remember<S>(
+    IdempotencyRecordKey { tenant, caller, key }: IdempotencyRecordKey,
     idempotency: &Idempotency,
-    revision: Revision,
-    clock: Clock,
+    context: &Context<'_, S>,
     result: Result<Outcome, Refusal>,
 ) -> Effect {
+    let Context { revision, clock, .. } = *context;
     let idempotency_record = IdempotencyRecord { digest: idempotency.digest, revision, at: clock.reading, result };
-    Effect::Remember {
-        tenant: envelope.tenant.clone(),
-        caller: envelope.actor.caller.clone(),
-        key: idempotency.key.clone(),
-        idempotency_record: Box::new(idempotency_record),
-    }
+    Effect::Remember { tenant, caller, key, idempotency_record: Box::new(idempotency_record) }
 }
 
 pub(crate) fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {

@@ -169,6 +169,8 @@ pub mod since {
     pub const RESUMED_ERASURE: u32 = 11;
     /// The id of a block does not depend on the blocked name, and blocks have a limit of their own.
     pub const BLOCK_IDS: u32 = 11;
+    /// Shards copy the generation of every tenant, and a recovery withholds single tenants and records what it has lost.
+    pub const GENERATIONS: u32 = 11;
     /// A move keeps the versions of roles and grants and the idempotency keys of quotas, and can end without its destination.
     pub const TRANSPARENT_MOVES: u32 = 11;
 }

@@ -277,7 +277,9 @@ impl DeliveryWorker {
         let masked = self.node.history().masked(change)?;
         let change = masked.as_ref().unwrap_or(change);
         let terms = match event(change, position.effect).map(|event| event.about) {
-            Some(About::Grant(grant)) if source.deleted.is_none() => self.node.reads().terms_of(&self.tenant, grant)?,
+            Some(About::Grant(grant)) if source.deleted.is_none() => {
+                self.node.reads().terms_of(&self.tenant, grant, position.revision)?
+            }
             _ => None,
         };
         let to = (&source.tenant, &*self.webhook);
@@ -288,11 +290,10 @@ impl DeliveryWorker {
 
     /// Decrypts the webhook's current secret, which may have been rotated since delivery began. The error is a retry delay.
     fn secret(&self, cluster: ClusterId) -> Result<Destination, Duration> {
-        let webhooks = self.node.events().webhooks_to_deliver();
-        let current = webhooks.get(&(self.tenant.clone(), self.webhook.id.clone()));
-        // The webhook is deleted or this node does not lead. Unless that is brief, this task is about to be stopped.
+        let current = self.node.events().webhook_to_deliver(&self.tenant, &self.webhook.id);
+        // The webhook is deleted, or this node does not deliver it. Unless that is brief, this task is about to be stopped.
         let current = current.filter(|current| current.created == self.webhook.created).ok_or(POLL_EVERY)?;
-        self.post.open(cluster, current).ok_or_else(|| {
+        self.post.open(cluster, &current).ok_or_else(|| {
             tracing::error!(tenant = %self.tenant, webhook = %self.webhook.id, "cannot decrypt a webhook secret: wrong cluster key; run `webhook rotate-secret`");
             UNDECRYPTABLE_RETRY
         })

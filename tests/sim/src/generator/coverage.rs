@@ -126,7 +126,8 @@ fn expected() -> BTreeSet<String> {
         ("OpenFga.", variants::<openfga::Put>()),
     ];
     let mut names = BTreeSet::from(
-        ["Erasure", "LockBounds", "LockReach", "Reapply", "Restore"].map(|name| format!("check {name}")),
+        ["Erasure", "LockBounds", "LockReach", "ReadsAcrossMove", "Reapply", "Restore"]
+            .map(|name| format!("check {name}")),
     );
     for (kind, enums) in [("refusal", &refusals[..]), ("effect", &effects[..])] {
         let all = enums

@@ -41,6 +41,8 @@ pub(super) struct Records {
     /// For each request to renew a grant, that grant.
     pub(super) renews: BTreeMap<String, String>,
     pub(super) has_scim: bool,
+    /// Whether the tenant came from another shard, whose revisions its records may still have.
+    pub(super) has_moved: bool,
     /// The ids of the users and groups that SCIM has provisioned.
     pub(super) scim: BTreeSet<(idp::Kind, String)>,
     pub(super) transmitters: BTreeMap<String, Arc<idp::Transmitter>>,
@@ -122,6 +124,7 @@ impl State {
                 self.facts.tenants.entry(tenant.id.to_string()).or_insert_with(|| Arc::new(empty));
             }
             Effect::Move { tenant, put: moves::Put::Transit(transit) } => self.hold(tenant, transit.stage.is_held()),
+            Effect::Move { tenant, put: moves::Put::Arrival(_) } => self.edit_records(tenant).has_moved = true,
             Effect::Move { tenant, put: moves::Put::Copy { rows } } => {
                 self.hold(tenant, false);
                 for row in rows {

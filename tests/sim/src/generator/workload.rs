@@ -79,6 +79,9 @@ impl Workload<'_> {
             } else {
                 calls.await;
             }
+            if has_shards {
+                Box::pin(self.compare_reads_across_move()).await;
+            }
         }
     }
 
@@ -440,7 +443,7 @@ impl Workload<'_> {
         flight
     }
 
-    async fn pause(self, ms: u64) {
+    pub(super) async fn pause(self, ms: u64) {
         let world = self.session.borrow().world.clone();
         let end = world.now() + Duration::from_millis(ms);
         until(&|| world.now() >= end).await;

@@ -10,7 +10,7 @@ use portcullis_machine::Operation as Command;
 use portcullis_machine::command::CreateWebhook;
 use portcullis_machine::event::events;
 use portcullis_machine::shard::ROOT_NAME;
-use portcullis_machine::shard::moves::{AdvanceMove, MovePhase, StartMove};
+use portcullis_machine::shard::moves::{AdvanceMove, MovePhase, MoveStep, StartMove, StepMove};
 use portcullis_model::{EventKind, TenantId};
 use portcullis_node::{Node, ROOT_GROUP, WriteRequest};
 use rand::Rng;
@@ -140,13 +140,7 @@ pub fn late_cancellation(faults: Faults) -> Result<()> {
 /// Simulated nodes deliver no events, so all of them move.
 pub fn undelivered_events(faults: Faults) -> Result<()> {
     let mut run = start(faults)?;
-    run.at(SOURCE, async |root| {
-        let (url, events) = (parsed("https://example.com/events"), [EventKind::GrantRevoked].into());
-        let create = CreateWebhook { id: parsed("hook"), url, events, confirms: false, sealed_secret: Vec::new() };
-        let request = WriteRequest { tenant: HOME.tenant(), ..write_request(Box::new(create)) };
-        HOME.replica(&root, 0).context("no replica")?.writes().write(request, deadline()).await?;
-        anyhow::Ok(())
-    })??;
+    create_webhook(&mut run)?;
     for _ in 0..3 {
         let key = granted(&mut run, HOME)?;
         run.ask(SOURCE, key, Operation::Revoke)?;
@@ -162,6 +156,35 @@ pub fn undelivered_events(faults: Faults) -> Result<()> {
     })??;
     ensure!(kinds == [EventKind::GrantRevoked; 3], "events were skipped: {kinds:?}");
     Ok(())
+}
+
+/// A fenced source delivers no events, and delivers again once a recovery has ended the move.
+pub fn resumed_source() -> Result<()> {
+    let mut run = start(Faults::default())?;
+    create_webhook(&mut run)?;
+    let delivers =
+        |world: &World| replica(world, SOURCE).is_some_and(|it| !it.events().webhooks_to_deliver().is_empty());
+    begin(&mut run)?;
+    run.until("the fence", MOVE_MAX, |world| !owns(world, SOURCE))?;
+    ensure!(!delivers(&run.world), "a fenced source delivers events");
+    (7..=9).for_each(|node| run.begin(Fault::Crash(node)));
+    let listed = run.at(1, async |root| root.shards().listed_move(&HOME.tenant()))??.context("no move is listed")?;
+    run.at(SOURCE, async move |root| {
+        let resume = StepMove { step: MoveStep::Resume(listed.of.id), of: listed.of };
+        submit(&*root.process().replicas().pop().context("no replica")?, resume).await;
+        anyhow::Ok(())
+    })??;
+    run.until("the source to deliver", MOVE_MAX, |world| delivers(world))
+}
+
+fn create_webhook(run: &mut Run) -> Result<()> {
+    run.at(SOURCE, async |root| {
+        let (url, events) = (parsed("https://example.com/events"), [EventKind::GrantRevoked].into());
+        let create = CreateWebhook { id: parsed("hook"), url, events, confirms: false, sealed_secret: Vec::new() };
+        let request = WriteRequest { tenant: HOME.tenant(), ..write_request(Box::new(create)) };
+        HOME.replica(&root, 0).context("no replica")?.writes().write(request, deadline()).await?;
+        anyhow::Ok(())
+    })?
 }
 
 fn start(faults: Faults) -> Result<Run> {

@@ -184,3 +184,8 @@ fn a_fenced_move_cannot_be_cancelled() -> Result<()> {
 fn undelivered_events_move_with_their_tenant() -> Result<()> {
     needs(Mutant::MoveDropsEvents, "events were skipped", moves::undelivered_events)
 }
+
+#[test]
+fn only_the_owner_of_a_tenant_delivers_its_events() -> Result<()> {
+    moves::resumed_source()
+}

@@ -1,7 +1,7 @@
 //! A store in a shard other than the root.
 
 use super::api::Api;
-use super::text::{change, items, sorted};
+use super::text::sorted;
 use super::{NEWEST, Sample, grpc};
 use crate::secured::Secured;
 
@@ -15,6 +15,9 @@ async fn a_moved_store_is_served_by_every_node() -> anyhow::Result<()> {
     let sample = Sample::create(&host).await?;
     grpc::assert_statuses(&sample.store).await?;
     let (stays, (_, before)) = (root.create_store("stays").await?, sample.store.changes("").await?);
+    sample.store.write("doc:c#viewer@user:ann").await?.ok();
+    sample.store.delete("doc:c#viewer@user:ann").await?.ok();
+    let (_, current) = sample.store.changes(&before).await?;
     secured.set_up(&format!("tenant move {} --to eu", sample.store.id)).await?;
 
     for api in [&root, &host] {
@@ -23,7 +26,8 @@ async fn a_moved_store_is_served_by_every_node() -> anyhow::Result<()> {
         grpc::assert_statuses(&store).await?;
         assert_eq!(api.stores().await?, sorted([&store.id, &stays.id]));
         assert_eq!(api.get("?name=sample").await?.ok()["stores"][0]["id"], store.id);
-        // The old position means nothing in this shard, and continuing from it could miss a deletion.
+        assert_eq!(store.changes(&current).await?.0, [""; 0]);
+        // Continuing from here would miss a deletion.
         store
             .get(&format!("/changes?continuation_token={before}"))
             .await?
@@ -34,11 +38,12 @@ async fn a_moved_store_is_served_by_every_node() -> anyhow::Result<()> {
     store.get("/changes").await?.assert_refused(400, "the store has moved");
     store.add_model(NEWEST).await?;
     store.write("doc:b#viewer@user:ann").await?.ok();
-    let since = store.get("/changes?start_time=2000-01-01T00:00:00Z").await?.ok();
-    assert_eq!(items(&since["changes"]).iter().map(change).collect::<Vec<_>>(), ["+doc:b#viewer@user:ann"]);
+    store.get("/changes?start_time=2000-01-01T00:00:00Z").await?.assert_refused(400, "was moved from shard `root`");
+    let (since, token) = store.changes(&current).await?;
+    assert_eq!(since, ["+doc:b#viewer@user:ann"]);
     store.delete("doc:a#viewer@user:ann").await?.ok();
     assert!(!sample.older.allows("doc:a#can_view@user:ann", "").await?);
-    let (later, _) = sample.store.changes(since["continuation_token"].as_str().unwrap()).await?;
+    let (later, _) = sample.store.changes(&token).await?;
     assert_eq!(later, ["-doc:a#viewer@user:ann"]);
 
     store.remove().await?;

@@ -211,3 +211,113 @@ async fn large_dead_letters_delay_a_move_before_its_fence() -> anyhow::Result<()
     assert!(sharded.may_view(&sharded.admin, HOST, "alice").await??);
     sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_missed_nothing_continues_after_a_move_and_any_other_fails() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    let (acme, must) =
+        (sharded.acme(ROOT), async |line: &str| sharded.must(ROOT, &format!("--tenant acme {line}")).await);
+    must("relationship create group:a#member@user:ann group:a#member@user:bob").await?;
+    must("grant user:alice viewer document:other").await?;
+    let filter = Some(v1::RelationshipFilter { resource_type: "group".into(), ..<_>::default() });
+    let mut read = v1::ReadRelationshipsRequest { filter, page_size: 1, ..<_>::default() };
+    let first = acme.read_relationships(read.clone()).await?;
+    let since = first.position.unwrap_or_default().token;
+    read.page_token = first.next_page_token;
+    must("role create editor --permission document#edit").await?;
+    let watch = |kind: v1::ChangeKind| {
+        acme.watch(v1::WatchRequest { since: since.clone(), kinds: vec![kind.into()], ..<_>::default() })
+    };
+
+    sharded.must(ROOT, "tenant move acme --to other").await?;
+    assert_eq!(acme.read_relationships(read.clone()).await?.relationships, ["group:a#member@user:bob"]);
+    assert!(watch(v1::ChangeKind::Relationship).message().await?.is_checkpoint);
+    assert_eq!(watch(v1::ChangeKind::Role).message().await.unwrap_err().reason(), "REVISION_NOT_RETAINED");
+
+    // The token is of this shard again, whose rows of that time are gone.
+    sharded.must(ROOT, "tenant move acme --to eu").await?;
+    assert_eq!(watch(v1::ChangeKind::Relationship).message().await.unwrap_err().reason(), "REVISION_NOT_RETAINED");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn preconditions_and_retries_mean_the_same_after_a_move() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    let acme = sharded.acme(ROOT);
+    let save = async |expected: Option<u64>, permission: &str| {
+        let precondition = |revision| v1::Precondition {
+            target: Some(v1::precondition::Target::Role("viewer".into())),
+            expectation: v1::precondition::Expectation::AtRevision.into(),
+            revision,
+        };
+        let options =
+            Some(v1::WriteOptions { preconditions: Vec::from_iter(expected.map(precondition)), ..<_>::default() });
+        let update = v1::UpdateRoleRequest {
+            id: "viewer".into(),
+            permissions: vec![permission.into()],
+            options,
+            ..<_>::default()
+        };
+        acme.update_role(update).await.map(|updated| updated.role.unwrap_or_default().modified_revision)
+    };
+    // The source's log must be longer than the destination's.
+    let mut versions = Vec::new();
+    for index in 0..40 {
+        versions.push(save(None, &format!("document#p{index}")).await?);
+    }
+    let raise = "tenant quota acme --grants 5000 --idempotency-key raise";
+    sharded.must(ROOT, raise).await?;
+    sharded.must(ROOT, "tenant quota acme --grants 10").await?;
+
+    sharded.must(ROOT, "tenant move acme --to other").await?;
+    for index in 0..3 {
+        let current = versions[versions.len() - 1];
+        let next = save(Some(current), &format!("document#q{index}")).await?;
+        assert!(next > current, "{next} follows {versions:?}");
+        assert_eq!(save(Some(current), "document#view").await.unwrap_err().reason(), "PRECONDITION_FAILED");
+        versions.push(next);
+    }
+    sharded.must(ROOT, raise).await?;
+    assert!(!sharded.must(ROOT, "tenant get acme -o json").await?.contains("\"5000\""));
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_is_cancelled_while_its_destination_is_down() -> anyhow::Result<()> {
+    let mut sharded = two_shards().await?;
+    sharded.must(HOST, "shard block eu service:leaked").await?;
+    sharded.start_move("other").await?;
+    sharded.until_move_says("blocks a caller").await?;
+    sharded.cluster.kill(OTHER)?;
+    assert!(sharded.must(ROOT, "tenant move acme --cancel --timeout 25s").await?.contains("stays in shard eu"));
+    sharded.must(HOST, "shard unblock eu service:leaked").await?;
+    sharded.must(ROOT, "tenant move acme --to root --timeout 25s").await?;
+
+    // The destination still has a copy, and cannot ask its source about it.
+    sharded.cluster.kill(HOST)?;
+    sharded.cluster.restart(OTHER).await?;
+    sharded.must(ROOT, "tenant move acme --to other --timeout 25s").await?;
+    assert!(sharded.may_view(&sharded.admin, OTHER, "alice").await??);
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_needs_a_backup_location_and_displaces_no_scheduled_backup() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [identity, location] = ["identity", "backups"].map(|name| folder.path().join(name).display().to_string());
+    let recipient = super::run_in(&[], &["backup", "keygen", &identity]).await?.stdout;
+    let flags = ["--backup-to", &location, "--backup-keep", "1", "--backup-recipient", recipient.trim()];
+    let sharded = Sharded::start(1, 1, &flags).await?;
+    sharded.must(ROOT, "shard create other --nodes 3 --timeout 25s").await?;
+    let list = format!("backup list {location}/shards/other -o json");
+    let scheduled = wait::until("the first backup", WAIT_TIMEOUT, async || {
+        Ok(Some(sharded.run(ROOT, &list).await?.stdout).filter(|listed| listed.contains(r#""shard":"other""#)))
+    })
+    .await?;
+    sharded.must(ROOT, "tenant move acme --to other --timeout 25s").await?;
+    sharded.run(ROOT, "tenant move acme --to eu").await?.assert_refused(&["was not moved", "--shard-backup-to eu="]);
+    sharded.must(ROOT, "tenant move acme --to root --timeout 25s").await?;
+    let listed = sharded.must(ROOT, &list).await?;
+    assert!(listed.starts_with(&scheduled) && listed != scheduled, "{listed}");
+    Ok(())
+}

@@ -46,7 +46,7 @@ async fn watch(
         Watched { tenant, filter: watch_filter, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
     let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
     let messages = service.stream_changes(&call, watched, since, move |group, event| {
-        (with_checkpoints || matches!(event, WatchEvent::Commit(_))).then(|| Ok(responses(group, event)))
+        (with_checkpoints || !matches!(event, WatchEvent::Checkpoint(_))).then(|| Ok(responses(group, event)))
     });
     Ok(messages.await?.map_ok(|parts| stream::iter(parts).map(Ok::<_, Error>)).try_flatten().boxed())
 }
@@ -89,7 +89,9 @@ fn responses(group: GroupId, event: WatchEvent) -> Vec<v1::WatchResponse> {
 fn response(group: GroupId, event: WatchEvent) -> v1::WatchResponse {
     let changes_through = Some(wire::zed_token(group, event.position()));
     match event {
-        WatchEvent::Checkpoint(_) => v1::WatchResponse { changes_through, is_checkpoint: true, ..Default::default() },
+        WatchEvent::Checkpoint(_) | WatchEvent::Handover(_) => {
+            v1::WatchResponse { changes_through, is_checkpoint: true, ..Default::default() }
+        }
         WatchEvent::Commit(Commit { effects, metadata, .. }) => v1::WatchResponse {
             updates: effects.iter().filter_map(update).collect(),
             changes_through,

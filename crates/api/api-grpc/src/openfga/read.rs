@@ -2,7 +2,7 @@
 
 use portcullis_model::{GroupId, Revision, SubjectFilter, Timestamp, TupleFilter};
 use portcullis_openfga::{Code, Error, field, name, token, tuple};
-use portcullis_service::{Call, ChangePosition, ChangeQuery, Request, Service, TimedChange};
+use portcullis_service::{Call, ChangePosition, ChangeQuery, Request, Service, TimedChange, TupleChanges};
 use portcullis_wire::openfga::v1;
 use portcullis_wire::wire_timestamp;
 
@@ -85,9 +85,12 @@ pub(super) async fn changes(
     if query.object_type.is_none() && !r#type.is_empty() {
         return Ok(v1::ReadChangesResponse { changes: Vec::new(), continuation_token });
     }
-    let found = call.tuple_changes(&store, &query).await?.ok_or_else(token::invalid)?;
-    let continuation_token = found.last().map_or(continuation_token, |last| {
-        let ChangePosition { group, revision, index } = last.position;
+    let (found, next) = match call.tuple_changes(&store, &query).await? {
+        TupleChanges::Page(found, next) => (found, next),
+        TupleChanges::Unknown => return Err(token::invalid().into()),
+        TupleChanges::Moved(moved) => return Err(Code::InvalidToken.error(moved.to_string()).into()),
+    };
+    let continuation_token = next.map_or(continuation_token, |ChangePosition { group, revision, index }| {
         token::encode(CHANGES, format!("{}:{}:{index}:{type}", group.0, revision.0).as_bytes())
     });
     Ok(v1::ReadChangesResponse { changes: found.iter().map(change).collect(), continuation_token })

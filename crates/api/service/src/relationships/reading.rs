@@ -2,8 +2,8 @@
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_model::{TenantId, Token, Tuple, TupleFilter};
-use portcullis_node::Freshness;
 use portcullis_node::facets::Reads;
+use portcullis_node::{ChangeKind, Freshness, Position, Residence, ViewError, WatchFilter};
 use portcullis_wire::{page, page_token};
 
 use crate::call::CallContext;
@@ -50,6 +50,7 @@ impl Cursors {
 pub struct Reading {
     call: CallContext,
     tenant: TenantId,
+    residence: Residence,
     filter: TupleFilter,
     cursors: Cursors,
     after: Option<Vec<u8>>,
@@ -72,13 +73,29 @@ impl Reading {
     ) -> Result<Self, Error> {
         let (token, after) = match from {
             ReadStart::First(freshness) => (call.snapshot_token(freshness).await?, None),
-            ReadStart::After(token, after) => (token, Some(after)),
+            ReadStart::After(token, after) => {
+                let (kinds, relationships) = ([ChangeKind::Relationship].into(), vec![filter.clone()]);
+                let read = WatchFilter { kinds, relationships, ..WatchFilter::default() };
+                let resumed = call.node.shards().resume(&tenant, Position::Token(token), Some(&read), call.deadline);
+                (resumed.await?.unwrap_or(token), Some(after))
+            }
         };
         // The tenant is looked up in the current state, once the node has reached the token's revision.
         let source = call.node.reads().source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.record_failure(error::view(&problem)))?, &tenant).await?;
         let cursors = Cursors { token, list: paging::names_lists(call).then(|| list_name(list, &tenant, &filter)) };
-        Ok(Self { call: call.context(), tenant, filter, cursors, after, left: max, page_size, is_done: false })
+        let residence = call.node.shards().residence(&tenant);
+        Ok(Self {
+            call: call.context(),
+            tenant,
+            residence,
+            filter,
+            cursors,
+            after,
+            left: max,
+            page_size,
+            is_done: false,
+        })
     }
 
     /// Streams one message per page. No page is empty.
@@ -111,6 +128,12 @@ impl Reading {
         let read =
             self.call.node.reads().relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), max);
         let mut found = read?.found;
+        // The tenant's rows are deleted with their history, which would look like the end of the list.
+        let shards = self.call.node.shards();
+        if self.residence.is_some() && shards.residence(&self.tenant) != self.residence {
+            let gone = if shards.has_left(&self.tenant) { ViewError::Moving } else { ViewError::TenantDeleted };
+            return Err(gone(self.tenant.clone()).into());
+        }
         fit_message(&mut found.items, &mut found.next);
         self.is_done = found.next.is_none();
         self.left -= found.items.len();

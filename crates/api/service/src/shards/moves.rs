@@ -1,13 +1,20 @@
 //! Starts, cancels and describes the moves of tenants. The nodes run them.
 
+use std::time::Duration;
+
+use portcullis_machine::shard::ROOT_NAME;
 use portcullis_machine::shard::moves::{AdvanceMove, ListedMove, MovePhase, Stage, StartMove};
 use portcullis_model::TenantId;
+use portcullis_node::ROOT_GROUP;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
 use super::with_reason;
 use crate::call::{Call, CallContext};
 use crate::{Error, Request, Service, error, reason};
+
+/// How long the start of a move waits for the destination to answer.
+const DESTINATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Service {
     pub async fn move_tenant(&self, request: Request<v1::MoveTenantRequest>) -> Result<v1::MoveTenantResponse, Error> {
@@ -18,6 +25,7 @@ impl Service {
         }
         call.node.require_shards().map_err(|problem| error::write(&problem))?;
         call.require_unlocked(&tenant).await?;
+        call.require_backup_location(&tenant, &message.shard).await?;
         let start = StartMove { tenant: tenant.clone(), to: message.shard.chars().take(100).collect() };
         call.write(TenantId::system(), Some(&with_reason(message.reason)?), start).await?;
         let listed = call.last_move(&tenant).await?.filter(|listed| !listed.phase.is_finished());
@@ -60,6 +68,24 @@ impl Service {
 }
 
 impl CallContext {
+    /// The source waits for the destination's backup, so a move to a shard that cannot make one would never end.
+    async fn require_backup_location(&self, tenant: &TenantId, shard: &str) -> Result<(), Error> {
+        self.node.shards().refresh(self.deadline).await?;
+        let directory = self.node.process().directory();
+        let to = if shard == ROOT_NAME { Some(ROOT_GROUP) } else { directory.named(shard).map(|shard| shard.id) };
+        let owner = directory.tenants.get(tenant).copied().unwrap_or(ROOT_GROUP);
+        let Some(to) = to.filter(|to| *to != owner) else { return Ok(()) };
+        // A destination that does not answer now checks this itself, before the fence.
+        let now = Instant::now();
+        let deadline = now + (self.deadline.saturating_duration_since(now) / 3).min(DESTINATION_TIMEOUT);
+        match self.node.shards().refusal_of_moves(tenant, to, deadline).await {
+            Some(why) => {
+                Err(reason::BACKUP_LOCATION_MISSING.error(format!("tenant `{tenant}` was not moved, because {why}")))
+            }
+            None => Ok(()),
+        }
+    }
+
     async fn last_move(&self, tenant: &TenantId) -> Result<Option<ListedMove>, Error> {
         self.node.shards().refresh(self.deadline).await?;
         Ok(self.node.shards().listed_move(tenant)?)

@@ -1,7 +1,7 @@
 //! The changes of a store's tuples, in log order.
 
-use portcullis_model::{GroupId, Revision, TenantId, Timestamp, TypeName};
-use portcullis_node::{TupleChange, ViewError};
+use portcullis_model::{GroupId, Revision, TenantId, Timestamp, Token, TypeName};
+use portcullis_node::{ChangeKind, Position, TupleChange, ViewError, WatchFilter};
 use tokio::time::Instant;
 
 use crate::call::CallContext;
@@ -36,24 +36,42 @@ pub struct TimedChange {
     pub position: ChangePosition,
 }
 
+/// The answer to a [`ChangeQuery`].
+pub enum TupleChanges {
+    /// The next changes, and the position after them unless it is still that of the query.
+    Page(Vec<TimedChange>, Option<ChangePosition>),
+    /// The position is not one of this store's. After a restore it may no longer be, and continuing would miss deletions.
+    Unknown,
+    /// The position is from before a move, and changes have followed it.
+    Moved(ViewError),
+}
+
 impl CallContext {
-    /// Returns the next changes, or `None` if the position is not one of this store's. After a move or a restore it may no longer be,
-    /// and continuing would miss deletions.
-    pub async fn tuple_changes(
-        &self,
-        store: &TenantId,
-        query: &ChangeQuery,
-    ) -> Result<Option<Vec<TimedChange>>, Error> {
+    pub async fn tuple_changes(&self, store: &TenantId, query: &ChangeQuery) -> Result<TupleChanges, Error> {
         let source = self.source(None).await?;
         let group = self.node.group_id();
+        let read_upto =
+            |after: ChangePosition| Revision(after.revision.0.saturating_sub(u64::from(after.index != LAST)));
+        let token = query.after.map(|after| Position::Token(Token { group: after.group, revision: read_upto(after) }));
+        let mut resumed = None;
+        if let Some(position) = token.or(query.start.map(Position::Time)) {
+            let (kinds, types) = ([ChangeKind::Relationship].into(), query.object_type.iter().cloned().collect());
+            let filter = WatchFilter { kinds, types, relationships: Vec::new() };
+            resumed = match self.node.shards().resume(store, position, Some(&filter), self.deadline).await {
+                Ok(token) => token.map(|Token { group, revision }| ChangePosition { group, revision, index: LAST }),
+                Err(moved) if query.after.is_some() => return Ok(TupleChanges::Moved(moved)),
+                Err(moved) => return Err(moved.into()),
+            };
+        }
+        let after = resumed.or(query.after);
         let mut reached = Revision(0);
-        if let Some(after) = query.after {
-            if after.group != group
-                || source.read_latest(|rows| rows.store_change_time(store, after.revision))?.is_none()
-            {
-                return Ok(None);
+        if let Some(after) = after {
+            let is_known = self.node.shards().arrived_at(store) == Some(after.revision)
+                || source.read_latest(|rows| rows.store_change_time(store, after.revision))?.is_some();
+            if after.group != group || !is_known {
+                return Ok(TupleChanges::Unknown);
             }
-            reached = Revision(after.revision.0.saturating_sub(u64::from(after.index != LAST)));
+            reached = read_upto(after);
         } else if query.start.is_none()
             && source.read_latest(|rows| Ok(rows.store(store)?.is_some() && !rows.has_all_changes(store)?))?
         {
@@ -62,15 +80,17 @@ impl CallContext {
             return Err(error::invalid("start_time", problem));
         }
         let is_selected = |timed: &TimedChange| {
-            query
-                .after
-                .is_none_or(|after| after.revision < timed.position.revision || after.index < timed.position.index)
+            after.is_none_or(|after| after.revision < timed.position.revision || after.index < timed.position.index)
                 && query.object_type.iter().all(|of| *of == timed.change.tuple.relationship.resource.object_type)
+        };
+        let page = |found: Vec<TimedChange>| {
+            let next = found.last().map(|last| last.position).or(resumed);
+            Ok(TupleChanges::Page(found, next))
         };
         let mut found = Vec::new();
         loop {
             let revisions = source.read_latest(|rows| rows.store_changes(store, reached, REVISIONS_PER_STEP))?;
-            let Some((last, _)) = revisions.last() else { return Ok(Some(found)) };
+            let Some((last, _)) = revisions.last() else { return page(found) };
             reached = *last;
             for (revision, time) in
                 revisions.into_iter().filter(|(_, time)| query.start.is_none_or(|start| start <= *time))
@@ -87,7 +107,7 @@ impl CallContext {
                 }
                 found.extend(selected.into_iter().take(query.max - found.len()));
                 if found.len() == query.max {
-                    return Ok(Some(found));
+                    return page(found);
                 }
             }
             if Instant::now() >= self.deadline {

@@ -3,12 +3,12 @@
 use portcullis_consensus::Peer;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MovePhase, MoveStep, Stage, Transit};
-use portcullis_machine::shard::recovery::{ReclaimShard, RootRecovery};
+use portcullis_machine::shard::recovery::{Claim, ReclaimShard, Report, RootRecovery, Stay};
 use portcullis_machine::shard::{Membership, Phase, Shard};
 use portcullis_machine::{Action, Outcome, command};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Timestamp, Trust};
 use portcullis_storage::golden::GoldenFile;
-use portcullis_storage::state::{Claim, Stay, Supply};
+use portcullis_storage::state::Supply;
 
 use super::write_request;
 use crate::ListedStore;
@@ -104,7 +104,8 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         })),
         Some(Request::Rename(_)) => Request::IsErasing("user:a".parse().unwrap()),
         Some(Request::IsErasing(_)) => Request::Draining,
-        Some(Request::Draining) => return None,
+        Some(Request::Draining) => Request::Report(Revision(300)),
+        Some(Request::Report(_)) => return None,
     })
 }
 
@@ -140,7 +141,13 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
         Some(Reply::Stores(_)) => Reply::Renamed(Some(Erasing::after_search())),
         Some(Reply::Renamed(_)) => Reply::IsErasing(true),
         Some(Reply::IsErasing(_)) => Reply::Draining(2),
-        Some(Reply::Draining(_)) => return None,
+        Some(Reply::Draining(_)) => Reply::Report(Box::new(Report {
+            claim: Claim::default(),
+            revision: Revision(300),
+            is_serving: true,
+            recoveries: <_>::default(),
+        })),
+        Some(Reply::Report(_)) => return None,
     })
 }
 

@@ -282,13 +282,9 @@ impl Reads<'_> {
         source.read(|past| past.terms(tenant, grant), |present| present.terms(tenant, grant))
     }
 
-    /// Returns the terms that a grant had after the change that last modified it. Once that history is compacted, returns the
-    /// current terms.
-    pub fn terms_of(self, tenant: &TenantId, grant: &Grant) -> Result<Option<Terms>, ViewError> {
-        // A move keeps only the last state, and earlier revisions of this shard have only a part of it.
-        let arrival = self.node.reader.view().resident.arrival(tenant);
-        let modified = arrival.map_or(grant.modified, |arrival| arrival.revision.max(grant.modified));
-        let terms = match self.node.reader.past(modified).terms(tenant, &grant.id) {
+    /// Returns the terms that a grant had after the change at `revision`. Once that history is compacted, returns the current terms.
+    pub fn terms_of(self, tenant: &TenantId, grant: &Grant, revision: Revision) -> Result<Option<Terms>, ViewError> {
+        let terms = match self.node.reader.past(revision).terms(tenant, &grant.id) {
             Err(HistoryError::Compacted { .. }) => self
                 .node
                 .reader
@@ -298,7 +294,7 @@ impl Reads<'_> {
             terms => terms,
         };
         // A later tenant of the same name may have a grant with the same id.
-        let is_same_tenant = self.tenant_created(tenant).is_some_and(|created| created <= modified);
+        let is_same_tenant = self.tenant_created(tenant).is_some_and(|created| created <= revision);
         Ok(terms?.filter(|_| is_same_tenant))
     }
 
@@ -322,8 +318,11 @@ impl Reads<'_> {
     }
 
     /// Returns whether the change that last modified a request also deleted or replaced its entitlement. It is `false` once that
-    /// history is compacted.
+    /// history is compacted, or has stayed behind in a move.
     pub fn ended_with_entitlement(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
+        if self.tenant_created(tenant) > Some(request.modified) {
+            return Ok(false);
+        }
         let was_current = |revision| {
             let found = self.node.reader.past(revision).entitlement(tenant, &request.entitlement)?;
             Ok(found.is_some_and(|found| found.modified == request.entitlement_version))

@@ -174,7 +174,9 @@ impl Checks<'_> {
                 }
                 lookup
             }
-            Beginning::After(cursor, freshness) => {
+            Beginning::After(mut cursor, freshness) => {
+                let resumed = self.node.shards().resume(tenant, crate::Position::Token(cursor.token), None, deadline);
+                cursor.token = resumed.await?.unwrap_or(cursor.token);
                 let mut lookup = self.resume_lookup(&cursor, request, deadline).await?;
                 let freshness = freshness.filter(|freshness| !freshness.is_historical());
                 if let Some(freshness) = freshness.or((!cursor.is_historical).then_some(Freshness::Linearizable)) {

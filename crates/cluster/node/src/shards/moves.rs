@@ -1,33 +1,44 @@
 //! Runs the moves of tenants. The destination's leader [pulls](pull) the tenant from the source, so that its data passes through no
 //! other node. The root's leader [starts and ends](supervise) that. All progress is in the logs, so a new leader continues.
+//! Afterwards, readers [resume](position) in the destination.
+//!
+//! INVARIANT: every request may be repeated or arrive late, because the receiver's log decides whether it is still due.
 
+mod position;
 mod pull;
 mod source;
 mod supervise;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, Weak};
+use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_machine::event::Carried;
-use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MoveStep, MovedWebhook, Stage, StepMove};
-use portcullis_model::{EventPlace, GroupId, Object, Revision, TenantId};
+use portcullis_machine::shard::moves::{
+    Batch, Cursor, ListedMove, Move, MovePhase, MoveStep, MovedWebhook, Stage, StepMove,
+};
+use portcullis_model::{EventPlace, GroupId, Object, Revision, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::Instant;
+
+pub use position::Position;
 
 use super::{Reply, Request, ShardError};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::read::view::ViewError;
+use crate::watch::WatchFilter;
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of undelivered events and dead letters at the fence. They go into one log entry while calls wait.
 const BACKLOG_BYTES_MAX: u64 = 8 * 1_024 * 1_024;
+/// The id with which the root asks a shard about a move that has not begun.
+const NO_MOVE: Revision = Revision(0);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A request to the source or the destination of a move.
@@ -48,13 +59,23 @@ pub(crate) enum MoveRequest {
         at_least: Revision,
     },
     Status,
+    /// Asks the source whether the tenant changed between a position and the fence. Without a filter, any change counts.
+    HasChanged(Since, Option<WatchFilter>),
+}
+
+/// A [`Position`] in the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Since {
+    Revision(Revision),
+    Time(Timestamp),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MoveReply {
     Status(MoveStatus),
-    Rows(Supplied),
+    Rows(RowBatch),
     Events(Outbox),
+    HasChanged(bool),
 }
 
 /// A move as its source or destination sees it.
@@ -67,7 +88,7 @@ pub struct MoveStatus {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Supplied {
+pub(crate) struct RowBatch {
     pub(crate) batch: Batch,
     /// The source's last revision that the destination needs so far.
     pub(crate) upto: Revision,
@@ -89,13 +110,18 @@ pub(crate) struct Outbox {
     pub(crate) letters_bytes: u64,
 }
 
-/// What delays each move that this replica runs as the destination's leader.
+/// What delays the moves to this shard.
 #[derive(Default)]
-pub(crate) struct Obstacles(Mutex<BTreeMap<TenantId, String>>);
+pub(crate) struct Obstacles {
+    /// For each move that this replica runs as the leader.
+    by_tenant: Mutex<BTreeMap<TenantId, String>>,
+    /// Why the shard cannot make the backups that it needs.
+    missing_location: OnceLock<String>,
+}
 
 impl Obstacles {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, String>> {
-        self.0.lock().expect("INVARIANT: nothing panics while holding it")
+        self.by_tenant.lock().expect("INVARIANT: nothing panics while holding it")
     }
 }
 
@@ -120,8 +146,10 @@ pub(crate) async fn run_moves(node: Weak<Node>) {
         if !leads(&node) {
             continue;
         }
-        for ListedMove { of, .. } in node.process.directory().moves.values().filter(|_| node.is_root()) {
-            running.entry((Role::Root, of.id)).or_insert_with(|| tokio::spawn(supervise::run(weak(), of.clone())));
+        if node.is_root() {
+            for ListedMove { of, .. } in node.process.directory().moves.values() {
+                running.entry((Role::Root, of.id)).or_insert_with(|| tokio::spawn(supervise::run(weak(), of.clone())));
+            }
         }
         for transit in node.reader.view().resident.transits().filter(|it| matches!(it.stage, Stage::Arriving(_))) {
             let of = &transit.of;
@@ -145,6 +173,13 @@ impl<'n> Shards<'n> {
         async move { self.ask(of.to, of, MoveRequest::Status, deadline).await?.status() }.boxed()
     }
 
+    /// Returns why a shard would take over no tenant, if it answers in time.
+    pub async fn refusal_of_moves(self, tenant: &TenantId, to: GroupId, deadline: Instant) -> Option<String> {
+        let (id, generation) = (NO_MOVE, Revision::default());
+        let of = Move { tenant: tenant.clone(), id, generation, from: self.node.group_id, to };
+        self.move_status(&of, deadline).await.ok()?.obstacle
+    }
+
     async fn ask(
         self,
         shard: GroupId,
@@ -157,7 +192,14 @@ impl<'n> Shards<'n> {
     }
 
     /// Has a shard take a step, and returns its status afterwards.
-    async fn take_step(self, shard: GroupId, of: &Move, step: MoveStep) -> Result<MoveStatus, ShardError> {
+    pub(super) async fn take_step(self, shard: GroupId, of: &Move, step: MoveStep) -> Result<MoveStatus, ShardError> {
+        // A recovered root may list a move with a shard that has been deleted or given up since.
+        if shard != GroupId::FIRST
+            && self.node.is_root()
+            && self.node.process.directory().shards().all(|it| it.id != shard)
+        {
+            return Ok(MoveStatus { stage: Some(Stage::Cancelled), obstacle: None });
+        }
         self.ask(shard, of, MoveRequest::Step(step), Instant::now() + STEP_TIMEOUT).await?.status()
     }
 
@@ -172,6 +214,10 @@ impl<'n> Shards<'n> {
             MoveRequest::Fence(blocked) => self.fence(&of, blocked, deadline).await?,
             MoveRequest::Rows { cursor, at_least } => return self.supply_rows(of, cursor, at_least, deadline).await,
             MoveRequest::Events { after, at_least } => return self.supply_events(of, after, at_least, deadline).await,
+            MoveRequest::HasChanged(since, filter) => {
+                let has_changed = self.has_changed(of, since, filter, deadline).await;
+                return has_changed.map(MoveReply::HasChanged).map_err(|error| ShardError::failed(&error));
+            }
             MoveRequest::Status => {
                 if let Some(leader) = self.node.leader().filter(|leader| *leader != self.node.id()) {
                     let request = Request::Move(Box::new((of.clone(), MoveRequest::Status)));
@@ -192,7 +238,7 @@ impl<'n> Shards<'n> {
             let known = view.resident.transit(&of.tenant);
             step.is_due(known.map(|known| &**known))
         };
-        // A replica that is behind would take a step for one that has yet to become due.
+        // A replica that is behind may wrongly think that the step is not due.
         if !is_due() {
             node.prove_fresh(deadline).await.map_err(|error| self.unreachable(node.group_id, &error))?;
         }
@@ -223,6 +269,7 @@ impl<'n> Shards<'n> {
                 "the backups of shard `{}` do not have the tenant yet: see `backup status`",
                 self.node.shard_name()
             )),
+            None if of.id == NO_MOVE => self.node.obstacles.missing_location.get().cloned(),
             Some(_) | None => None,
         };
         MoveStatus { stage, obstacle }
@@ -238,6 +285,22 @@ impl<'n> Shards<'n> {
     /// Records the revision of this shard's newest backup. Until it is first called, the shard counts as having no backups.
     pub fn set_backed_up(self, revision: Revision) {
         self.node.backed_up.store(revision.0, Ordering::Release);
+    }
+
+    /// Records why this shard cannot make the backups that it needs. It then takes over no tenant, because the move would never end.
+    pub fn set_missing_backup_location(self, why: &str) {
+        self.node.obstacles.missing_location.get_or_init(|| why.to_owned());
+    }
+
+    /// Returns whether a move still reads this shard's history, or the change records after it.
+    pub(crate) fn supplies_a_move(self) -> bool {
+        let directory = self.node.process.directory();
+        let is_taken_over = |of: &Move| {
+            directory.moves.get(&of.tenant).is_some_and(|it| it.of.id == of.id && it.phase == MovePhase::Releasing)
+        };
+        self.node.reader.view().resident.transits().any(|transit| {
+            matches!(transit.stage, Stage::Leaving { .. } | Stage::Fenced { .. }) && !is_taken_over(&transit.of)
+        })
     }
 
     /// Returns whether a source keeps a tenant until this shard has made a backup.

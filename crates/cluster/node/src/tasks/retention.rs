@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use portcullis_fault::Point;
 use portcullis_machine::command::{CompactHistory, SetHistoryRetention};
-use portcullis_machine::shard::moves::{Stage, Transit};
 use portcullis_machine::{Command, since};
 use portcullis_model::Revision;
 use portcullis_storage::state::CompactionRange;
@@ -67,10 +66,9 @@ fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let by = node.confirmed_clock()?.earliest().minus_ms(retention_ms);
     let begins = node.reader.history_floor().ok()?;
-    let supplies = |transit: &Transit| matches!(transit.stage, Stage::Leaving { .. } | Stage::Fenced { .. });
     match node.reader.compactable(begins.max(seen), by) {
         // A move reads the history from the revision that began it. That is published before any later record can be compacted.
-        Ok(_) if node.reader.view().resident.transits().any(supplies) => None,
+        Ok(_) if node.shards().supplies_a_move() => None,
         Ok(compactable) => compactable,
         Err(error) => {
             tracing::error!(%error, "the change records cannot be read");

@@ -74,12 +74,36 @@ impl WebhookStatus {
 pub type Confirmations = BTreeMap<GrantId, Vec<(WebhookId, Confirmation)>>;
 
 impl Events<'_> {
-    /// Returns the webhooks to deliver to, which are none unless this node leads. The leader returns the same `Arc`
-    /// until they change.
+    /// Returns the webhooks to deliver to, which are none unless this node leads.
     pub fn webhooks_to_deliver(self) -> Arc<Webhooks> {
-        let leads = self.node.represents_cluster();
-        let can = self.node.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS);
-        if leads && can { Arc::clone(self.node.reader.view().resident.webhooks()) } else { Arc::default() }
+        if !self.delivers() {
+            return Arc::default();
+        }
+        let mut webhooks = Arc::clone(self.node.reader.view().resident.webhooks());
+        if !webhooks.keys().all(|(tenant, _)| self.serves(tenant)) {
+            Arc::make_mut(&mut webhooks).retain(|(tenant, _), _| self.serves(tenant));
+        }
+        webhooks
+    }
+
+    /// Returns one of [`Self::webhooks_to_deliver`].
+    pub fn webhook_to_deliver(self, tenant: &TenantId, id: &WebhookId) -> Option<Arc<Webhook>> {
+        if !self.delivers() || !self.serves(tenant) {
+            return None;
+        }
+        self.node.reader.view().resident.webhooks().get(&(tenant.clone(), id.clone())).cloned()
+    }
+
+    /// A stopped replica may still name itself the leader, and its delivery tasks would keep it alive.
+    fn delivers(self) -> bool {
+        self.node.represents_cluster()
+            && !self.node.is_stopping.load(std::sync::atomic::Ordering::Acquire)
+            && self.node.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS)
+    }
+
+    /// Only a tenant's owner sends its events, and a recovering shard does not know yet which tenants it owns.
+    fn serves(self, tenant: &TenantId) -> bool {
+        !self.node.reader.view().resident.is_held(tenant) && self.node.shards().require_serving(Some(tenant)).is_ok()
     }
 
     /// Returns a webhook's latest status; `None` if it does not exist.

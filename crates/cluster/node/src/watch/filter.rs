@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::{Effect, Item};
 use portcullis_model::{Grant, Relationship, TenantId, TupleFilter, TypeName};
+use serde::{Deserialize, Serialize};
 
 /// A watch filter. The default matches every change.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchFilter {
     /// The kinds of change to deliver; all if empty.
     pub kinds: BTreeSet<ChangeKind>,
@@ -17,7 +18,7 @@ pub struct WatchFilter {
 }
 
 /// The kind of record that a change affects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ChangeKind {
     Relationship,
     Grant,
@@ -36,7 +37,7 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
 
 impl WatchFilter {
     /// Returns whether an effect is delivered to a watcher of `tenant`.
-    pub(super) fn selects(&self, tenant: &TenantId, effect: &Effect) -> bool {
+    pub(crate) fn selects(&self, tenant: &TenantId, effect: &Effect) -> bool {
         let Some((_, item)) = effect.item().filter(|(of, _)| *of == tenant) else { return false };
         match item {
             Item::Relationship(relationship, _) => self.selects_relationship(relationship),

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use portcullis_machine::shard::moves::{Arrival, Stage, Transit};
-use portcullis_model::TenantId;
+use portcullis_machine::shard::moves::{Arrival, Transit};
+use portcullis_machine::shard::recovery::{Gap, Recoveries};
+use portcullis_model::{TenantId, Token};
 
 use super::Resident;
 
@@ -15,7 +16,29 @@ impl Resident {
 
     /// Returns whether this shard has rows of a tenant that it does not own.
     pub fn is_held(&self, tenant: &TenantId) -> bool {
-        self.transit(tenant).is_some_and(|transit| transit.stage.is_held())
+        self.transit(tenant).is_some_and(|transit| transit.stage.is_held()) || self.is_withheld(tenant)
+    }
+
+    /// Returns whether this shard waits for a recovery to decide who owns a tenant.
+    pub fn is_withheld(&self, tenant: &TenantId) -> bool {
+        !self.withheld.is_empty() && self.withheld.contains_key(tenant)
+    }
+
+    /// Returns the revisions around a token's, if a recovery of any shard may have lost its write to a tenant.
+    pub fn losing(&self, tenant: &TenantId, token: Token) -> Option<Gap> {
+        self.recoveries.losing(tenant, token, self.arrival(tenant))
+    }
+
+    pub(crate) fn withhold(&mut self, tenant: &TenantId, is_withheld: bool) {
+        if is_withheld {
+            self.withheld.insert(tenant.clone(), ());
+        } else {
+            self.withheld.remove(tenant);
+        }
+    }
+
+    pub(crate) fn put_recoveries(&mut self, recoveries: Recoveries) {
+        self.recoveries = Arc::new(recoveries);
     }
 
     /// Returns whether a tenant of this name was here, or will be, and is now owned by another shard if it exists.
@@ -37,11 +60,7 @@ impl Resident {
     }
 
     pub(crate) fn put_transit(&mut self, transit: &Transit) {
-        let tenant = &transit.of.tenant;
-        if matches!(transit.stage, Stage::Fenced { .. }) {
-            self.drop_webhooks(tenant);
-        }
-        self.transits.insert(tenant.clone(), Arc::new(transit.clone()));
+        self.transits.insert(transit.of.tenant.clone(), Arc::new(transit.clone()));
     }
 
     pub(crate) fn put_arrival(&mut self, tenant: &TenantId, arrival: Arrival) {

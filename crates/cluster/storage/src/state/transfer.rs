@@ -1,5 +1,7 @@
 //! Reads a tenant for the shard that it moves to.
 //!
+//! The first batch has the thresholds of all entitlements and webhooks. The tables follow in order, and then the tenant's changes.
+//!
 //! Any replica can continue from a cursor. Tables with history are read as of the cursor's first revision. The others are read as they
 //! are now, which is safe because the changes that follow write each of their rows whole.
 
@@ -42,8 +44,7 @@ use super::tables::tenants::QUOTAS;
 use super::tables::webhooks::{DEAD_LETTER, DISCARDED, WEBHOOK, WEBHOOK_PROGRESS};
 use crate::codec;
 
-/// The size of a batch, which bounds how long it delays other writes in the destination. One change is never split.
-const BATCH_ROWS: usize = 1_000;
+/// Bounds how long a batch delays other writes in the destination. One change is never split.
 const BATCH_BYTES: usize = 256 * 1_024;
 const CHANGES: ReadLimits = ReadLimits { records: 4_000, bytes: 2 * 1_024 * 1_024 };
 
@@ -112,13 +113,19 @@ impl Reader {
         tenant: &TenantId,
         (since, upto): (Revision, Revision),
         cursor: Option<Cursor>,
+        rows_max: usize,
     ) -> Result<Batch, HistoryError> {
-        let reading = Reading { past: &self.past(since), latest: &self.present()?, tenant, after: None };
+        let reading = Reading { past: &self.past(since), latest: &self.present()?, tenant, after: None, rows_max };
         let first = Cursor { since, table: Some(0), key: Vec::new(), reached: since, last_watched: since };
-        let thresholds = if cursor.is_none() { reading.webhook_thresholds(since)? } else { Vec::new() };
-        let mut filling =
-            Filling { batch: Batch { rows: Vec::new(), thresholds, next: cursor.unwrap_or(first) }, bytes: 0 };
-        while let Some(table) = filling.batch.next.table.filter(|_| !filling.is_full()) {
+        let thresholds = if cursor.is_none() { reading.thresholds(since)? } else { Vec::new() };
+        let mut filling = Filling {
+            batch: Batch { rows: Vec::new(), thresholds, next: cursor.unwrap_or(first) },
+            bytes: 0,
+            rows_max,
+        };
+        while !filling.is_full()
+            && let Some(table) = filling.batch.next.table
+        {
             let Some((_, read)) = MOVED.get(table as usize) else {
                 filling.batch.next.table = None;
                 break;
@@ -176,11 +183,12 @@ impl LatestReader {
 struct Filling {
     batch: Batch,
     bytes: usize,
+    rows_max: usize,
 }
 
 impl Filling {
     fn is_full(&self) -> bool {
-        self.batch.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES
+        self.batch.rows.len() >= self.rows_max || self.bytes >= BATCH_BYTES
     }
 
     fn add(&mut self, row: Effect) {
@@ -209,6 +217,7 @@ struct Reading<'a> {
     latest: &'a LatestReader,
     tenant: &'a TenantId,
     after: Option<&'a [u8]>,
+    rows_max: usize,
 }
 
 /// Receives the tenant, and a row's key and value.
@@ -227,9 +236,9 @@ impl Reading<'_> {
         let prefix = Key::new(self.latest.rows.keys().group, Some(self.tenant), table.tag);
         let row = |key: &[u8], value: &[u8]| Ok(Some((suffix(key).to_vec(), effect(self.tenant.clone(), key, value)?)));
         if table.keeps_history() {
-            self.past.rows.scan(&prefix, self.after, BATCH_ROWS, row)
+            self.past.rows.scan(&prefix, self.after, self.rows_max, row)
         } else {
-            Ok(self.latest.rows.scan(&prefix, self.after, BATCH_ROWS, row)?)
+            Ok(self.latest.rows.scan(&prefix, self.after, self.rows_max, row)?)
         }
     }
 
@@ -259,10 +268,12 @@ impl Reading<'_> {
         })
     }
 
-    fn webhook_thresholds(&self, since: Revision) -> Result<Vec<Revision>, StoreError> {
+    fn thresholds(&self, since: Revision) -> Result<Vec<Revision>, HistoryError> {
         let earlier = self.latest.webhooks(self.tenant)?.into_iter().filter(|webhook| webhook.created <= since);
-        let put = earlier.map(|it| Effect::webhook(self.tenant, &it.id.clone(), WebhookEffect::Put(it.into())));
-        Ok(put.flat_map(|effect| effect.thresholds()).collect())
+        let webhooks = earlier.map(|it| Effect::webhook(self.tenant, &it.id.clone(), WebhookEffect::Put(it.into())));
+        let entitlements = self.past.rows.all(&ENTITLEMENT, self.tenant)?.into_iter();
+        let entitlements = entitlements.map(|it| elevation(self.tenant.clone(), Put::Entitlement(it.into())));
+        Ok(webhooks.chain(entitlements).flat_map(|effect| effect.thresholds()).collect())
     }
 }
 

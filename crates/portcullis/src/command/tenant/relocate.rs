@@ -61,9 +61,9 @@ async fn move_or_cancel(client: &Client, output: Output, command: Move) -> anyho
     let ended = follow(client, cancelling.r#move.unwrap_or_default(), is_decided).await?;
     if ended.state() != v1::MoveState::Cancelled {
         bail!(
-            "it is too late to cancel: shard `{}` has taken over; run `tenant move {id} --to {}` to move it back",
-            ended.destination,
-            ended.source
+            "it is too late to cancel: shard `{}` has taken over; the tenant can move again once this move has ended, which \
+             `tenant move {id} --to {0}` waits for",
+            ended.destination
         );
     }
     output::one(output, &ended, |ended| format!("move cancelled; tenant {id} stays in shard {}", ended.source));

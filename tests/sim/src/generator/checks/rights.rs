@@ -48,13 +48,18 @@ pub(super) fn hides_predecessor(answered: &Answered<'_>) -> Result<()> {
     if call.tenant == SYSTEM || call.method.is_write || call.method.service() == "Audit" {
         return Ok(());
     }
-    let created = ledger.between(revisions.0, revisions.0)[0].1.tenant(&call.tenant).created;
+    let state = &ledger.between(revisions.0, revisions.0)[0].1;
+    let (created, has_moved) = (state.tenant(&call.tenant).created, state.records(&call.tenant).has_moved);
     // A node that is asked for an old state may not know of the successor yet.
     let is_stale =
         ["minimize_latency", "at_least_as_fresh"].iter().any(|mode| call.request["consistency"].get(mode).is_some());
     for message in reply.messages.iter().filter(|_| !is_stale) {
         let mut shown = Vec::from_iter(message.get("changes").and_then(|_| message["position"]["revision"].as_u64()));
-        each_field(message, &mut |name, value| shown.extend(value.as_u64().filter(|_| name == "created_revision")));
+        each_field(message, &mut |name, value| {
+            if name == "created_revision" && !has_moved {
+                shown.extend(value.as_u64());
+            }
+        });
         if text(&message["decision"]) == "DECISION_ALLOW" && call.request["consistency"].get("at_exact").is_some() {
             shown.extend(message["evaluation"]["position"]["revision"].as_u64());
         }

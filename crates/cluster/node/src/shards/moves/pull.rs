@@ -1,4 +1,11 @@
 //! The destination's leader copies a tenant, has the source fence it, and takes it over.
+//!
+//! 1. It commits batches of rows and then of changes, until it has caught up.
+//! 2. If its log is too short for the translated revisions, it adds empty entries.
+//! 3. It reads the undelivered events, and asks for the fence.
+//! 4. It copies what preceded the fence, and takes over.
+//!
+//! INVARIANT: whatever can delay a move for long is checked before the fence, while the source still serves the tenant.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,15 +15,15 @@ use std::time::Duration;
 use portcullis_fault::Fault;
 use portcullis_machine::Command;
 use portcullis_machine::event::Carried;
-use portcullis_machine::shard::Step;
 use portcullis_machine::shard::moves::{Fence, Move, MoveStep, MovedWebhook, ReceiveRows, Stage, TakeOver, Transfer};
-use portcullis_model::{EventPlace, Revision};
+use portcullis_machine::shard::{StampTime, Step};
+use portcullis_model::{EventPlace, Revision, TenantId};
 use portcullis_storage::codec;
 use tokio::time::Instant;
 
 use super::source::awaits;
 use super::{
-    BACKLOG_BYTES_MAX, MoveReply, MoveRequest, MoveStatus, POLL_EVERY, RETRY_PAUSE, STEP_TIMEOUT, Supplied, leads,
+    BACKLOG_BYTES_MAX, MoveReply, MoveRequest, MoveStatus, POLL_EVERY, RETRY_PAUSE, RowBatch, STEP_TIMEOUT, leads,
 };
 use crate::node::Node;
 use crate::shards::ShardError;
@@ -26,6 +33,8 @@ use crate::tasks::scheduler::propose_in;
 const BACKLOG_MAX: usize = 5_000;
 /// The source's revisions without a change of the tenant that are read again, to save a log entry.
 const REREAD_MAX: u64 = 1_000;
+/// The most empty entries that are proposed at once.
+const PADDING_MAX: u64 = 64;
 /// How long the takeover waits for this node's clock to pass the time of the fence.
 const CLOCK_WAIT_MS_MAX: u64 = 200;
 /// The longest time between the last batch and the request for the fence.
@@ -48,7 +57,7 @@ pub(super) async fn run(node: Weak<Node>, of: Move) {
         Pull { of, fence: None, events: BTreeMap::new(), reached: Revision::default(), timeout: STEP_TIMEOUT };
     while let Some(node) = node.upgrade() {
         let tenant = pull.of.tenant.clone();
-        let Some(Stage::Arriving(transfer)) = node.shards().own_stage(&pull.of).filter(|_| leads(&node)) else {
+        let (true, Some(Stage::Arriving(transfer))) = (leads(&node), node.shards().own_stage(&pull.of)) else {
             node.obstacles.lock().remove(&tenant);
             return;
         };
@@ -70,21 +79,33 @@ pub(super) async fn run(node: Weak<Node>, of: Move) {
 impl Pull {
     /// Copies one batch, and takes the next step if that was the last.
     async fn round(&mut self, node: &Arc<Node>, transfer: Transfer) -> Result<(), ShardError> {
-        if let Some(fence) = self.fence.filter(|fence| transfer.has_reached(*fence))
-            && transfer.fits_below(node.visible())
-        {
+        if self.fence.is_none() && self.is_cancelled(node) {
+            return self.discard(node).await;
+        }
+        let has_tables = transfer.cursor.as_ref().is_some_and(|cursor| cursor.table.is_none());
+        if has_tables && !transfer.fits_below(node.visible()) {
+            return pad(node, &transfer).await;
+        }
+        if let Some(fence) = self.fence.filter(|fence| transfer.has_reached(*fence)) {
             return self.take_over(node, fence).await;
         }
-        if let Some(low) = node.monitor().low_disk().filter(|_| self.fence.is_none()) {
+        if self.fence.is_none()
+            && let Some(low) = node.monitor().low_disk()
+        {
             return Err(ShardError::Failed(format!("the disk of node {} is nearly full: free some space", low.node)));
         }
         let request = MoveRequest::Rows { cursor: transfer.cursor.clone(), at_least: self.at_least() };
-        let Supplied { mut batch, upto, position, stage } = match self.ask(node, request).await? {
+        let RowBatch { mut batch, upto, position, stage } = match self.ask(node, request).await? {
             MoveReply::Rows(supplied) => supplied,
             MoveReply::Status(status) => return self.give_up(node, status).await,
-            MoveReply::Events(_) => return Err(ShardError::UnexpectedReply),
+            MoveReply::Events(_) | MoveReply::HasChanged(_) => return Err(ShardError::UnexpectedReply),
         };
         self.note(&stage);
+        if self.fence.is_none()
+            && let Some(why) = node.obstacles.missing_location.get()
+        {
+            return Err(ShardError::Failed(why.clone()));
+        }
         if self.fence.is_some() && node.process.faults.has(Fault::MoveSkipsLastChanges) {
             batch.rows.clear();
         }
@@ -92,14 +113,13 @@ impl Pull {
         let is_idle = batch.rows.is_empty()
             && batch.thresholds.is_empty()
             && transfer.cursor.as_ref().is_some_and(|it| it.table.is_none() && it.reached.0 + REREAD_MAX > upto.0);
-        // Until the translated revisions fit, each entry makes room for one more.
-        let fits = transfer.fits_below(node.visible());
         let has_thresholds = !batch.thresholds.is_empty();
-        if !(is_last && is_idle && fits && self.fence.is_none()) {
+        let nothing_to_commit = is_last && is_idle && self.fence.is_none();
+        if !nothing_to_commit {
             self.propose(node, Step::ReceiveRows(ReceiveRows { id: self.of.id, continues: transfer.batches, batch }))
                 .await?;
         }
-        if is_last && fits && !has_thresholds && self.fence.is_none() {
+        if is_last && transfer.fits_below(node.visible()) && !has_thresholds && self.fence.is_none() {
             self.request_fence(node, position).await?;
         }
         Ok(())
@@ -181,6 +201,18 @@ impl Pull {
         if !matches!(source.stage, None | Some(Stage::Cancelled | Stage::Left)) {
             return Err(ShardError::failed(&"the source no longer has the rows that the copy needs"));
         }
+        self.discard(node).await
+    }
+
+    /// Returns whether the root has ended the move without this shard. The source may be gone by now.
+    fn is_cancelled(&self, node: &Node) -> bool {
+        let directory = node.process.directory();
+        directory.last_move >= self.of.id
+            && directory.recovery.as_ref().is_none_or(|recovery| !recovery.is_pending())
+            && directory.moves.get(&self.of.tenant).is_none_or(|listed| listed.of.id != self.of.id)
+    }
+
+    async fn discard(&self, node: &Node) -> Result<(), ShardError> {
         node.shards().step(&self.of, MoveStep::Discard, Instant::now() + STEP_TIMEOUT).await
     }
 
@@ -204,4 +236,14 @@ impl Pull {
         let published = node.group.wait_published(revision.0, Instant::now() + STEP_TIMEOUT).await;
         published.map_err(|error| ShardError::failed(&error))
     }
+}
+
+/// Lengthens the log. Empty batches would do that too, but each of them stores all thresholds again.
+async fn pad(node: &Node, transfer: &Transfer) -> Result<(), ShardError> {
+    let visible = node.visible();
+    let missing = (0..PADDING_MAX).take_while(|added| !transfer.fits_below(Revision(visible.0 + added)));
+    let stamp = |_| propose_in(node, TenantId::system(), Command::Shard(Box::new(Step::StampTime(StampTime))));
+    let last = futures::future::join_all(missing.map(stamp)).await.into_iter().flatten().max();
+    let last = last.ok_or_else(|| ShardError::failed(&"the destination has not applied an entry"))?;
+    node.group.wait_published(last.0, Instant::now() + STEP_TIMEOUT).await.map_err(|error| ShardError::failed(&error))
 }

@@ -1,4 +1,8 @@
 //! What the source of a move does for the destination. Any of its replicas can.
+//!
+//! It supplies rows and undelivered events, then pauses new calls and commits the fence, and then supplies the rest.
+//!
+//! INVARIANT: it supplies only published changes, and none after the fence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +15,7 @@ use portcullis_storage::codec;
 use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 use tokio::time::Instant;
 
-use super::{BACKLOG_BYTES_MAX, MoveReply, Outbox, Supplied};
+use super::{BACKLOG_BYTES_MAX, MoveReply, Outbox, RowBatch};
 use crate::facets::Shards;
 use crate::read::past::blocking;
 use crate::read::view::Freshness;
@@ -19,7 +23,7 @@ use crate::shards::ShardError;
 
 /// How long calls in progress have to finish before the fence. A later one is repeated in the destination, unless it has written.
 const DRAIN: Duration = Duration::from_millis(50);
-const CHANGES: ReadLimits = ReadLimits { records: 2_000, bytes: 2 * 1_024 * 1_024 };
+pub(super) const CHANGES: ReadLimits = ReadLimits { records: 2_000, bytes: 2 * 1_024 * 1_024 };
 
 impl Shards<'_> {
     pub(super) async fn fence(self, of: &Move, blocked: Vec<Object>, deadline: Instant) -> Result<(), ShardError> {
@@ -60,10 +64,10 @@ impl Shards<'_> {
             self.step(&of, MoveStep::Cancel, deadline).await?;
             return Ok(MoveReply::Status(self.own_status(&of)));
         }
-        let reader = self.node.reader.clone();
-        let batch = blocking(move || reader.transfer(&of.tenant, (since, upto), cursor)).await;
+        let (reader, rows_max) = (self.node.reader.clone(), self.node.process.config.databases.move_batch_rows);
+        let batch = blocking(move || reader.transfer(&of.tenant, (since, upto), cursor, rows_max)).await;
         let batch = batch.map_err(|error| ShardError::failed(&error))?;
-        Ok(MoveReply::Rows(Supplied { batch, upto, position: self.position(), stage }))
+        Ok(MoveReply::Rows(RowBatch { batch, upto, position: self.position(), stage }))
     }
 
     pub(super) async fn supply_events(

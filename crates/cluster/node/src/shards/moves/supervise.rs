@@ -1,16 +1,30 @@
 //! The root's leader tells the shards of a move, and records its outcome.
+//!
+//! | Phase | It has | Until |
+//! |---|---|---|
+//! | `Copying` | the destination arrive | that has taken over, or has given up |
+//! | `Cancelling` | the source cancel, and then the destination discard | the source has cancelled, or the destination has taken over |
+//! | `Releasing` | the destination settle, and the source release | the destination's backups have the tenant, and the source has deleted it |
+//!
+//! INVARIANT: a move is listed as cancelled only when the source will never hand the tenant over.
 
 use std::sync::Weak;
+use std::time::Duration;
 
 use portcullis_fault::Fault;
 use portcullis_machine::shard::moves::{AdvanceMove, ListedMove, Move, MovePhase, MoveStep, Stage};
 use portcullis_machine::shard::{Phase, Shard};
+use portcullis_machine::since;
+use portcullis_model::GroupId;
 use tokio::time::Instant;
 
-use super::{POLL_EVERY, STEP_TIMEOUT, leads};
+use super::{MoveReply, MoveRequest, POLL_EVERY, STEP_TIMEOUT, leads};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::shards::ShardError;
+
+/// How long a cancellation waits for the destination.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(node: Weak<Node>, of: Move) {
     while let Some(node) = node.upgrade().filter(|node| leads(node)) {
@@ -37,34 +51,42 @@ pub(super) async fn run(node: Weak<Node>, of: Move) {
 }
 
 async fn next_phase(shards: Shards<'_>, of: &Move, phase: MovePhase) -> Result<Option<MovePhase>, ShardError> {
-    if is_recovering(shards, of)? {
+    let is_cancelled = async || {
+        // M3: the source's log decides between the fence and the cancellation.
+        let source = shards.take_step(of.from, of, MoveStep::Cancel).await?.stage;
+        let is_ignored = shards.node.process.faults.has(Fault::MoveCancelledAfterFence);
+        Ok::<_, ShardError>(is_ignored || matches!(source, None | Some(Stage::Cancelled | Stage::Left)))
+    };
+    if phase == MovePhase::Cancelling && !is_recovering(shards, of, &[of.from])? && is_cancelled().await? {
+        let discard = MoveRequest::Step(MoveStep::Discard);
+        let discarded = shards.ask(of.to, of, discard, Instant::now() + DISCARD_TIMEOUT).await;
+        // A destination that is down discards its copy when it returns.
+        if discarded.and_then(MoveReply::status).is_err() && may_skip_destination(shards) {
+            return Ok(Some(MovePhase::Cancelled));
+        }
+    }
+    if is_recovering(shards, of, &[of.from, of.to])? {
         return Ok(None);
     }
     let placed = shards.position();
     if phase == MovePhase::Releasing {
-        shards.take_step(of.to, of, MoveStep::Settle(placed)).await?;
-        let destination = shards.move_status(of, Instant::now() + STEP_TIMEOUT).await?;
+        let mut destination = shards.take_step(of.to, of, MoveStep::Settle(placed)).await?;
+        if destination.stage != Some(Stage::Cancelled) {
+            destination = shards.move_status(of, Instant::now() + STEP_TIMEOUT).await?;
+        }
         // A restore could otherwise find the tenant in neither shard's backups.
         if destination.obstacle.is_some() {
             return Ok(None);
         }
         // The answer may be from a destination that was recovered during the call, and no longer has the tenant.
         let listed = || shards.listed_move(&of.tenant).ok().flatten();
-        if is_recovering(shards, of)? || listed() != Some(ListedMove { of: of.clone(), phase }) {
+        if is_recovering(shards, of, &[of.from, of.to])? || listed() != Some(ListedMove { of: of.clone(), phase }) {
             return Ok(None);
         }
         shards.take_step(of.from, of, MoveStep::Release(placed)).await?;
         return Ok(Some(MovePhase::Done));
     }
-    // M3: the source's log decides between the fence and the cancellation.
-    let is_cancelled = async || {
-        let source = shards.take_step(of.from, of, MoveStep::Cancel).await?.stage;
-        let is_ignored = shards.node.process.faults.has(Fault::MoveCancelledAfterFence);
-        Ok::<_, ShardError>(is_ignored || matches!(source, None | Some(Stage::Cancelled | Stage::Left)))
-    };
-    let step =
-        if phase == MovePhase::Cancelling && is_cancelled().await? { MoveStep::Discard } else { MoveStep::Arrive };
-    Ok(match shards.take_step(of.to, of, step).await?.stage {
+    Ok(match shards.take_step(of.to, of, MoveStep::Arrive).await?.stage {
         Some(Stage::Arrived | Stage::Settled) => Some(MovePhase::Releasing),
         None | Some(Stage::Cancelled) if is_cancelled().await? => Some(MovePhase::Cancelled),
         // Only a recovery makes the destination discard its copy after the fence.
@@ -76,10 +98,18 @@ async fn next_phase(shards: Shards<'_>, of: &Move, phase: MovePhase) -> Result<O
     })
 }
 
+/// A restored source has forgotten any fence after its backup. A shard serves again only after the destination has reported, but the
+/// root already does while it waits for lost shards.
+fn may_skip_destination(shards: Shards<'_>) -> bool {
+    shards.root_recovery().is_ok_and(|recovery| !recovery.is_pending())
+        && shards.node.active_version().is_some_and(|version| version >= since::TRANSPARENT_MOVES)
+}
+
 /// A recovery decides from what both parties have, and may list another phase.
-fn is_recovering(shards: Shards<'_>, of: &Move) -> Result<bool, ShardError> {
-    let (directory, awaited) = (shards.node.process.directory(), shards.root_recovery()?);
-    let is_lost = |shard: &Shard| shard.state == Phase::Recovering || awaited.lost.contains(&shard.name);
-    let mut parties = directory.shards().filter(|shard| [of.from, of.to].contains(&shard.id));
-    Ok(!awaited.running.is_empty() || parties.any(is_lost))
+fn is_recovering(shards: Shards<'_>, of: &Move, parties: &[GroupId]) -> Result<bool, ShardError> {
+    let directory = shards.node.process.directory();
+    let is_lost = |shard: &Shard| shard.state == Phase::Recovering && parties.contains(&shard.id);
+    Ok(directory.shards().any(is_lost)
+        || shards.root_recovery()?.is_pending()
+        || shards.node.reader.is_disputed(Some(&of.tenant)).map_err(|error| ShardError::failed(&error))?)
 }

@@ -73,7 +73,7 @@ impl Moving {
 
     fn copy(&mut self, since: Revision) -> Envelope {
         let (reader, transfer) = (self.source.store.reader(), self.transfer());
-        let batch = reader.transfer(&self.of.tenant, (since, reader.view().revision), transfer.cursor).unwrap();
+        let batch = reader.transfer(&self.of.tenant, (since, reader.view().revision), transfer.cursor, 1_000).unwrap();
         let receive =
             self.envelope(Step::ReceiveRows(ReceiveRows { id: self.of.id, continues: transfer.batches, batch }));
         self.destination.done(receive.clone());

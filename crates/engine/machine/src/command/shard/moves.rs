@@ -1,10 +1,16 @@
 //! Moves a tenant between shards while it is in use. `docs/internals/decisions/0012-moves.md` has the rules, M1 to M5.
 //!
-//! The root lists the move. The destination copies the tenant's rows and follows its changes. The source then commits a fence, and
-//! the destination takes over once it has everything before that fence.
+//! 1. The root [lists](listing) the move.
+//! 2. The [destination] copies the tenant's rows, [translates](restamp) their revisions, and follows the tenant's changes.
+//! 3. The source commits a fence, which is one of the [steps](step).
+//! 4. The destination takes over once it has everything before that fence.
+//! 5. The root lists the new owner, and the source deletes its copy.
 //!
 //! INVARIANT: while a shard [holds](Stage::is_held) a tenant's rows without owning it, no command but a step of the move changes
 //! them, and no evaluation reads them.
+//!
+//! INVARIANT: the fence is only the [`Stage`]. Whatever it stops asks [`Stage::is_held`], so any step that replaces the stage undoes
+//! all of it.
 
 mod destination;
 mod listing;
@@ -16,8 +22,10 @@ use serde::{Deserialize, Serialize};
 
 pub use destination::{Batch, MovedWebhook, ReceiveRows, TakeOver};
 pub use listing::{AdvanceMove, StartMove};
+pub(crate) use restamp::keep_versions_rising;
 pub use step::{MoveStep, StepMove};
 
+use super::copy::Row;
 use super::{Refusal, Step};
 use crate::command::webhooks::event::Carried;
 use crate::command::{Context, Stop};
@@ -226,7 +234,7 @@ impl Effect {
 pub(crate) fn is_held<S: State>(state: &S, version: u32, tenant: &TenantId) -> Read<bool> {
     Ok(version >= since::SHARDS
         && tenant.as_str() != "system"
-        && state.transit(tenant)?.is_some_and(|transit| transit.stage.is_held()))
+        && (state.transit(tenant)?.is_some_and(|transit| transit.stage.is_held()) || state.is_withheld(tenant)?))
 }
 
 /// Returns whether a command copies a tenant into this shard.
@@ -234,20 +242,38 @@ pub(crate) fn is_copying(command: &Command) -> bool {
     matches!(command, Command::Shard(step) if matches!(**step, Step::ReceiveRows(_) | Step::TakeOver(_)))
 }
 
-/// Refuses a command of `system` that would change a held tenant (M1).
+/// Refuses a command of `system` that would change a held tenant (M1), or create one over the copy of a cancelled move.
 pub(crate) fn check_effects<S: State>(
     context: &Context<'_, S>,
     command: &Command,
     effects: &[Effect],
 ) -> Result<(), Stop> {
-    if context.tenant.as_str() != "system" || matches!(command, Command::Shard(_)) {
+    if context.tenant.as_str() != "system" {
         return Ok(());
+    }
+    if let Command::Shard(step) = command {
+        return if let Step::CopySystem(copy) = &**step { require_discarded(context, &copy.rows) } else { Ok(()) };
     }
     let mut tenants: Vec<&TenantId> = effects.iter().filter_map(|effect| effect.describe().tenant).collect();
     tenants.dedup();
     for tenant in tenants {
         if is_held(context.state, context.version, tenant)? {
             return Err(Refusal::Moving(tenant.clone()).into());
+        }
+    }
+    Ok(())
+}
+
+/// A move can be cancelled while its destination is down, and the root may then place another tenant of that name there. The
+/// destination ignores placements while it copies, so it must discard its copy first.
+fn require_discarded<S: State>(context: &Context<'_, S>, rows: &[Row]) -> Result<(), Stop> {
+    for row in rows {
+        if context.version >= since::TRANSPARENT_MOVES
+            && let Row::Tenant(tenant, Some(generation)) = row
+            && let Some(Transit { of, stage: Stage::Arriving(_) }) = context.state.transit(tenant)?
+            && of.id < *generation
+        {
+            return Err(Refusal::CopyOutOfStep.into());
         }
     }
     Ok(())
@@ -261,5 +287,5 @@ pub(crate) fn require_at_rest<S: State>(context: &Context<'_, S>, tenant: &Tenan
     {
         return Err(Refusal::MoveUnfinished(tenant.clone()).into());
     }
-    super::recovery::require_recovered(state)
+    super::recovery::require_decided(state, tenant)
 }

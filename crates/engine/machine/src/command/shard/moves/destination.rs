@@ -1,4 +1,8 @@
 //! The commands with which the destination copies a tenant and takes it over. They run in that tenant.
+//!
+//! [`ReceiveRows`] is repeated until the copy has reached the fence, and [`TakeOver`] follows.
+//!
+//! INVARIANT: each batch is applied once and in order, so a new leader continues from the stored cursor.
 
 use std::collections::BTreeSet;
 
@@ -86,7 +90,7 @@ impl ReceiveRows {
             if !row.moves_with(&of.tenant) {
                 return Err(Refusal::CopyOutOfStep.into());
             }
-            Translation(&transfer).restamp(row, context.revision);
+            Translation(&transfer).restamp(context, row);
         }
         Ok(((), vec![of.put(Put::Copy { rows }), of.at(Stage::Arriving(transfer))]))
     }
@@ -109,7 +113,7 @@ impl TakeOver {
         let is_complete = transfer.has_reached(self.fence)
             && position(state)? >= self.fence.position
             && transfer.fits_below(revision);
-        let Some(Cursor { last_watched, .. }) = transfer.cursor.clone().filter(|_| is_complete) else {
+        let (true, Some(Cursor { last_watched, .. })) = (is_complete, transfer.cursor.clone()) else {
             return Err(Refusal::CopyOutOfStep.into());
         };
         // The events become the effects from 1 on, which gives them positions in this shard's log.

@@ -1,11 +1,15 @@
 //! The root's commands on its list of moves.
+//!
+//! A move goes from `Copying`, possibly through `Cancelling`, either to `Cancelled` or through `Releasing` to `Done`.
+//!
+//! INVARIANT: a tenant has at most one unfinished move.
 
 use portcullis_model::{GrantFilter, GroupId, Object, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::{ListedMove, Move, MovePhase};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::shard::recovery::{Ownership, require_recovered};
+use crate::shard::recovery::{Ownership, require_decided};
 use crate::shard::{Placement, Put, ROOT_NAME, Refusal, Shard, live, named, relayed_tenant};
 use crate::{Effect, State, Touch, WriteSet};
 
@@ -43,7 +47,7 @@ impl StartMove {
             shard.require_serving()?;
             shard.id
         };
-        require_recovered(state)?;
+        require_decided(state, &tenant)?;
         let Ownership { owner, listed: last } = Ownership::read(state, &tenant)?;
         match last.as_ref().filter(|listed| !listed.phase.is_finished()) {
             Some(ListedMove { of, phase }) if of.to == to && *phase != MovePhase::Cancelling => {

@@ -2,13 +2,25 @@
 //!
 //! Later writes need higher revisions than the moved rows, and the destination's log may be far shorter than the source's. So most
 //! revisions become equal. Decisions compare them only with those of entitlements and webhooks, and each of those is a threshold at
-//! which the translation rises by one.
+//! which the translation rises by one. A revision that is lower than its translation stays, which keeps the same order.
+//!
+//! The last change of a role or a grant is not translated, because callers name it in preconditions. It becomes a version number, which
+//! may be above the destination's revision.
+//!
+//! INVARIANT: a threshold arrives no later than any row with a revision at or above it, so a revision has only one translation.
+//!
+//! INVARIANT: each change of a role or a grant raises its version, so a stale precondition never holds.
 
 use portcullis_model::{AccessRequest, Revision, TenantId};
 
 use super::Transfer;
+use crate::command::Context;
 use crate::elevation::Put;
-use crate::{Effect, Outcome, WebhookEffect, idp, inert_effect};
+use crate::{Effect, Outcome, Read, State, WebhookEffect, idp, inert_effect, since};
+
+/// As the first threshold, says that revisions below their translation stay. The cluster version cannot say that, because it may
+/// rise during a copy.
+pub(super) const NEVER_RAISES: Revision = Revision(0);
 
 #[derive(Clone, Copy)]
 pub(super) struct Translation<'a>(pub(super) &'a Transfer);
@@ -29,11 +41,12 @@ impl Effect {
     }
 
     /// Returns the revisions that its record compares with those of other records, as thresholds. A grant belongs to an entitlement
-    /// or a webhook if it was created after it, and a request is current if it has its entitlement's last revision.
+    /// or a webhook if it was created after it, and a request is current if it has its entitlement's last revision. A
+    /// request that was closed at that revision was closed by that change.
     pub fn thresholds(&self) -> Vec<Revision> {
         let after = |revision: Revision| Revision(revision.0.saturating_add(1));
         if let Self::Elevation { put: Put::Entitlement(entitlement), .. } = self {
-            vec![after(entitlement.created), entitlement.modified]
+            vec![after(entitlement.created), entitlement.modified, after(entitlement.modified)]
         } else if let Self::Webhook { effect: WebhookEffect::Put(webhook), .. } = self {
             vec![after(webhook.created)]
         } else {
@@ -46,18 +59,73 @@ impl Translation<'_> {
     /// Revision 0 stands for none, and stays.
     pub(super) fn of(self, revision: Revision) -> Revision {
         let passed = self.0.thresholds.partition_point(|threshold| *threshold <= revision);
-        if revision == Revision::default() { revision } else { Revision(self.0.base.0 + passed as u64) }
+        let translated = Revision(self.0.base.0 + passed as u64);
+        let may_stay = revision == Revision::default() || self.0.thresholds.first() == Some(&NEVER_RAISES);
+        if may_stay { revision.min(translated) } else { translated }
     }
 
-    /// `now` is the revision that writes the row.
-    pub(super) fn restamp(self, row: &mut Effect, now: Revision) {
+    pub(super) fn restamp<S>(self, context: &Context<'_, S>, row: &mut Effect) {
         // Records are evicted in the order of their revisions, which is the order in which they arrive.
         if let Effect::Remember { idempotency_record, .. } = row {
-            idempotency_record.revision = now;
+            idempotency_record.revision = context.revision;
         }
+        let kept = version_of(row).copied();
         for revision in of_effect(row) {
             *revision = self.of(*revision);
         }
+        if context.version >= since::TRANSPARENT_MOVES
+            && let Some((version, kept)) = version_of(row).zip(kept)
+        {
+            *version = kept;
+        }
+    }
+}
+
+/// Gives each role and grant that a command changes a version above its old one, where the command's revision is not.
+pub(crate) fn keep_versions_rising<S: State>(
+    context: &Context<'_, S>,
+    outcome: &mut Outcome,
+    effects: &mut [Effect],
+) -> Read<()> {
+    let Context { state, revision, version, .. } = *context;
+    if version < since::TRANSPARENT_MOVES {
+        return Ok(());
+    }
+    for effect in effects {
+        let (old, is_outcome) = match (&*effect, &*outcome) {
+            (Effect::PutRole { tenant, role }, outcome) if state.transit(tenant)?.is_some() => (
+                state.role(tenant, &role.id)?.map(|old| old.modified),
+                matches!(outcome, Outcome::Role(it) | Outcome::ElevatedRole { role: it, .. } if it.id == role.id),
+            ),
+            (Effect::PutGrant { tenant, grant }, outcome) if state.transit(tenant)?.is_some() => (
+                state.grant(tenant, &grant.id)?.map(|old| old.modified),
+                matches!(outcome, Outcome::Grant(it) if it.id == grant.id),
+            ),
+            _ => continue,
+        };
+        let Some(old) = old.filter(|old| *old >= revision) else { continue };
+        let returned = if is_outcome { version_of_outcome(outcome) } else { None };
+        for version in version_of(effect).into_iter().chain(returned) {
+            *version = Revision(old.0 + 1);
+        }
+    }
+    Ok(())
+}
+
+fn version_of(effect: &mut Effect) -> Option<&mut Revision> {
+    match effect {
+        Effect::PutRole { role, .. } => Some(&mut role.modified),
+        Effect::PutGrant { grant, .. } => Some(&mut grant.modified),
+        Effect::Remember { idempotency_record, .. } => version_of_outcome(idempotency_record.result.as_mut().ok()?),
+        _ => None,
+    }
+}
+
+fn version_of_outcome(outcome: &mut Outcome) -> Option<&mut Revision> {
+    match outcome {
+        Outcome::Role(role) | Outcome::ElevatedRole { role, .. } => Some(&mut role.modified),
+        Outcome::Grant(grant) => Some(&mut grant.modified),
+        _ => None,
     }
 }
 

@@ -1,12 +1,18 @@
 //! The steps that change a shard's stage in a move. Any of them may be repeated or arrive late.
+//!
+//! The source goes from `Leaving` through `Fenced` to `Left`, and the destination from `Arriving` through `Arrived` to `Settled`.
+//! Either can end in `Cancelled` instead.
+//!
+//! INVARIANT: a step that is not [due](StepMove::is_due) changes nothing.
 
 use portcullis_model::{Object, Revision, Subject, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 
+use super::restamp::NEVER_RAISES;
 use super::{Fence, Move, Stage, Transfer, Transit};
 use crate::command::{Context, Decided, Stop};
 use crate::shard::{Put, Refusal, is_block};
-use crate::{Effect, Read, State, Touch, WriteSet};
+use crate::{Effect, Read, State, Touch, WriteSet, since};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepMove {
@@ -104,7 +110,8 @@ impl StepMove {
             MoveStep::Release(_) => Stage::Left,
             MoveStep::Arrive if !is_owned => {
                 effects.push(Effect::PutTenant(Tenant { id: of.tenant.clone(), created: revision }));
-                Stage::Arriving(Transfer { base: revision, thresholds: Vec::new(), cursor: None, batches: 0, rows: 0 })
+                let thresholds = Vec::from_iter((context.version >= since::TRANSPARENT_MOVES).then_some(NEVER_RAISES));
+                Stage::Arriving(Transfer { base: revision, thresholds, cursor: None, batches: 0, rows: 0 })
             }
             MoveStep::Settle(_) => Stage::Settled,
             // The tenant was deleted before it could leave.
