@@ -4,10 +4,11 @@
 //! groups can observe: an entry is committed before it is visible, and a message may arrive late, twice or never. That covers
 //! partitions, and also crashes, since no rule relies on a leader's memory.
 //!
-//! The models run no production code.
+//! The models of rights and moves run no production code. That of [`recovery`] runs the state machine.
 
 #![cfg(test)]
 
 mod explore;
 mod moves;
+mod recovery;
 mod rights;

@@ -70,6 +70,8 @@ pub struct Resident {
     webhooks: Arc<Webhooks>,
     transits: Map<TenantId, Arc<Transit>>,
     arrivals: Map<TenantId, Arrival>,
+    withheld: Map<TenantId, ()>,
+    recoveries: Arc<portcullis_machine::shard::recovery::Recoveries>,
 }
 
 impl Resident {

@@ -75,7 +75,6 @@ pub use lineage::Lineage;
 pub use open::{OpenError, Options, Progress};
 pub use reader::{Due, Reader, View};
 pub use reads::StoreError;
-pub use recovery::{Claim, Stay};
 pub use replay::ReapplyError;
 pub use snapshot::{Chunk, Header, Snapshot};
 pub use source::{Page, TableReader};

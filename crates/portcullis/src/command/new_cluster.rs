@@ -11,13 +11,15 @@ use portcullis_cli::values::now;
 use portcullis_cli::{hardening, output};
 use portcullis_machine::since;
 use portcullis_model::{Authority, ClusterId, NodeId, Reason, Revision, limit};
-use portcullis_node::{Contents, Rebuild};
+use portcullis_node::{Contents, Rebuild, ShardPlace};
 use portcullis_pki::{ClusterKey, NodeName, PendingKey, authority};
 use portcullis_storage::state::{ReadLimits, Reader};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::recovery_goal::Goal;
+
+const LOSSES_ARE_LOGGED: &str = "once all shards have reported, the root's leader logs each tenant that is empty, dropped or older, and each right that has ended";
 
 /// A staged state that has taken a new identity.
 pub(super) struct NewCluster {
@@ -33,6 +35,8 @@ pub(super) struct NewCluster {
     key: Option<ClusterKey>,
     /// A retention that keeps the history, if the state does not know its own.
     retention_s: Option<u64>,
+    /// What happens to the tenants of a shard.
+    losses: Vec<String>,
 }
 
 /// Prepares the process for writing a node's files and handling its keys.
@@ -72,6 +76,7 @@ impl NewCluster {
         }
         let reason = Reason::new(&format!("{how} of cluster {cluster}, with its changes up to revision {last}"))?;
         let retention_s = unknown_retention_s(&rebuild.store().reader(), previous.last)?;
+        let losses = if let Goal::Shard(place) = &goal { losses(rebuild, place)? } else { Vec::new() };
         let (id, leaf) = match &goal {
             Goal::Cluster(lost) => {
                 let id = ClusterId(rand::random());
@@ -84,7 +89,7 @@ impl NewCluster {
             }
             Goal::Shard(place) => rebuild.recover_shard(place, reason)?,
         };
-        Ok(Self { id, goal, node: rebuild.node(), previous, leaf, key, retention_s })
+        Ok(Self { id, goal, node: rebuild.node(), previous, leaf, key, retention_s, losses })
     }
 
     /// Issues the node's credentials, and replaces the contents of the data folder.
@@ -120,6 +125,7 @@ impl NewCluster {
             "revision": self.previous.last.0,
             "changedAt": self.previous.changed_at.to_string(),
             "tls": self.key.is_some(),
+            "losses": self.losses,
             "acceptRestore": format!("{}:{}", self.leaf, self.id),
         })
     }
@@ -146,11 +152,28 @@ impl NewCluster {
                 "start the node if it is stopped, wait until `shard list` no longer shows `recovering`, and add voters with `shard add-node`".to_owned(),
             ],
         };
+        lines.splice(..0, self.losses.iter().cloned());
+        if !matches!(&self.goal, Goal::Cluster(lost) if lost.is_empty()) {
+            lines.push(LOSSES_ARE_LOGGED.to_owned());
+        }
         let shard =
             if let Goal::Shard(place) = &self.goal { format!("--shard {} ", place.shard.name) } else { String::new() };
         lines.push(format!("restart audit witnesses with: {shard}--accept-restore {leaf}:{id}"));
         lines.join("\n")
     }
+}
+
+/// Compares the tenants of a restored shard with those that the cluster lists in it. Only the root can tell which copy is the newest.
+fn losses(rebuild: &mut Rebuild, place: &ShardPlace) -> anyhow::Result<Vec<String>> {
+    let changed_at = rebuild.contents()?.changed_at;
+    let own: BTreeSet<_> = rebuild.store().reader().present()?.report()?.claim.stays.into_keys().collect();
+    let expected = place.expected_tenants().unwrap_or_else(|| own.clone());
+    let describe = |tenant| match (own.contains(tenant), expected.contains(tenant)) {
+        (true, true) => format!("tenant `{tenant}` lacks any changes after {changed_at}"),
+        (true, false) => format!("tenant `{tenant}` is dropped here, unless it has moved and no shard has newer data"),
+        (false, _) => format!("tenant `{tenant}` starts empty, unless another shard has an older copy"),
+    };
+    Ok(own.union(&expected).map(describe).collect())
 }
 
 /// Returns the certificate authorities with their keys encrypted for a cluster id.

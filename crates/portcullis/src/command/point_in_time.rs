@@ -299,6 +299,7 @@ impl ReplayFlags {
                      its later revocations: choose a later point, or give `--without-later-arrivals`"
                 );
             }
+            rebuild.reviewed_upto(end);
             later.list(rebuild.store(), &mut |change| {
                 listed.insert(change.revision);
                 show(output, &change, self.is_chosen(change.revision));

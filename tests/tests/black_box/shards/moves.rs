@@ -315,6 +315,8 @@ async fn a_move_needs_a_backup_location_and_displaces_no_scheduled_backup() -> a
     })
     .await?;
     sharded.must(ROOT, "tenant move acme --to other --timeout 25s").await?;
+    let status = sharded.run(ROOT, "backup status").await?;
+    assert!(status.status == Some(2) && status.stderr.contains("--shard-backup-to eu="), "{status:?}");
     sharded.run(ROOT, "tenant move acme --to eu").await?.assert_refused(&["was not moved", "--shard-backup-to eu="]);
     sharded.must(ROOT, "tenant move acme --to root --timeout 25s").await?;
     let listed = sharded.must(ROOT, &list).await?;

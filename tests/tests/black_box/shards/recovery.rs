@@ -1,6 +1,7 @@
 //! The drills of the guide to recovering shards, on a secured cluster.
 
 mod sequences;
+mod whole_cluster;
 
 use std::collections::BTreeMap;
 
@@ -308,15 +309,13 @@ async fn a_whole_cluster_is_restored_from_backups_of_different_times() -> anyhow
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_keeps_a_tenant_until_the_destination_has_backed_it_up() -> anyhow::Result<()> {
-    let mut drill = Drill::start("--backup-to DIR/main").await?;
-    let status = drill.run("backup status").await?;
-    assert!(status.status == Some(2) && status.stderr.contains("--shard-backup-to eu="), "{status:?}");
+    let mut drill = Drill::start("--backup-to DIR/main --shard-backup-to eu=DIR/key/eu").await?;
     drill.must("tenant move acme --to us").await?;
     drill.lose("us")?;
     drill.restore("us", "DIR/main/shards/us").await?;
     assert!(drill.allows("acme", "alice").await?);
 
-    // `eu` has no location, so the move cannot finish, and the source still has the tenant when `eu` is lost.
+    // The location of `eu` is below a file, so the move cannot finish, and the source still has the tenant when `eu` is lost.
     drill.sharded.start_move("eu").await?;
     drill.sharded.until_move_says("do not have the tenant yet").await?;
     drill.lose("eu")?;
@@ -353,11 +352,12 @@ async fn a_recovered_root_neither_lifts_a_lock_nor_gives_old_data_to_a_new_owner
     let node = drill.add_node("us").await?;
     let flags = format!("--data-dir {} --shard us --empty --confirm-others-stopped", drill.data_dir(node));
     drill.must(&format!("cluster force-new {flags}")).await?;
-    assert!(drill.allows("reused", "alice").await?);
+    assert!(!drill.allows("reused", "alice").await?, "the new tenant has the data of the old one");
     drill.until_done("--tenant system role create written --permission tenant#read").await?;
     assert_eq!(drill.sharded.refusal(&locked.key, HOST).await?, "PERMISSION_DENIED");
     let check = "--tenant reused check user:alice view document:plan";
-    drill.sharded.run_by(&new.key, drill.nodes["root"], check).await?.assert_refused(&["service:new may not"]);
+    assert!(drill.sharded.run_by(&new.key, drill.nodes["root"], check).await?.stdout.contains("DENY"));
+    assert!(drill.sharded.cluster.node(drill.nodes["root"]).log().contains("starts empty"));
     drill.sharded.cluster.finish()
 }
 
@@ -377,5 +377,59 @@ async fn a_point_before_a_tenant_arrived_is_refused() -> anyhow::Result<()> {
     assert!(refused.to_string().contains("tenant `acme` moved to this shard"), "{refused}");
     drill.restore("us", &format!("{source} --without-later-arrivals")).await?;
     assert!(drill.allows("beta", "bob").await? && !drill.allows("beta", "alice").await?);
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disputed_tenant_waits_for_the_other_lost_shard_while_the_rest_serves() -> anyhow::Result<()> {
+    let mut drill = Drill::start("").await?;
+    drill.create("stays", "eu").await?;
+    drill.must("backup create DIR/eu.pcb --shard eu").await?;
+    drill.must("backup create DIR/us.pcb --shard us").await?;
+    drill.must("tenant move acme --to us").await?;
+    let revoked: serde_json::Value = serde_json::from_str(&drill.must("--tenant acme revoke g1 -o json").await?)?;
+    let token = revoked["position"]["token"].as_str().context("no token")?;
+    for shard in ["eu", "us"] {
+        drill.lose(shard)?;
+    }
+
+    drill.restore("us", "DIR/us.pcb").await?;
+    let check = "--tenant acme check user:alice view document:plan --timeout 2s";
+    let waits = async || Ok(drill.run(check).await?.stderr.contains("waits for a recovery"));
+    wait::until_true("the tenant to be disputed", WAIT_TIMEOUT, waits).await?;
+    drill.run("tenant move acme --to root").await?.assert_refused(&["waits for a recovery"]);
+    drill.until_done("tenant create new --shard us").await?;
+
+    drill.restore("eu", "DIR/eu.pcb").await?;
+    assert!(drill.allows("stays", "alice").await? && drill.allows("acme", "alice").await?);
+    assert_eq!(drill.shard_of("acme").await?, "eu");
+    let fresh = format!("{check} --consistency at-least-as-fresh --token {token}");
+    assert_refused_in_time(&["may be lost"], async || drill.run(&fresh).await).await?;
+    drill.must("tenant move acme --to us").await?;
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_that_was_used_again_gives_no_access_to_the_old_tenant_or_shard() -> anyhow::Result<()> {
+    let mut drill = Drill::start("").await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.must("backup create DIR/eu.pcb --shard eu").await?;
+    drill.must("tenant delete acme").await?;
+    drill.must("tenant create acme --shard eu").await?;
+    let second = drill.sharded.holder("service:second", "reader").await?;
+    drill.must("shard delete us").await?;
+    drill.must("shard create us --nodes 3").await?;
+    drill.create("late", "us").await?;
+    drill.must("backup create DIR/us.pcb --shard us").await?;
+    for shard in ["root", "eu", "us"] {
+        drill.lose(shard)?;
+    }
+
+    drill.restore_root("DIR/root.pcb", "--lost-shards eu,us").await?;
+    drill.until_done("shard list").await?;
+    drill.restore("us", "DIR/us.pcb").await?;
+    drill.restore("eu", "DIR/eu.pcb").await?;
+    assert!(drill.allows("late", "alice").await? && !drill.allows("acme", "alice").await?);
+    assert!(!drill.sharded.may_view(&second.key, drill.nodes["eu"], "alice").await??);
     drill.sharded.cluster.finish()
 }

@@ -44,6 +44,8 @@ pub struct Rebuild {
     node: NodeId,
     /// The revision after which the state may differ from what the previous cluster committed.
     diverges_after: Option<Revision>,
+    /// The end of the archive, if the state is of an earlier point.
+    reviewed_upto: Revision,
 }
 
 /// What a rebuild has loaded.
@@ -115,6 +117,7 @@ impl Rebuild {
             staging,
             node,
             diverges_after: None,
+            reviewed_upto: Revision::default(),
         })
     }
 
@@ -127,7 +130,8 @@ impl Rebuild {
         let applied = store.applied().map_or(0, |applied| applied.index);
         // An entry that is not known to be committed may be a revocation that was acknowledged.
         offline::apply_remaining(&log, &mut store, &mut |_| ()).map_err(failed)?;
-        Ok(Self { store, survivor: Some(log), staging, group, node, diverges_after: Some(Revision(applied)) })
+        let (diverges_after, reviewed_upto) = (Some(Revision(applied)), Revision::default());
+        Ok(Self { store, survivor: Some(log), staging, group, node, diverges_after, reviewed_upto })
     }
 
     /// Completes or discards an interrupted rebuild. A node calls this before it reads its data folder.
@@ -156,6 +160,11 @@ impl Rebuild {
     /// Records that the staged state leaves out changes that the previous cluster made after `revision`.
     pub fn diverges_after(&mut self, revision: Revision) {
         self.diverges_after = Some(revision);
+    }
+
+    /// Records that the operator has chosen among the changes up to `revision`, so that no shard's copy brings them back.
+    pub fn reviewed_upto(&mut self, revision: Revision) {
+        self.reviewed_upto = revision;
     }
 
     pub fn contents(&mut self) -> Result<Contents, RebuildError> {

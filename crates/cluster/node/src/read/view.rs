@@ -226,7 +226,11 @@ impl Node {
     ) -> Result<Served, DecideError> {
         match freshness {
             Freshness::Linearizable | Freshness::FailClosed => Ok(self.prove_fresh(deadline).await?),
-            Freshness::AtLeast(token) => Ok(self.at_least(token, deadline).await?),
+            Freshness::AtLeast(token) => {
+                let served = self.at_least(token, deadline).await?;
+                self.shards().require_not_lost(tenant, token)?;
+                Ok(served)
+            }
             Freshness::Exactly(token) => self.exactly(token, tenant, deadline).await,
             Freshness::ExactlyAt(time) => self.exactly_at(time, tenant, deadline).await,
             Freshness::MinimizeLatency => Ok(self.local_view()),

@@ -115,6 +115,14 @@ impl Directory {
         group == ROOT_GROUP || self.shards.contains_key(&group)
     }
 
+    /// Returns whether a recovered root accepts the backup of a later shard in place of the one that it lists under that name.
+    pub(crate) fn may_replace(&self, name: &str, later: GroupId) -> bool {
+        let both = self.recovery.as_ref().zip(self.named(name));
+        self.version >= portcullis_machine::since::GENERATIONS
+            && !self.has_listed(later)
+            && both.is_some_and(|(recovery, listed)| recovery.may_replace(listed, later))
+    }
+
     pub(crate) fn incarnation(&self, group: GroupId) -> Revision {
         let listed = self.shards.get(&group).map(|shard| shard.incarnation);
         if group == ROOT_GROUP { self.root_incarnation } else { listed.unwrap_or_default() }
@@ -129,6 +137,11 @@ impl Directory {
     pub fn is_former_member(&self, node: NodeId) -> bool {
         let groups = self.shards.values().map(|shard| &shard.former).chain(self.recovery.iter().map(|it| &it.former));
         groups.into_iter().any(|former| former.contains(&node))
+    }
+
+    /// Returns the shards of which a node must keep no data.
+    pub fn left_by(&self, node: NodeId) -> impl DoubleEndedIterator<Item = &Shard> {
+        self.shards.values().filter(move |shard| shard.is_deleted() || shard.removed.contains(&node))
     }
 
     /// Returns the number of shards that a node hosts, with the root.

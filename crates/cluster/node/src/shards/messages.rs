@@ -9,10 +9,10 @@ use portcullis_consensus::Peer;
 use portcullis_machine::shard::Membership;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::moves::Move;
-use portcullis_machine::shard::recovery::ReclaimShard;
+use portcullis_machine::shard::recovery::{Claim, ReclaimShard, Report};
 use portcullis_machine::{IdempotencyRecordKey, Outcome, Refusal};
 use portcullis_model::{GroupId, IdempotencyKey, NodeId, Object, Revision, Subject, TenantId, Timestamp};
-use portcullis_storage::state::{Claim, Supply};
+use portcullis_storage::state::Supply;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -77,6 +77,8 @@ pub(crate) enum Request {
     IsErasing(Object),
     /// Asks a shard how many webhooks of deleted tenants have undelivered events.
     Draining,
+    /// Asks an incarnation of a shard for its evidence in a recovery. It replaces `Claim` from cluster version 11 on.
+    Report(Revision),
 }
 
 /// A subject that uses rights over a tenant.
@@ -117,6 +119,7 @@ pub(crate) enum Reply {
     Renamed(Option<Erasing>),
     IsErasing(bool),
     Draining(u64),
+    Report(Box<Report>),
 }
 
 impl Request {
@@ -129,6 +132,7 @@ impl Request {
                 | Self::Supply { .. }
                 | Self::Directory
                 | Self::Claim { .. }
+                | Self::Report(_)
                 | Self::Rights
         ) || matches!(self, Self::Move(it) if matches!(it.1, MoveRequest::Rows { .. } | MoveRequest::Events { .. }))
     }
@@ -156,6 +160,7 @@ impl<'n> Shards<'n> {
                 | Request::AwaitAll
                 | Request::Reclaim(_)
                 | Request::Claim { .. }
+                | Request::Report(_)
                 | Request::Rights
                 | Request::Move(_)
                 | Request::Stores(_)
@@ -188,7 +193,9 @@ impl<'n> Shards<'n> {
 
 async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result<Reply, ShardError> {
     let shards = node.shards();
-    if node.is_root() && !matches!(request, Request::Ping | Request::Claim { .. } | Request::Health) {
+    if node.is_root()
+        && !matches!(request, Request::Ping | Request::Claim { .. } | Request::Report(_) | Request::Health)
+    {
         shards.require_serving(None)?;
     }
     match request {
@@ -207,11 +214,16 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             return Ok(Reply::Directory(Some(Directory::clone(&node.process.directory()).into()), None));
         }
         Request::Reclaim(shard) => shards.commit(shard, deadline).await?,
-        Request::Claim { incarnation, .. } if node.incarnation() != Some(incarnation) => {
+        Request::Claim { incarnation, .. } | Request::Report(incarnation)
+            if node.incarnation() != Some(incarnation) =>
+        {
             return Err(shards.unreachable(node.group_id, &format!("node {} has another incarnation", node.id())));
         }
         Request::Claim { restored, .. } => {
-            return shards.claim(&restored, deadline).await.map(|it| Reply::Claim(it.into()));
+            return shards.report(&restored, deadline).await.map(|it| Reply::Claim(it.claim.into()));
+        }
+        Request::Report(_) => {
+            return shards.report(&BTreeSet::new(), deadline).await.map(|it| Reply::Report(it.into()));
         }
         Request::Rights => return shards.own_rights().await,
         Request::Supply { shard, incarnation, after, at_least } => {

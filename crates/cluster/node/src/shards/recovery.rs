@@ -1,33 +1,35 @@
 //! Takes recovered shards, and a recovered root, back into the cluster. `docs/internals/decisions/0013-shard-recovery.md` has the rules.
 //!
-//! The root's leader asks shards what they have, and lists the result. All progress is in its log, so a new leader continues.
+//! The root's leader repeats a [`Round`]: it asks the shards what they have, and commits what the state machine's plan decides. All
+//! progress is in its log, so a new leader continues. A recovered root first adopts the newest [directory].
 
-mod assign;
 mod directory;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_fault::Fault;
-use portcullis_machine::Operation;
 use portcullis_machine::shard::moves::{MoveStep, Stage};
-use portcullis_machine::shard::recovery::{Assignment, Owners, Reconcile, RootRecovery};
-use portcullis_machine::shard::{Phase, ROOT_NAME, Refusal, Shard};
-use portcullis_model::{GroupId, Revision, TenantId};
+use portcullis_machine::shard::recovery::{Evidence, Owners, Plan, Reconcile, Report, RootRecovery, Round};
+use portcullis_machine::shard::{Phase, Refusal, Shard};
+use portcullis_machine::{Operation, since};
+use portcullis_model::{GroupId, Revision, TenantId, Token};
 use portcullis_storage::ROOT_GROUP;
-use portcullis_storage::state::Claim;
 use tokio::time::Instant;
 
 use super::copy::read;
 use super::{Reply, Request, ShardError};
 use crate::facets::Shards;
 use crate::node::Node;
+use crate::read::view::ViewError;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A shard that is down delays each round by this long.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A copy of `system` may be large, and the link slow.
 const RIGHTS_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -51,6 +53,11 @@ pub(crate) async fn run_recovery(node: Weak<Node>) {
 impl Shards<'_> {
     /// Fails while this replica must not answer calls, or those for a tenant.
     pub fn require_serving(self, tenant: Option<&TenantId>) -> Result<(), ShardError> {
+        if let Some(tenant) = tenant
+            && self.node.reader.view().resident.is_withheld(tenant)
+        {
+            return Err(self.unreachable(self.node.group_id, &Refusal::Disputed(tenant.clone())));
+        }
         self.require_recovered(tenant.is_some_and(|tenant| !matches!(tenant.as_str(), "system" | "default")))
     }
 
@@ -82,6 +89,12 @@ impl Shards<'_> {
         Ok(())
     }
 
+    /// Fails if a recovery of any shard may have lost the write of a token.
+    pub fn require_not_lost(self, tenant: &TenantId, token: Token) -> Result<(), ViewError> {
+        let gap = self.node.reader.view().resident.losing(tenant, token);
+        gap.map_or(Ok(()), |gap| Err(ViewError::Lost { requested: token.revision, kept: gap.after }))
+    }
+
     /// Returns whether this replica may authorize callers.
     pub fn is_serving(self) -> bool {
         self.require_serving(None).is_ok()
@@ -106,8 +119,8 @@ impl Shards<'_> {
         }
     }
 
-    /// Reports this shard's tenants. A copy from a restored source could lack its newest data, and must not become the tenant later.
-    pub(super) async fn claim(self, restored: &BTreeSet<GroupId>, deadline: Instant) -> Result<Claim, ShardError> {
+    /// Reports this shard's tenants. A root of release 0.3.0 names the `restored` sources, whose copies this shard must discard first.
+    pub(super) async fn report(self, restored: &BTreeSet<GroupId>, deadline: Instant) -> Result<Report, ShardError> {
         let node = self.node;
         node.prove_fresh(deadline).await.map_err(|error| self.unreachable(node.group_id, &error))?;
         let view = node.reader.view();
@@ -118,7 +131,7 @@ impl Shards<'_> {
             self.step(&of, MoveStep::Discard, deadline).await?;
         }
         let reader = node.reader.clone();
-        read(node, move || reader.present()?.claim()).await
+        read(node, move || reader.present()?.report()).await
     }
 
     pub(super) async fn own_rights(self) -> Result<Reply, ShardError> {
@@ -141,156 +154,108 @@ impl Shards<'_> {
 
     /// Takes the next step of whatever recovery is unfinished.
     async fn recover(self) -> Result<(), ShardError> {
-        let is_recovering = |shard: &Shard| shard.state == Phase::Recovering && !shard.members.is_empty();
-        if !self.node.process.directory().shards().any(is_recovering) && !self.root_recovery()?.is_pending() {
+        let (node, deadline) = (self.node, || Instant::now() + STEP_TIMEOUT);
+        let is_restored = |shard: &Shard| shard.state == Phase::Recovering && !shard.members.is_empty();
+        if !node.process.directory().shards().any(is_restored)
+            && !self.root_recovery()?.is_pending()
+            && !node.reader.is_disputed(None).map_err(|error| ShardError::failed(&error))?
+        {
             return Ok(());
         }
-        self.refresh(Instant::now() + STEP_TIMEOUT).await?;
-        let mut placed = BTreeSet::new();
-        if !self.root_recovery()?.running.is_empty() {
-            let Some(listed) = self.adopt_newest_directory().await? else { return Ok(()) };
-            placed = listed;
+        self.refresh(deadline()).await?;
+        if !self.root_recovery()?.running.is_empty() && self.adopt_newest_directory().await? {
+            return Ok(());
         }
-        let (recovery, directory) = (self.root_recovery()?, self.node.process.directory());
-        let reported = if recovery.running.is_empty() { &recovery.lost } else { &recovery.running }.clone();
-        let restored: Vec<&Shard> = directory.shards().filter(|it| is_recovering(it)).collect();
-        let mut needed: BTreeSet<GroupId> = restored.iter().map(|shard| shard.id).collect();
-        if !recovery.running.is_empty() {
-            needed.clear();
-        }
-        let moves = directory.moves.values().map(|listed| [listed.of.from, listed.of.to]);
-        let parties: Vec<GroupId> = moves.filter(|both| both.iter().any(|it| needed.contains(it))).flatten().collect();
-        let mut sources = needed.clone();
-        needed.extend(parties);
-        for name in reported.iter().filter(|name| *name != ROOT_NAME) {
-            match directory.named(name) {
-                Some(shard) if shard.state != Phase::Forming => drop(needed.insert(shard.id)),
-                None if !directory.shards.values().any(|shard| shard.name == *name) => {
-                    return Err(ShardError::Failed(format!(
-                        "shard `{name}` is not listed yet: restore it, or give it up with `shard delete`"
-                    )));
+        // The root is read first, so that no report is older than what it lists.
+        let reader = node.reader.clone();
+        let Some(round) = read(node, move || reader.present()?.round()).await? else { return Ok(()) };
+        let has_generations = node.active_version().is_some_and(|version| version >= since::GENERATIONS);
+        let evidence = self.collect(&round, has_generations).await?;
+        let waits = || ShardError::failed(&"a shard that may have newer data of a tenant does not answer");
+        match round.plan(&evidence) {
+            Plan::Wait => return Err(waits()),
+            Plan::Discard(moves) => {
+                for of in moves {
+                    if of.to == ROOT_GROUP {
+                        self.step(&of, MoveStep::Discard, deadline()).await?;
+                    } else {
+                        self.take_step(of.to, &of, MoveStep::Discard).await?;
+                    }
                 }
-                Some(_) | None => {}
+                return Ok(());
+            }
+            Plan::Decide(decision, losses) => {
+                let commands = if has_generations {
+                    vec![Reconcile::Decision(decision)]
+                } else {
+                    decision.for_version_10(round.recovery())
+                };
+                if commands.is_empty() {
+                    return Err(waits());
+                }
+                // A commit that times out may be applied, and the next round would no longer see these.
+                for (tenant, loss) in losses {
+                    tracing::warn!(%tenant, "{loss}");
+                }
+                for command in commands {
+                    self.commit(command, Instant::now() + RIGHTS_TIMEOUT).await?;
+                }
             }
         }
-        // A recovered root may lack moves that involve any shard.
-        sources.extend(recovery.is_pending().then_some(ROOT_GROUP).filter(|_| !recovery.running.is_empty()));
-        let is_optional =
-            |shard: &&Shard| recovery.running.is_empty() && recovery.is_pending() && shard.state == Phase::Serving;
-        let optional: BTreeSet<GroupId> = directory.shards().filter(is_optional).map(|shard| shard.id).collect();
-        needed.insert(ROOT_GROUP);
-        let before = self.ownerships()?;
-        let claims = self.claims(&needed, &optional, &sources).await?;
-        let others = claims.iter().filter(|(shard, _)| **shard != ROOT_GROUP);
-        placed.extend(others.flat_map(|(_, claim)| claim.stays.keys()).chain(directory.tenants.keys()).cloned());
-        self.adopt_newest_rights(&claims, &recovery, placed).await?;
-        self.assign_tenants(before, &claims, &recovery, reported).await?;
-        if recovery.running.is_empty() {
-            self.serve(&restored, &claims).await?;
-        }
-        self.retire_former_members(&recovery).await
-    }
-
-    /// Reads what the root lists before any shard is asked, so that a claim is never older.
-    fn ownerships(self) -> Result<assign::Listed, ShardError> {
-        let failed = |error: &dyn std::fmt::Display| ShardError::Failed(error.to_string());
-        let rows = self.node.reader.present().map_err(|error| failed(&error))?;
-        let tenants =
-            rows.all_tenants(None, usize::MAX).map_err(|error| failed(&error))?.items.into_iter().map(|it| it.id);
-        let moved = rows.listing().map_err(|error| failed(&error))?.moves.into_iter().map(|it| it.of.tenant);
-        let read = |id: TenantId| self.node.reader.ownership(&id).map(|it| (id, it)).map_err(|error| failed(&error));
-        tenants.chain(moved).map(read).collect()
-    }
-
-    async fn claims(
-        self,
-        needed: &BTreeSet<GroupId>,
-        optional: &BTreeSet<GroupId>,
-        restored: &BTreeSet<GroupId>,
-    ) -> Result<BTreeMap<GroupId, Claim>, ShardError> {
-        let directory = self.node.process.directory();
-        if let Some(shard) = directory.shards().find(|shard| needed.contains(&shard.id) && shard.members.is_empty()) {
-            return Err(ShardError::failed(&Refusal::Recovering(shard.name.clone())));
-        }
-        let ask = async |shard: &GroupId| {
-            let incarnation = directory.incarnation(*shard);
-            let request = Request::Claim { incarnation, restored: restored.clone() };
-            // A lost shard is asked until it is restored, and then at its new node.
-            match self.call(*shard, request, Instant::now() + STEP_TIMEOUT / 2).await {
-                Ok(Reply::Claim(claim)) => Ok(Some((*shard, *claim))),
-                _ if !needed.contains(shard) => Ok(None),
-                Ok(_) => Err(ShardError::UnexpectedReply),
-                Err(error) => Err(error),
+        for shard in round.shards_to_ask().filter(|shard| is_restored(shard)) {
+            if node.process.directory().named(&shard.name).is_some_and(|now| now.state == Phase::Serving) {
+                tracing::info!(shard = shard.name, "took a recovered shard back");
             }
-        };
-        join_all(needed.union(optional).map(ask)).await.into_iter().filter_map(Result::transpose).collect()
-    }
-
-    async fn adopt_newest_rights(
-        self,
-        claims: &BTreeMap<GroupId, Claim>,
-        recovery: &RootRecovery,
-        placed: BTreeSet<TenantId>,
-    ) -> Result<(), ShardError> {
-        let is_newer = |position: Revision| position > recovery.adopted && recovery.may_lack(position);
-        let newer = claims.iter().filter(|(shard, claim)| **shard != ROOT_GROUP && is_newer(claim.position));
-        let newest = newer.max_by_key(|(_, claim)| claim.position);
-        let Some((shard, claim)) = newest else {
-            return Ok(());
-        };
-        let deadline = Instant::now() + RIGHTS_TIMEOUT;
-        let host = self.find_host(*shard, Instant::now() + STEP_TIMEOUT).await?;
-        let Reply::Rights(position, copy) = self.call_node(host, *shard, Request::Rights, deadline).await? else {
-            return Err(ShardError::UnexpectedReply);
-        };
-        if position != claim.position {
-            return Err(ShardError::failed(&Refusal::CopyOutOfStep));
-        }
-        let reader = self.node.reader.clone();
-        let (head, rows) = read(self.node, move || reader.present()?.merge(position, copy, &placed)).await?;
-        let (shard, count) = (self.node.process.directory().name_of(*shard).to_owned(), rows.len());
-        self.commit(Reconcile::Rights { head, position, rows }, deadline).await?;
-        tracing::info!(shard, rows = count, "took the later changes of `system` from a shard's copy");
-        Ok(())
-    }
-
-    async fn assign_tenants(
-        self,
-        mut listed: assign::Listed,
-        claims: &BTreeMap<GroupId, Claim>,
-        recovery: &RootRecovery,
-        reported: BTreeSet<String>,
-    ) -> Result<(), ShardError> {
-        for tenant in claims.values().flat_map(|claim| claim.stays.keys().chain(claim.transits.keys())) {
-            listed.entry(tenant.clone()).or_default();
-        }
-        let mut assignments = Vec::new();
-        for (tenant, before) in listed {
-            let after = assign::assign(&tenant, &before, claims, recovery);
-            let lacks = |(shard, _): (GroupId, _)| claims.get(&shard).is_some_and(|it| !it.stays.contains_key(&tenant));
-            if after.owner.is_some_and(lacks) {
-                tracing::warn!(%tenant, "no shard has data of this tenant, so it starts empty");
-            }
-            if after != before {
-                assignments.push(Assignment { tenant, before, after });
-            }
-        }
-        self.commit(Reconcile::Owners(Owners { assignments, reported }), Instant::now() + STEP_TIMEOUT).await
-    }
-
-    /// Lets restored shards serve, once the others have given up the tenants that they lost.
-    async fn serve(self, restored: &[&Shard], claims: &BTreeMap<GroupId, Claim>) -> Result<(), ShardError> {
-        let deadline = Instant::now() + STEP_TIMEOUT;
-        for shard in claims.keys().filter(|shard| **shard != ROOT_GROUP) {
-            self.await_copies(self.node.visible(), Some(*shard), deadline).await?;
-        }
-        self.commit(Reconcile::Serve(restored.iter().map(|it| (it.id, it.incarnation)).collect()), deadline).await?;
-        for shard in restored {
-            tracing::info!(shard = shard.name, "took a recovered shard back");
         }
         // This wakes their leaders.
-        let _ = self.await_copies(self.node.visible(), None, Instant::now() + POLL_EVERY).await;
-        Ok(())
+        let _ = self.await_copies(node.visible(), None, Instant::now() + POLL_EVERY).await;
+        self.retire_former_members(round.recovery()).await
+    }
+
+    async fn collect(self, round: &Round, has_generations: bool) -> Result<Evidence, ShardError> {
+        let ask = async |shard: &Shard| {
+            let Shard { id, incarnation, .. } = *shard;
+            let request = if has_generations {
+                Request::Report(incarnation)
+            } else {
+                Request::Claim { incarnation, restored: BTreeSet::new() }
+            };
+            // A lost shard is asked until it is restored, and then at its new node.
+            match self.call(id, request, Instant::now() + REPORT_TIMEOUT).await {
+                Ok(Reply::Report(report)) => Some((id, *report)),
+                Ok(Reply::Claim(claim)) => {
+                    Some((id, Report { claim: *claim, is_serving: shard.state == Phase::Serving, ..Report::default() }))
+                }
+                Ok(_) | Err(_) => None,
+            }
+        };
+        let reports = join_all(round.shards_to_ask().map(ask)).await.into_iter().flatten().collect();
+        let mut evidence = Evidence { reports, ..Evidence::default() };
+        let awaited = round.awaited(&evidence);
+        if !awaited.is_empty() {
+            let awaits = Refusal::AwaitsShards(awaited.into_iter().collect());
+            return Err(ShardError::Failed(format!(
+                "{awaits}; give up one that `shard list` shows with `cluster force-new --shard NAME --empty`, and any other with \
+                 `shard delete`"
+            )));
+        }
+        evidence.reports.insert(ROOT_GROUP, self.report(&BTreeSet::new(), Instant::now() + STEP_TIMEOUT).await?);
+        for shard in round.copies_needed(&evidence) {
+            let reply = if shard == ROOT_GROUP {
+                self.own_rights().await?
+            } else {
+                let host = self.find_host(shard, Instant::now() + STEP_TIMEOUT).await?;
+                self.call_node(host, shard, Request::Rights, Instant::now() + RIGHTS_TIMEOUT).await?
+            };
+            let Reply::Rights(position, copy) = reply else { return Err(ShardError::UnexpectedReply) };
+            if shard != ROOT_GROUP && position != evidence.reports[&shard].claim.position {
+                return Err(ShardError::failed(&Refusal::CopyOutOfStep));
+            }
+            evidence.copies.insert(shard, copy);
+        }
+        let Some((_, position)) = round.newest(&evidence) else { return Ok(evidence) };
+        let reader = self.node.reader.clone();
+        read(self.node, move || reader.add_own(&mut evidence, position).map(|()| evidence)).await
     }
 
     /// Applies a command in the root, and reads the directory.

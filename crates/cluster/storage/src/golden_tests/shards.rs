@@ -5,7 +5,8 @@ use portcullis_machine::command::Succession;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::moves::{AdvanceMove, MovePhase, MoveStep, ReceiveRows, StartMove, StepMove};
 use portcullis_machine::shard::recovery::{
-    Assignment, AwaitShards, Incarnation, Owners, Ownership, ReclaimShard, Reconcile, RecoverGroup, RootRecovery,
+    Assignment, AwaitShards, Decision, Gap, Incarnation, Owners, Ownership, ReclaimShard, Reconcile, RecoverGroup,
+    Recoveries, Rollback, RootRecovery,
 };
 use portcullis_machine::shard::{
     BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, Phase, PlaceTenant, Placement,
@@ -28,8 +29,11 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.chain("ShardRefusal", refusal_after);
     frozen.value("ShardPhases", &[Phase::Forming, Phase::Serving, Phase::Deleted, Phase::Recovering]);
     // Audit leaves hash these.
-    let puts = std::iter::successors(put_after(None), |put| put_after(Some(put)));
-    frozen.bytes("ShardPut/texts", puts.map(|put| put.text()).collect::<Vec<_>>().join("\n").as_bytes());
+    let texts: Vec<String> =
+        std::iter::successors(put_after(None), |put| put_after(Some(put))).map(|put| put.text()).collect();
+    let (of_version_10, later) = texts.split_at(9);
+    frozen.bytes("ShardPut/texts", of_version_10.join("\n").as_bytes());
+    frozen.bytes("ShardPut/texts-11", later.join("\n").as_bytes());
 }
 
 pub(super) fn command() -> Command {
@@ -38,6 +42,15 @@ pub(super) fn command() -> Command {
 
 fn name() -> String {
     "eu".to_owned()
+}
+
+fn recoveries() -> Recoveries {
+    let lost_upto = [(GroupId(3), Revision(9))].into();
+    Recoveries {
+        disputes: [(tenant(), [ID].into())].into(),
+        gaps: [Gap { shard: ID, after: Revision(7), before: Revision(300) }].into(),
+        rollbacks: [(tenant(), Rollback { generation: Revision(7), shard: ID, at: Revision(300), lost_upto })].into(),
+    }
 }
 
 fn registration() -> Registration {
@@ -89,7 +102,18 @@ fn reconcile_after(previous: Option<&Reconcile>) -> Option<Reconcile> {
             Reconcile::Owners(Owners { assignments, reported: [name()].into() })
         }
         Some(Reconcile::Owners(_)) => Reconcile::Serve(vec![(ID, Revision(300))]),
-        Some(Reconcile::Serve(_)) => return None,
+        Some(Reconcile::Serve(_)) => Reconcile::Decision(Box::new(Decision {
+            head: Revision(300),
+            known: Revision(7),
+            adopted: Revision(8),
+            rows: vec![Row::Serving],
+            owners: Owners { assignments: Vec::new(), reported: [name()].into() },
+            dropped: [tenant()].into(),
+            created: [].into(),
+            recoveries: recoveries(),
+            serving: vec![(ID, Revision(300))],
+        })),
+        Some(Reconcile::Decision(_)) => return None,
     })
 }
 
@@ -183,7 +207,9 @@ fn row_after(previous: Option<&Row>) -> Option<Row> {
         Some(Row::Relationship(..)) => Row::Lock(lock().id, Some(lock().into())),
         Some(Row::Lock(..)) => Row::Deactivation(deactivation().subject, Some(deactivation().into())),
         Some(Row::Deactivation(..)) => Row::NotBefore(scope(), Timestamp(2_000)),
-        Some(Row::NotBefore(..)) => return None,
+        Some(Row::NotBefore(..)) => Row::Owner(tenant(), Some((ID, Revision(300)))),
+        Some(Row::Owner(..)) => Row::Recoveries(recoveries().into()),
+        Some(Row::Recoveries(_)) => return None,
     })
 }
 
@@ -200,7 +226,10 @@ fn put_after(previous: Option<&Put>) -> Option<Put> {
         Some(Put::Progress(_)) => Put::Move(moves::listed().into()),
         Some(Put::Move(_)) => Put::Incarnation(Incarnation { number: Revision(300), series: ClusterId([7; 16]) }),
         Some(Put::Incarnation(_)) => Put::Recovery(Box::new(recovery())),
-        Some(Put::Recovery(_)) => return None,
+        Some(Put::Recovery(_)) => Put::Recoveries(recoveries().into()),
+        Some(Put::Recoveries(_)) => Put::Owner(tenant(), Some((ID, Revision(300)))),
+        Some(Put::Owner(..)) => Put::Withheld(tenant(), true),
+        Some(Put::Withheld(..)) => return None,
     })
 }
 
@@ -227,6 +256,7 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::Immovable(_)) => Refusal::BlocksDiffer,
         Some(Refusal::BlocksDiffer) => Refusal::Recovering(name()),
         Some(Refusal::Recovering(_)) => Refusal::AwaitsShards(vec![name()]),
-        Some(Refusal::AwaitsShards(_)) => return None,
+        Some(Refusal::AwaitsShards(_)) => Refusal::Disputed(tenant()),
+        Some(Refusal::Disputed(_)) => return None,
     })
 }

@@ -18,6 +18,7 @@ use super::tables::grants::GRANT;
 use super::tables::moves::TRANSIT;
 use super::tables::relationships::{SCHEMA, TUPLE, compiled};
 use super::tables::roles::ROLE;
+use super::tables::shards::{RECOVERIES, WITHHELD};
 use super::tables::tenants::TENANT;
 use crate::resident::{BulkLoad, Resident, TenantIndex, Usage, UsageDelta};
 use parsed::Parsed;
@@ -57,6 +58,10 @@ pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> 
     for transit in reads.all(&TRANSIT, Global)? {
         loader.resident.put_transit(&transit);
     }
+    for tenant in reads.all(&WITHHELD, Global)? {
+        loader.resident.withhold(&tenant, true);
+    }
+    loader.resident.put_recoveries(reads.get(&RECOVERIES, Global, ())?.unwrap_or_default());
     for row in reads.rows(&NOT_BEFORE.prefix(reads.keys, Global)) {
         let (key, value) = row?;
         let subject = texts(suffix(&key), 0).first().and_then(|text| text.parse().ok());

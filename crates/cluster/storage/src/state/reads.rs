@@ -26,6 +26,7 @@ use super::selection::ScanFloors;
 use super::source::{Page, Source, first_page};
 use super::table::{DueIndex, Global, KeyType, Scope, Table};
 use super::tables::moves::TRANSIT;
+use super::tables::shards::WITHHELD;
 use crate::codec::DecodeError;
 use crate::resident::{Resident, UsageDelta};
 
@@ -194,7 +195,8 @@ impl Reads {
                 Entry::Occupied(known) => *known.get(),
                 Entry::Vacant(unknown) => {
                     let transit = self.get(&TRANSIT, Global, unknown.key())?;
-                    *unknown.insert(transit.is_some_and(|transit| transit.stage.is_held()))
+                    let is_withheld = self.get(&WITHHELD, Global, unknown.key())?.is_some();
+                    *unknown.insert(is_withheld || transit.is_some_and(|transit| transit.stage.is_held()))
                 }
             })
         };

@@ -307,6 +307,7 @@ fn update(resident: &mut Resident, effect: &Effect) {
         Effect::PutTenant(tenant) => resident.create_tenant(tenant),
         Effect::DropTenant(tenant) => resident.drop_tenant(tenant),
         Effect::Move { tenant, put } => moves::update(resident, tenant, put),
+        Effect::Shard(put) => shards::update(resident, put),
         Effect::OpenFga { tenant, put } => openfga::update(resident, tenant, put),
         Effect::PutRole { tenant, role } => resident.put_role(tenant, role),
         Effect::DeleteRole { tenant, role } => resident.delete_role(tenant, role),

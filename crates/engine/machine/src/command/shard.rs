@@ -30,7 +30,7 @@ pub use placement::{PlaceTenant, ReleaseTenant};
 pub use refusal::Refusal;
 
 use self::moves::{AdvanceMove, Arrival, ListedMove, ReceiveRows, StartMove, StepMove, TakeOver, Transit};
-use self::recovery::{AwaitShards, Incarnation, ReclaimShard, Reconcile, RecoverGroup, RootRecovery};
+use self::recovery::{AwaitShards, Incarnation, ReclaimShard, Reconcile, RecoverGroup, Recoveries, RootRecovery};
 use crate::command::declaration::commands;
 use crate::command::{Context, Decided, Scope, Stop};
 use crate::{Command, Effect, Read, State, WriteSet, since};
@@ -149,6 +149,11 @@ pub enum Put {
     Move(Box<ListedMove>),
     Incarnation(Incarnation),
     Recovery(Box<RootRecovery>),
+    Recoveries(Box<Recoveries>),
+    /// In a shard, the root's listing of a tenant: its shard and generation.
+    Owner(TenantId, Option<(GroupId, Revision)>),
+    /// In a shard, whether it withholds a [disputed](Recoveries::disputes) tenant.
+    Withheld(TenantId, bool),
 }
 
 /// The rows about shards that commands read.
@@ -176,6 +181,13 @@ pub trait Records {
 
     fn arrival(&self, tenant: &TenantId) -> Read<Option<Arrival>>;
     fn root_recovery(&self) -> Read<Option<RootRecovery>>;
+    fn recoveries(&self) -> Read<Recoveries>;
+    /// Whether this shard withholds a disputed tenant. Every command asks, so this must be cheap.
+    fn is_withheld(&self, tenant: &TenantId) -> Read<bool>;
+    /// A tenant that has rows here, whether this shard owns it or not.
+    fn own_tenant(&self, tenant: &TenantId) -> Read<Option<portcullis_model::Tenant>>;
+    /// The tenants that have rows here, in the order of their ids.
+    fn tenants(&self) -> Read<Vec<portcullis_model::Tenant>>;
 }
 
 #[expect(clippy::unused_self, clippy::unnecessary_wraps, reason = "every command has these methods")]
@@ -245,6 +257,16 @@ impl Put {
             Self::Move(listed) => listed.text(),
             Self::Incarnation(incarnation) => format!("recovered as {}", incarnation.series),
             Self::Recovery(recovery) => format!("root awaits shards [{}]", recovery.awaited().join(", ")),
+            Self::Recoveries(recoveries) => {
+                let names = |tenants: Vec<&str>| tenants.join(", ");
+                let disputed = names(recoveries.disputes.keys().map(TenantId::as_str).collect());
+                let older = names(recoveries.rollbacks.keys().map(TenantId::as_str).collect());
+                format!("tenants disputed [{disputed}] and rolled back [{older}]")
+            }
+            Self::Owner(tenant, Some((shard, _))) => format!("tenant {tenant} listed in shard {shard}"),
+            Self::Owner(tenant, None) => format!("tenant {tenant} no longer listed"),
+            Self::Withheld(tenant, true) => format!("tenant {tenant} withheld"),
+            Self::Withheld(tenant, false) => format!("tenant {tenant} no longer withheld"),
             Self::Progress(progress) => format!("system copied up to revision {}", progress.position),
         }
     }
@@ -284,8 +306,15 @@ impl Command {
     }
 }
 
-/// Refuses a command of the root in another shard, and a lock of the root whose copy would replace a block.
+/// Refuses a move of a withheld tenant, a command of the root in another shard, and a lock of the root whose copy would replace a block.
 pub(crate) fn check_group<S: State>(context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
+    if let Command::Shard(step) = command
+        && let Step::StepMove(StepMove { of, step }) = &**step
+        && *step != moves::MoveStep::Discard
+        && context.state.is_withheld(&of.tenant)?
+    {
+        return Err(Refusal::Disputed(of.tenant.clone()).into());
+    }
     if context.version < since::SHARDS || !command.belongs_to_root(context.tenant) {
         return Ok(());
     }
@@ -301,7 +330,9 @@ pub(crate) fn check_group<S: State>(context: &Context<'_, S>, command: &Command)
 /// Returns the effect that makes a change of the root the latest that shards follow, if they follow it.
 pub(crate) fn advance_head<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Option<Effect>> {
     let Context { state, version, revision, .. } = *context;
-    if version < since::SHARDS || !effects.iter().any(copy::is_followed) || state.shard_progress()?.is_some() {
+    let lists_tenants = version >= since::GENERATIONS && context.tenant.as_str() == "system";
+    let is_followed = |effect| copy::is_followed(effect) || (lists_tenants && copy::listed_tenant(effect).is_some());
+    if version < since::SHARDS || !effects.iter().any(is_followed) || state.shard_progress()?.is_some() {
         return Ok(None);
     }
     let begins = effects.iter().any(|effect| matches!(effect, Effect::Shard(_)));

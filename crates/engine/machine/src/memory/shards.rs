@@ -1,13 +1,13 @@
 //! The in-memory rows about shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{GroupId, Revision, TenantId};
+use portcullis_model::{GroupId, Revision, Tenant, TenantId};
 
 use super::Memory;
 use crate::Read;
 use crate::shard::moves::{self, Arrival, ListedMove, Transit};
-use crate::shard::recovery::RootRecovery;
+use crate::shard::recovery::{Directory, Recoveries, RootRecovery};
 use crate::shard::{Placement, Progress, Put, Records, Shard};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +19,9 @@ pub(super) struct Shards {
     head: Option<Revision>,
     progress: Option<Progress>,
     recovery: Option<RootRecovery>,
+    recoveries: Recoveries,
+    owners: Directory,
+    withheld: BTreeSet<TenantId>,
 }
 
 impl Shards {
@@ -31,6 +34,11 @@ impl Shards {
             // No command reads these.
             Put::Node(_) | Put::Incarnation(_) => {}
             Put::Recovery(recovery) => self.recovery = Some(RootRecovery::clone(recovery)),
+            Put::Recoveries(recoveries) => self.recoveries = Recoveries::clone(recoveries),
+            Put::Owner(tenant, Some(owner)) => _ = self.owners.insert(tenant.clone(), *owner),
+            Put::Owner(tenant, None) => _ = self.owners.remove(tenant),
+            Put::Withheld(tenant, true) => _ = self.withheld.insert(tenant.clone()),
+            Put::Withheld(tenant, false) => _ = self.withheld.remove(tenant),
             Put::Head { revision, .. } => self.head = Some(*revision),
             Put::Progress(progress) => self.progress = Some(*progress),
         }
@@ -38,6 +46,11 @@ impl Shards {
 }
 
 impl Memory {
+    /// Returns a shard's copy of the root's tenants.
+    pub fn owners(&self) -> &Directory {
+        &self.shards.owners
+    }
+
     pub(super) fn apply_move(&mut self, tenant: &TenantId, put: &moves::Put) {
         match put {
             moves::Put::Transit(transit) => drop(self.shards.transits.insert(tenant.clone(), Transit::clone(transit))),
@@ -49,6 +62,22 @@ impl Memory {
 }
 
 impl Records for Memory {
+    fn recoveries(&self) -> Read<Recoveries> {
+        Ok(self.shards.recoveries.clone())
+    }
+
+    fn is_withheld(&self, tenant: &TenantId) -> Read<bool> {
+        Ok(self.shards.withheld.contains(tenant))
+    }
+
+    fn own_tenant(&self, tenant: &TenantId) -> Read<Option<Tenant>> {
+        Ok(self.contents(tenant).map(|contents| contents.tenant.clone()))
+    }
+
+    fn tenants(&self) -> Read<Vec<Tenant>> {
+        Ok(self.tenants.values().map(|contents| contents.tenant.clone()).collect())
+    }
+
     fn root_recovery(&self) -> Read<Option<RootRecovery>> {
         Ok(self.shards.recovery.clone())
     }

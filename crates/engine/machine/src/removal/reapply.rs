@@ -16,6 +16,7 @@ use crate::command::relationships::typed::check_restorable;
 use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema, revoke};
 use crate::elevation::{Put, cancel, end_ineligible, holders, is_for, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
+use crate::shard::Put::NoPlacement;
 use crate::{
     Change, Command, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect,
     since,
@@ -180,9 +181,13 @@ impl Reapplication {
     fn of<S: State>(&self, state: &S, effect: &Effect, replaced: Option<&Role>, owner: Owner) -> Effects {
         let only_if = |applies: bool| Vec::from_iter(applies.then(|| effect.clone()));
         Ok(match effect {
-            Effect::DropTenant(tenant) | Effect::PutRisk { tenant, .. } | Effect::PutRoute { tenant, .. } => {
-                only_if(state.has_tenant(tenant)?)
+            // The tenant may have been in another shard at the restored point.
+            Effect::DropTenant(tenant) | Effect::Shard(NoPlacement(tenant)) => {
+                let is_placed = state.shard_progress()?.is_none() && state.placement(tenant)?.is_some();
+                let dropped = state.has_tenant(tenant)?.then(|| Effect::DropTenant(tenant.clone()));
+                dropped.into_iter().chain(is_placed.then(|| Effect::Shard(NoPlacement(tenant.clone())))).collect()
             }
+            Effect::PutRisk { tenant, .. } | Effect::PutRoute { tenant, .. } => only_if(state.has_tenant(tenant)?),
             Effect::PutRole { tenant, role } => match (state.role(tenant, &role.id)?, replaced) {
                 (Some(restored), Some(before)) => Vec::from_iter(self.narrowed(tenant, &restored, before, role)),
                 _ => Vec::new(),

@@ -54,6 +54,7 @@ impl ShardPlace {
             (Some(listed), None) => listed,
             (Some(listed), Some(backed_up)) if listed.id == backed_up.id => listed,
             (None, Some(it)) if it.name == name && directory.recovery.is_some() && !directory.has_listed(it.id) => it,
+            (Some(_), Some(it)) if it.name == name && directory.may_replace(name, it.id) => it,
             (_, Some(other)) if other.name != name => {
                 return refuse(format!("the backup is of shard `{}`, not `{name}`: check its location", other.name));
             }
@@ -65,10 +66,18 @@ impl ShardPlace {
         if !shard.regions.is_empty() && !peer.region.as_ref().is_some_and(|region| shard.regions.contains(region)) {
             return refuse(format!("node {node} is not in the regions of shard `{name}`: choose a node there"));
         }
-        if directory.named(name).is_some_and(|listed| listed.removed.contains(&node)) {
+        if directory.named(name).is_some_and(|listed| listed.id == shard.id && listed.removed.contains(&node)) {
             return refuse(format!("node {node} was removed from shard `{name}`: choose another node"));
         }
         Ok(Self { folder: crate::shards::folder(data_dir, shard.id), shard, node, cluster, directory })
+    }
+
+    /// Returns the tenants that the cluster expects in the shard, unless its root was lost too and may not know.
+    pub fn expected_tenants(&self) -> Option<BTreeSet<TenantId>> {
+        let directory = &self.directory;
+        let placed = directory.tenants.iter().filter(|(_, shard)| **shard == self.shard.id);
+        let is_known = directory.recovery.as_ref().is_none_or(|recovery| !recovery.is_pending());
+        is_known.then(|| placed.map(|(tenant, _)| tenant.clone()).collect())
     }
 
     /// Returns the shard's other members, as this node last heard.
@@ -157,7 +166,13 @@ impl Rebuild {
         }
         self.raise_to(since::SHARDS)?;
         let (running, former) = Default::default();
-        let awaited = AwaitShards { known: before.committed, running, lost: lost.clone(), nodes: None, former };
+        let awaited = AwaitShards {
+            known: before.committed.max(self.reviewed_upto),
+            running,
+            lost: lost.clone(),
+            nodes: None,
+            former,
+        };
         self.apply_step(Step::AwaitShards(awaited), None)
     }
 

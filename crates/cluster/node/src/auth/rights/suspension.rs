@@ -277,6 +277,10 @@ impl<'n> Auth<'n> {
             if location.shard != self.node.group_id {
                 return self.ask_owner(Suspect { location, ..suspect.clone() }, deadline).await;
             }
+            // During a recovery, the rows here may be missing or old.
+            if shards.require_serving(Some(tenant)).is_err() {
+                return Err(DecideError::from(crate::ViewError::Moving(tenant.clone())).into());
+            }
             let residence = shards.residence(tenant);
             let is_suspended = self.is_suspended_here(suspect, deadline).await;
             if shards.residence(tenant) == residence {

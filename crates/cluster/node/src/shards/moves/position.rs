@@ -39,6 +39,9 @@ impl Shards<'_> {
         filter: Option<&WatchFilter>,
         deadline: Instant,
     ) -> Result<Option<Token>, ViewError> {
+        if let Position::Token(token) = position {
+            self.require_not_lost(tenant, token)?;
+        }
         let Some(arrival) = self.node.reader.view().resident.arrival(tenant) else { return Ok(None) };
         let checked = match position {
             Position::Token(token) => self.require_since_arrival(tenant, token, false),

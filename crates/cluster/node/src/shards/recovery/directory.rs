@@ -1,6 +1,6 @@
 //! A recovered root takes the nodes and shards that it lacks from the directories of other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -8,7 +8,7 @@ use portcullis_consensus::Peer;
 use portcullis_machine::command::RetireNode;
 use portcullis_machine::shard::Registration;
 use portcullis_machine::shard::recovery::{Reconcile, RootRecovery};
-use portcullis_model::{NodeId, TenantId, Trust};
+use portcullis_model::{NodeId, Trust};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
@@ -19,9 +19,8 @@ use crate::shards::{Directory, Reply, Request, ShardError};
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shards<'_> {
-    /// Returns the tenants that the newest directory places in other shards, or `None` if the root has learnt anything, so that there
-    /// may be more nodes to ask. A node of each running shard must answer.
-    pub(super) async fn adopt_newest_directory(self) -> Result<Option<BTreeSet<TenantId>>, ShardError> {
+    /// Returns whether the root has learnt anything, so that there may be more nodes to ask. A node of each running shard must answer.
+    pub(super) async fn adopt_newest_directory(self) -> Result<bool, ShardError> {
         let (own, recovery) = (self.node.process.directory(), self.root_recovery()?);
         let ask =
             |(id, _): (NodeId, &Peer)| self.call_node(id, ROOT_GROUP, Request::Directory, Instant::now() + ASK_TIMEOUT);
@@ -37,7 +36,7 @@ impl Shards<'_> {
         if let Some(newest) = &newest
             && self.adopt_differences(&own, newest).await?
         {
-            return Ok(None);
+            return Ok(true);
         }
         for shard in own.shards().filter(|shard| recovery.running.contains(&shard.name)) {
             let errors: Option<Vec<&ShardError>> = shard.members.keys().map(|member| failures.get(member)).collect();
@@ -45,7 +44,7 @@ impl Shards<'_> {
                 return Err(self.unreachable(shard.id, why));
             }
         }
-        Ok(Some(newest.into_iter().flat_map(|newest| newest.tenants.into_keys()).collect()))
+        Ok(false)
     }
 
     async fn adopt_differences(self, own: &Directory, newest: &Directory) -> Result<bool, ShardError> {

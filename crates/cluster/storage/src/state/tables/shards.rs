@@ -1,10 +1,10 @@
 //! The directory of shards, and the rows that the root supplies to their copies of `system`.
 
-use portcullis_machine::shard::copy::{Row, Rows};
+use portcullis_machine::shard::copy::{Row, Rows, listed_tenant};
 use portcullis_machine::shard::moves::{Arrival, ListedMove, Transit};
-use portcullis_machine::shard::recovery::{Incarnation, RootRecovery};
+use portcullis_machine::shard::recovery::{Incarnation, Ownership, Recoveries, RootRecovery, directory};
 use portcullis_machine::shard::{Phase, Placement, Progress, Put, Records, Registration, Shard, Step, relayed_tenant};
-use portcullis_machine::{Change, Command, Effect, Read, elevation};
+use portcullis_machine::{Change, Command, Effect, Read, elevation, since};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
 use serde::{Deserialize, Serialize};
 
@@ -17,9 +17,11 @@ use super::grants::GRANT;
 use super::locks::LOCK;
 use super::moves::{ARRIVAL, LISTED_MOVE, TRANSIT};
 use super::roles::ROLE;
+use super::tenants::TENANT;
+use crate::resident::Resident;
 use crate::state::batch::Batch;
 use crate::state::keys::{suffix, texts};
-use crate::state::latest::LatestReader;
+use crate::state::latest::{Latest, LatestReader};
 use crate::state::reader::Reader;
 use crate::state::reads::{Reads, StoreError, decode};
 use crate::state::source::{Page, Source};
@@ -33,12 +35,17 @@ tables! {
     /// In the root, the tenants of all other shards. In another shard, its own.
     PLACEMENT: Table<Global, TenantId, Placement> = Table::new(0x13, Kind::Hashed, Erase::Skip);
     REGISTRATION: Table<Global, NodeId, Registration> = Table::new(0x14, Kind::Hashed, Erase::Skip);
+    /// In a shard other than the root, the shard and the generation of every tenant.
+    OWNER: Table<Global, TenantId, Placement> = Table::new(0x17, Kind::Hashed, Erase::Skip);
+    /// The disputed tenants that this shard withholds.
+    WITHHELD: Table<Global, TenantId, TenantId> = Table::new(0x18, Kind::Hashed, Erase::Skip).cached();
 }
 
 pub(in crate::state) static HEAD: Single<Revision> = CLUSTER.single("shard-head");
 pub(in crate::state) static PROGRESS: Single<Progress> = CLUSTER.single("shard-progress");
 pub(in crate::state) static INCARNATION: Single<Incarnation> = CLUSTER.single("incarnation");
 pub(in crate::state) static RECOVERY: Single<RootRecovery> = CLUSTER.single("root-recovery");
+pub(in crate::state) static RECOVERIES: Single<Recoveries> = CLUSTER.single("recoveries");
 
 /// The root's rows that every node follows.
 #[derive(Clone, Debug)]
@@ -81,55 +88,94 @@ impl Batch<'_> {
             Put::Progress(progress) => self.set(&PROGRESS, progress),
             Put::Incarnation(incarnation) => self.set(&INCARNATION, incarnation),
             Put::Recovery(recovery) => self.set(&RECOVERY, recovery),
+            Put::Recoveries(recoveries) => self.set(&RECOVERIES, recoveries),
+            Put::Owner(tenant, Some((shard, generation))) => {
+                let placement = Placement { tenant: tenant.clone(), shard: *shard, generation: *generation };
+                self.put(&OWNER, Global, tenant, &placement)
+            }
+            Put::Owner(tenant, None) => self.delete(&OWNER, Global, tenant),
+            Put::Withheld(tenant, true) => self.put(&WITHHELD, Global, tenant, tenant),
+            Put::Withheld(tenant, false) => self.delete(&WITHHELD, Global, tenant),
         }
     }
 }
 
-impl Records for Reads {
-    fn root_recovery(&self) -> Read<Option<RootRecovery>> {
-        Ok(self.get(&RECOVERY, Global, ())?)
-    }
-
-    fn listed_move(&self, tenant: &TenantId) -> Read<Option<ListedMove>> {
-        Ok(self.get(&LISTED_MOVE, Global, tenant)?)
-    }
-
-    fn listed_moves(&self) -> Read<Vec<ListedMove>> {
-        Ok(self.all(&LISTED_MOVE, Global)?)
-    }
-
-    fn transit(&self, tenant: &TenantId) -> Read<Option<Transit>> {
-        Ok(self.get(&TRANSIT, Global, tenant)?)
-    }
-
-    fn transits(&self) -> Read<Vec<Transit>> {
-        Ok(self.all(&TRANSIT, Global)?)
-    }
-
-    fn arrival(&self, tenant: &TenantId) -> Read<Option<Arrival>> {
-        Ok(self.get(&ARRIVAL, tenant, ())?)
-    }
-
-    fn shards(&self) -> Read<Vec<Shard>> {
-        Ok(self.all(&SHARD, Global)?)
-    }
-
-    fn placement(&self, tenant: &TenantId) -> Read<Option<Placement>> {
-        Ok(self.get(&PLACEMENT, Global, tenant)?)
-    }
-
-    fn placements(&self) -> Read<Vec<Placement>> {
-        Ok(self.all(&PLACEMENT, Global)?)
-    }
-
-    fn shard_head(&self) -> Read<Option<Revision>> {
-        Ok(self.get(&HEAD, Global, ())?)
-    }
-
-    fn shard_progress(&self) -> Read<Option<Progress>> {
-        Ok(self.get(&PROGRESS, Global, ())?)
+pub(super) fn update(resident: &mut Resident, put: &Put) {
+    if let Put::Withheld(tenant, is_withheld) = put {
+        resident.withhold(tenant, *is_withheld);
+    } else if let Put::Recoveries(recoveries) = put {
+        resident.put_recoveries(Recoveries::clone(recoveries));
     }
 }
+
+/// Commands read the live rows, and a recovery reads a snapshot.
+macro_rules! records {
+    ($($source:ty),*) => {$(
+        impl Records for $source {
+            fn recoveries(&self) -> Read<Recoveries> {
+                Ok(self.get(&RECOVERIES, Global, ())?.unwrap_or_default())
+            }
+
+            fn is_withheld(&self, tenant: &TenantId) -> Read<bool> {
+                Ok(self.get(&WITHHELD, Global, tenant)?.is_some())
+            }
+
+            fn own_tenant(&self, tenant: &TenantId) -> Read<Option<Tenant>> {
+                Ok(self.get(&TENANT, Global, tenant)?)
+            }
+
+            fn tenants(&self) -> Read<Vec<Tenant>> {
+                Ok(self.all(&TENANT, Global)?)
+            }
+
+            fn root_recovery(&self) -> Read<Option<RootRecovery>> {
+                Ok(self.get(&RECOVERY, Global, ())?)
+            }
+
+            fn listed_move(&self, tenant: &TenantId) -> Read<Option<ListedMove>> {
+                Ok(self.get(&LISTED_MOVE, Global, tenant)?)
+            }
+
+            fn listed_moves(&self) -> Read<Vec<ListedMove>> {
+                Ok(self.all(&LISTED_MOVE, Global)?)
+            }
+
+            fn transit(&self, tenant: &TenantId) -> Read<Option<Transit>> {
+                Ok(self.get(&TRANSIT, Global, tenant)?)
+            }
+
+            fn transits(&self) -> Read<Vec<Transit>> {
+                Ok(self.all(&TRANSIT, Global)?)
+            }
+
+            fn arrival(&self, tenant: &TenantId) -> Read<Option<Arrival>> {
+                Ok(self.get(&ARRIVAL, tenant, ())?)
+            }
+
+            fn shards(&self) -> Read<Vec<Shard>> {
+                Ok(self.all(&SHARD, Global)?)
+            }
+
+            fn placement(&self, tenant: &TenantId) -> Read<Option<Placement>> {
+                Ok(self.get(&PLACEMENT, Global, tenant)?)
+            }
+
+            fn placements(&self) -> Read<Vec<Placement>> {
+                Ok(self.all(&PLACEMENT, Global)?)
+            }
+
+            fn shard_head(&self) -> Read<Option<Revision>> {
+                Ok(self.get(&HEAD, Global, ())?)
+            }
+
+            fn shard_progress(&self) -> Read<Option<Progress>> {
+                Ok(self.get(&PROGRESS, Global, ())?)
+            }
+        }
+    )*};
+}
+
+records!(Reads, Latest);
 
 impl Reads {
     /// Makes a batch continue the present position, for the mutant `CopyOfAnyPosition`.
@@ -214,7 +260,9 @@ impl LatestReader {
         // After a recovery, the shard may have rows that no change removes.
         let is_recovery = |effect: &Effect| {
             matches!(effect, Effect::Shard(Put::Shard(it)) if it.id == shard && it.state == Phase::Recovering)
-                || matches!(effect, Effect::Shard(Put::Recovery(_)))
+                || matches!(effect, Effect::Shard(Put::Recovery(_) | Put::Recoveries(_)))
+                // The copy has no generations yet.
+                || matches!(effect, Effect::ActiveVersion(version) if *version >= since::GENERATIONS)
         };
         let Some(effects) = self.followed(after, position)?.filter(|effects| !effects.iter().any(is_recovery)) else {
             let rows = self.rows_for(shard, &self.whole(shard)?)?;
@@ -228,7 +276,11 @@ impl LatestReader {
     /// copied both at once.
     fn rows_for(&self, shard: GroupId, effects: &[Effect]) -> Result<Vec<Row>, StoreError> {
         let mut rows = Rows::default();
+        let has_generations = self.has_generations()?;
         for effect in effects {
+            if has_generations && let Some(tenant) = listed_tenant(effect) {
+                rows.insert(Row::Owner(tenant.clone(), Ownership::read(&self.rows, tenant).map_err(unreadable)?.owner));
+            }
             let Some(row) = Row::of(effect, shard) else { continue };
             if let Effect::PutGrant { grant, .. } = effect
                 && let Some(tenant) = relayed_tenant(&grant.scope)
@@ -267,6 +319,10 @@ impl LatestReader {
         Ok(self.whole(shard)?.iter().filter_map(|effect| Row::of(effect, shard)).collect())
     }
 
+    fn has_generations(&self) -> Result<bool, StoreError> {
+        Ok(self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= since::GENERATIONS))
+    }
+
     /// Returns effects that write all rows of a copy.
     fn whole(&self, shard: GroupId) -> Result<Vec<Effect>, StoreError> {
         let rows = &self.rows;
@@ -276,6 +332,13 @@ impl LatestReader {
         let listed = rows.get(&SHARD, Global, u64::from(shard.0))?;
         effects.extend(listed.map(|listed| Effect::Shard(Put::Shard(listed.into()))));
         effects.extend(rows.all(&PLACEMENT, Global)?.into_iter().map(|it| Effect::Shard(Put::Placement(it))));
+        let owners = if rows.get(&PROGRESS, Global, ())?.is_none() && self.has_generations()? {
+            directory(rows).map_err(unreadable)?
+        } else {
+            rows.all(&OWNER, Global)?.into_iter().map(|it| (it.tenant, (it.shard, it.generation))).collect()
+        };
+        effects.extend(owners.into_iter().map(|(tenant, owner)| Effect::Shard(Put::Owner(tenant, Some(owner)))));
+        effects.extend(rows.get(&RECOVERIES, Global, ())?.map(|it| Effect::Shard(Put::Recoveries(it.into()))));
         effects.extend(rows.all(&ROLE, &system)?.into_iter().map(|role| Effect::PutRole { tenant: tenant(), role }));
         for grant in rows.all(&GRANT, &system)? {
             // The first grant of an API key names its default tenant, also after a rotation has ended it.
@@ -302,8 +365,13 @@ impl LatestReader {
     }
 }
 
+/// Recovers the error of one of this module's [`Records`].
+pub(in crate::state) fn unreadable(error: portcullis_machine::Unreadable) -> StoreError {
+    *error.0.downcast().expect("INVARIANT: these records fail only with a `StoreError`")
+}
+
 /// Returns the followed change before this one.
-pub(in crate::state) fn previous_head(change: &Change) -> Option<Revision> {
+fn previous_head(change: &Change) -> Option<Revision> {
     let previous =
         |effect: &Effect| if let Effect::Shard(Put::Head { previous, .. }) = effect { Some(*previous) } else { None };
     change.effects.iter().find_map(previous)

@@ -3,7 +3,7 @@
 //! The copy holds only what authorizes callers. It travels as [`Row`]s without revisions, and the shard stamps them with its
 //! own, because the revisions of two shards cannot be compared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
     ClusterId, Deactivation, Grant, GrantId, GrantState, GroupId, Lock, LockId, NodeId, Object, Relationship, Revision,
@@ -11,6 +11,7 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::recovery::Recoveries;
 use super::{Phase, Placement, Progress, Put, Refusal, is_block};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Read, State, Touch, WriteSet, elevation};
@@ -31,6 +32,9 @@ pub enum Row {
     Lock(LockId, Option<Box<Lock>>),
     Deactivation(Object, Option<Box<Deactivation>>),
     NotBefore(Object, Timestamp),
+    /// The shard and the generation of any tenant. They tell a recovery which tenants the rights in this copy are over.
+    Owner(TenantId, Option<(GroupId, Revision)>),
+    Recoveries(Box<Recoveries>),
 }
 
 /// Identifies the item of a [`Row`]. Items are written in this order, so that each finds those that it refers to.
@@ -46,6 +50,8 @@ enum Key {
     Lock(LockId),
     Deactivation(Object),
     NotBefore(Object),
+    Owner(TenantId),
+    Recoveries,
 }
 
 /// Rows with at most one for each item.
@@ -83,6 +89,17 @@ pub(super) fn is_followed(effect: &Effect) -> bool {
     is_of_directory || is_of_callers || Row::of_system(effect).is_some()
 }
 
+/// Returns the tenant whose [`Row::Owner`] an effect of the root may change.
+pub fn listed_tenant(effect: &Effect) -> Option<&TenantId> {
+    if let Effect::PutTenant(Tenant { id: tenant, .. })
+    | Effect::DropTenant(tenant)
+    | Effect::Shard(Put::Placement(Placement { tenant, .. }) | Put::NoPlacement(tenant)) = effect
+    {
+        return Some(tenant);
+    }
+    None
+}
+
 impl Row {
     /// Returns what an effect of the root means for a shard.
     pub fn of(effect: &Effect, shard: GroupId) -> Option<Self> {
@@ -93,7 +110,10 @@ impl Row {
                     (placed.shard == shard).then(|| Self::Tenant(placed.tenant.clone(), Some(placed.generation)))
                 }
                 Put::NoPlacement(tenant) => Some(Self::Tenant(tenant.clone(), None)),
+                Put::Owner(tenant, owner) => Some(Self::Owner(tenant.clone(), *owner)),
+                Put::Recoveries(recoveries) => Some(Self::Recoveries(recoveries.clone())),
                 Put::Node(_)
+                | Put::Withheld(..)
                 | Put::Head { .. }
                 | Put::Progress(_)
                 | Put::Move(_)
@@ -160,6 +180,8 @@ impl Row {
             Self::Lock(id, _) => Key::Lock(id.clone()),
             Self::Deactivation(subject, _) => Key::Deactivation(subject.clone()),
             Self::NotBefore(subject, _) => Key::NotBefore(subject.clone()),
+            Self::Owner(tenant, _) => Key::Owner(tenant.clone()),
+            Self::Recoveries(_) => Key::Recoveries,
         }
     }
 
@@ -172,6 +194,8 @@ impl Row {
             Self::Relationship(relationship, _) => Some(Self::Relationship(relationship, false)),
             Self::Lock(id, lock) => (!lock.is_some_and(|lock| is_block(&lock))).then_some(Self::Lock(id, None)),
             Self::Deactivation(subject, _) => Some(Self::Deactivation(subject, None)),
+            Self::Owner(tenant, _) => Some(Self::Owner(tenant, None)),
+            Self::Recoveries(_) => Some(Self::Recoveries(Box::default())),
             // Only an erasure removes a not-before time, and it visits every shard.
             Self::Version(_) | Self::Serving | Self::Terms(_) | Self::NotBefore(..) => None,
         }
@@ -184,7 +208,8 @@ impl Row {
             may_remove.push(touch);
         };
         match self {
-            Self::Version(_) | Self::Serving | Self::Terms(_) => {}
+            Self::Version(_) | Self::Serving | Self::Terms(_) | Self::Owner(..) => {}
+            Self::Recoveries(recoveries) => recoveries.disputes.keys().cloned().map(Touch::Tenant).for_each(either),
             Self::Tenant(tenant, _) => either(Touch::Tenant(tenant.clone())),
             Self::Role(id, _) => either(Touch::Role(system(), id.clone())),
             Self::Grant(id, grant) => {
@@ -217,12 +242,19 @@ impl Row {
         &self,
         context: &Context<'_, S>,
         progress: &mut Progress,
+        withheld: &BTreeSet<&TenantId>,
         effects: &mut Vec<Effect>,
     ) -> Read<()> {
         if let Self::Version(version) = self {
             effects.extend((*version > context.state.active_version()?).then_some(Effect::ActiveVersion(*version)));
-        } else if let Self::Tenant(id, generation) = self {
+        } else if let Self::Tenant(id, generation) = self
+            && !withheld.contains(id)
+        {
             write_tenant(context, (id, *generation), progress.shard, effects)?;
+        } else if let Self::Owner(tenant, owner) = self {
+            effects.push(Effect::Shard(Put::Owner(tenant.clone(), *owner)));
+        } else if let Self::Recoveries(recoveries) = self {
+            effects.push(Effect::Shard(Put::Recoveries(recoveries.clone())));
         }
         progress.is_serving |= *self == Self::Serving;
         self.write_right(context, effects)
@@ -230,7 +262,7 @@ impl Row {
 
     /// Returns whether it is a row of `system`, and not about the shard itself.
     pub fn is_right(&self) -> bool {
-        !matches!(self, Self::Version(_) | Self::Serving | Self::Tenant(..))
+        !matches!(self, Self::Version(_) | Self::Serving | Self::Tenant(..) | Self::Owner(..) | Self::Recoveries(_))
     }
 
     /// Like [`Self::write`], for the rows of `system` only.
@@ -238,7 +270,7 @@ impl Row {
         let Context { state, revision, .. } = *context;
         let tenant = TenantId::system();
         match self {
-            Self::Version(_) | Self::Serving | Self::Tenant(..) => {}
+            Self::Version(_) | Self::Serving | Self::Tenant(..) | Self::Owner(..) | Self::Recoveries(_) => {}
             Self::Role(id, role) => match (state.role(&tenant, id)?, role) {
                 (old, Some(role)) => {
                     let created = old.map_or(revision, |old| old.created);
@@ -398,8 +430,15 @@ impl CopySystem {
         let current = current.filter(|current| current.position == self.continues && self.continues < self.position);
         let mut progress = Progress { position: self.position, ..current.ok_or(Refusal::CopyOutOfStep)? };
         let mut effects = Vec::new();
+        let known = context.state.recoveries()?;
+        let copied = self.rows.iter().find_map(|row| if let Row::Recoveries(new) = row { Some(&**new) } else { None });
+        let before: BTreeSet<&TenantId> = known.withheld_by(progress.shard).collect();
+        let withheld: BTreeSet<&TenantId> = copied.unwrap_or(&known).withheld_by(progress.shard).collect();
+        for tenant in before.symmetric_difference(&withheld) {
+            effects.push(Effect::Shard(Put::Withheld((*tenant).clone(), withheld.contains(tenant))));
+        }
         for row in &self.rows {
-            row.write(context, &mut progress, &mut effects)?;
+            row.write(context, &mut progress, &withheld, &mut effects)?;
         }
         // S4.
         effects.extend(self.reduces_rights.then_some(Effect::RightsReduced(context.revision)));

@@ -80,8 +80,9 @@ impl CreateShard {
         let founder = *self.voters.iter().min_by_key(led_by).ok_or(Refusal::NoVoter)?;
         self.voters.iter().try_for_each(|node| require_node(state, *node))?;
         let last = state.shards()?.last().map_or(GroupId::FIRST, |shard| shard.id);
-        let id = last.0.checked_add(1).filter(|_| others.len() < SHARDS_MAX);
-        let id = GroupId(id.ok_or(Refusal::TooMany { max: SHARDS_MAX as u64 })?);
+        let Some(id) = next_id(context, last).filter(|_| others.len() < SHARDS_MAX) else {
+            return Err(Refusal::TooMany { max: SHARDS_MAX as u64 }.into());
+        };
         let members = self.voters.iter().map(|node| (*node, Membership::Voter)).collect();
         let shard = Shard { members, ..Shard::new(id, self.name.clone(), self.regions.clone(), founder) };
         // A node that has not seen the shard would not wait for it, so it must authorize its writes again.
@@ -102,7 +103,7 @@ impl ChangeShard {
         if before.id != self.id {
             return Err(Refusal::Missing(name()).into());
         }
-        let mut shard = before.clone();
+        let (mut shard, mut effects) = (before.clone(), Vec::new());
         match self.change {
             ShardChange::Formed if shard.state == Phase::Forming => shard.state = Phase::Serving,
             ShardChange::Formed => shard.require_serving()?,
@@ -148,12 +149,34 @@ impl ChangeShard {
                 if shard.state != Phase::Forming && !shard.members.is_empty() {
                     super::recovery::require_recovered(state)?;
                 }
+                // It may have the only copy.
+                if let Some(tenant) = state.recoveries()?.withheld_by(shard.id).next()
+                    && shard.state == Phase::Serving
+                {
+                    return Err(Refusal::Disputed(tenant.clone()).into());
+                }
+                if let Some(mut recovery) = state.root_recovery()?
+                    && context.version >= crate::since::GENERATIONS
+                    && recovery.lost.contains(&shard.name)
+                {
+                    recovery.give_up(&shard.name);
+                    effects.push(recovery.put());
+                }
                 shard = Shard { state: Phase::Deleted, ..shard.without_members() };
             }
         }
-        let changed = (shard != before).then(|| shard.put());
-        Ok(((), Vec::from_iter(changed)))
+        effects.extend((shard != before).then(|| shard.put()));
+        Ok(((), effects))
     }
+}
+
+/// A restored root may have forgotten shards, whose tokens and backups must not be taken for those of a new one. Its revisions are
+/// the Unix time in microseconds, so the time in seconds is an id that no earlier shard had.
+fn next_id<S>(context: &Context<'_, S>, last: GroupId) -> Option<GroupId> {
+    const RESTORED_REVISION_MIN: u64 = 1 << 40;
+    let is_restored = context.version >= crate::since::GENERATIONS && context.revision.0 >= RESTORED_REVISION_MIN;
+    let lowest = if is_restored { u32::try_from(context.revision.0 / 1_000_000).unwrap_or_default() } else { 0 };
+    Some(GroupId(last.0.checked_add(1)?.max(lowest)))
 }
 
 pub(super) fn require_node<S: State>(state: &S, node: NodeId) -> Result<(), Stop> {

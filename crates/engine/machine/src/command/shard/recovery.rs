@@ -1,18 +1,32 @@
 //! Recovers a shard, or the root, into a cluster that keeps its id. `docs/internals/decisions/0013-shard-recovery.md` has the rules.
 //!
-//! [`AwaitShards`] and [`RecoverGroup`] are never proposed: they are applied to a data folder that no node has opened yet.
+//! 1. An offline command applies [`RecoverGroup`] to the restored state, and for the root also [`AwaitShards`]. These two are never
+//!    proposed.
+//! 2. A restored shard asks the root to list it with [`ReclaimShard`], and serves nothing yet.
+//! 3. The root's leader collects the shards' [`Report`]s, has a [`Round`] plan the outcome, and proposes it as [`Reconcile`].
+//! 4. The shards copy the outcome with `system`. That drops, creates or withholds their tenants, and lets them serve.
+//!
+//! A tenant is its name and its *generation*, the root's revision that created it. A shard is its name and its id.
+
+mod evidence;
+mod plan;
+mod reconcile;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{ClusterId, GroupId, NodeId, Region, Revision, TenantId, Trust};
+use portcullis_model::{ClusterId, GroupId, NodeId, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::copy::Row;
-use super::moves::{ListedMove, Stage};
-use super::{Membership, Phase, Placement, Progress, Put, ROOT_NAME, Refusal, Registration, Shard, directory, live};
+pub use evidence::{Claim, Directory, Gap, Recoveries, Report, Rollback, Stay, directory};
+pub use plan::{Evidence, Loss, Plan, Round};
+pub use reconcile::{Assignment, Decision, Owners, Ownership, Reconcile};
+
+use super::directory::{check_name, require_node};
+use super::moves::Stage;
+use super::{Membership, Phase, Progress, Put, ROOT_NAME, Refusal, Registration, Shard, live};
 use crate::command::cluster::restore_cluster::restart_group;
 use crate::command::{Context, Decided, Stop, Succession};
-use crate::{Effect, Read, State, Touch, WriteSet};
+use crate::{Effect, Read, State, WriteSet, since};
 
 /// Tells a recovered Raft group from its earlier members, whose logs may differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,50 +85,6 @@ pub struct ReclaimShard {
     pub incarnation: Revision,
 }
 
-/// Takes what shards have reported into the root. Only its leader proposes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reconcile {
-    /// The differences to the newest directory.
-    Directory {
-        shards: Vec<Shard>,
-        nodes: Vec<Registration>,
-        retired: Vec<NodeId>,
-        version: u32,
-    },
-    Authorities(Trust),
-    /// The differences to the newest copy of `system`, as of the root's `head`.
-    Rights {
-        head: Revision,
-        position: Revision,
-        rows: Vec<Row>,
-    },
-    Owners(Owners),
-    /// The incarnations that may serve now.
-    Serve(Vec<(GroupId, Revision)>),
-}
-
-/// The owners of tenants, and the shards that have reported them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owners {
-    pub assignments: Vec<Assignment>,
-    pub reported: BTreeSet<String>,
-}
-
-/// Replaces what the root lists for a tenant, unless that has changed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assignment {
-    pub tenant: TenantId,
-    pub before: Ownership,
-    pub after: Ownership,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ownership {
-    /// The shard, which may be the root, and the tenant's generation.
-    pub owner: Option<(GroupId, Revision)>,
-    pub listed: Option<ListedMove>,
-}
-
 impl RootRecovery {
     pub fn is_pending(&self) -> bool {
         !self.running.is_empty() || !self.lost.is_empty()
@@ -129,7 +99,30 @@ impl RootRecovery {
         self.running.union(&self.lost).filter(|name| *name != ROOT_NAME).cloned().collect()
     }
 
-    fn put(self) -> Effect {
+    /// Returns whether it had finished, and only waits for a shard that the operator had not named.
+    pub fn is_late(&self) -> bool {
+        self.adopted >= self.first
+    }
+
+    /// Returns whether a backup of a shard that the root does not know may take the place of one that it lists under that name.
+    pub fn may_replace(&self, listed: &Shard, later: GroupId) -> bool {
+        let is_restored = listed.state == Phase::Recovering && !listed.members.is_empty();
+        self.lost.contains(&listed.name) && listed.id < later && !is_restored
+    }
+
+    fn note_reported(&mut self, shards: &BTreeSet<String>) {
+        self.running.retain(|name| !shards.contains(name));
+        self.lost.retain(|name| !shards.contains(name));
+    }
+
+    /// Stops waiting for a lost shard. The root's own name keeps the recovery pending until a last round has decided without it.
+    pub(super) fn give_up(&mut self, name: &str) {
+        if self.lost.remove(name) && self.lost.is_empty() {
+            self.lost.insert(ROOT_NAME.to_owned());
+        }
+    }
+
+    pub(super) fn put(self) -> Effect {
         Effect::Shard(Put::Recovery(Box::new(self)))
     }
 }
@@ -142,7 +135,7 @@ impl AwaitShards {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let state = context.state;
-        self.running.union(&self.lost).try_for_each(|name| directory::check_name(name))?;
+        self.running.union(&self.lost).try_for_each(|name| check_name(name))?;
         let shards = live(state)?;
         let is_named = |shard: &Shard| self.running.contains(&shard.name) || self.lost.contains(&shard.name);
         if let Some(shard) = shards.iter().find(|shard| shard.state != Phase::Forming && !is_named(shard)) {
@@ -157,11 +150,12 @@ impl AwaitShards {
             effects.push(Shard { state, ..shard.without_members() }.put());
         }
         let earlier = state.root_recovery()?.unwrap_or_default();
-        let known = if earlier.is_pending() { earlier.known } else { self.known };
+        let continues = earlier.is_pending() && !(context.version >= since::GENERATIONS && earlier.is_late());
+        let known = if continues { earlier.known } else { self.known };
         let recovery = RootRecovery {
             known,
             first: context.revision,
-            adopted: if earlier.is_pending() { earlier.adopted } else { known },
+            adopted: if continues { earlier.adopted } else { known },
             running: self.running.iter().cloned().chain(self.nodes.as_ref().map(|_| ROOT_NAME.to_owned())).collect(),
             lost: self.lost.clone(),
             former: self.former.union(&earlier.former).copied().collect(),
@@ -198,8 +192,8 @@ impl ReclaimShard {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let state = context.state;
-        directory::check_name(&self.name)?;
-        directory::require_node(state, self.node)?;
+        check_name(&self.name)?;
+        require_node(state, self.node)?;
         let all = state.shards()?;
         let mut effects = Vec::new();
         let before = match all.iter().find(|shard| shard.id == self.id) {
@@ -210,9 +204,20 @@ impl ReclaimShard {
             Some(shard) => shard.clone(),
             None => {
                 // Only a root that was recovered can have forgotten a shard.
-                let is_taken = all.iter().any(|shard| shard.name == self.name && !shard.is_deleted());
-                let recovery = state.root_recovery()?.filter(|_| !is_taken && self.id != GroupId::FIRST);
+                let recovery = if self.id == GroupId::FIRST { None } else { state.root_recovery()? };
                 let mut recovery = recovery.ok_or_else(|| Refusal::Missing(self.name.clone()))?;
+                let knows_generations = context.version >= since::GENERATIONS;
+                if let Some(earlier) = all.iter().find(|shard| shard.name == self.name && !shard.is_deleted()) {
+                    // That one was deleted before this one was created.
+                    if !(knows_generations && recovery.may_replace(earlier, self.id)) {
+                        return Err(Refusal::Missing(self.name.clone()).into());
+                    }
+                    effects.push(Shard { state: Phase::Deleted, ..earlier.clone().without_members() }.put());
+                }
+                // The root has served since, so nothing that this shard has copied is newer.
+                if knows_generations && !recovery.is_pending() {
+                    recovery.adopted = recovery.first;
+                }
                 recovery.lost.insert(self.name.clone());
                 effects.push(recovery.put());
                 Shard::new(self.id, self.name.clone(), self.regions.clone(), self.node)
@@ -231,118 +236,20 @@ impl ReclaimShard {
     }
 }
 
-impl Reconcile {
-    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
-        let mut write_set = WriteSet::default();
-        match self {
-            Self::Rights { rows, .. } => rows.iter().for_each(|row| row.declare(&mut write_set)),
-            Self::Owners(Owners { assignments, .. }) => {
-                write_set.may_remove.extend(assignments.iter().map(|it| Touch::Tenant(it.tenant.clone())));
-            }
-            Self::Directory { .. } | Self::Authorities(_) | Self::Serve(_) => {}
-        }
-        write_set
-    }
-
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let state = context.state;
-        let before = state.root_recovery()?.unwrap_or_default();
-        let mut recovery = before.clone();
-        let mut effects = Vec::new();
-        match self {
-            Self::Directory { shards, nodes, retired, version } => {
-                for shard in shards {
-                    if shard.state == Phase::Serving && !recovery.lost.contains(&shard.name) {
-                        recovery.running.insert(shard.name.clone());
-                    }
-                    effects.push(shard.clone().put());
-                }
-                for node in nodes {
-                    effects.extend(register(state, node)?);
-                }
-                effects.extend(retired.iter().copied().map(Effect::RetireNode));
-                effects.extend((*version > state.active_version()?).then_some(Effect::ActiveVersion(*version)));
-            }
-            Self::Authorities(trust) => effects.push(Effect::Trust(Box::new(trust.clone()))),
-            Self::Rights { head, position, rows } => {
-                if state.shard_head()? != Some(*head) || *position <= recovery.adopted {
-                    return Err(Refusal::CopyOutOfStep.into());
-                }
-                for row in rows {
-                    row.write_right(context, &mut effects)?;
-                }
-                effects.push(Effect::RightsReduced(context.revision));
-                recovery.adopted = *position;
-            }
-            Self::Owners(Owners { assignments, reported }) => {
-                for assignment in assignments {
-                    assignment.write(state, &mut effects)?;
-                }
-                recovery.running.retain(|name| !reported.contains(name));
-                recovery.lost.retain(|name| !reported.contains(name));
-            }
-            Self::Serve(incarnations) => {
-                let is_named = |shard: &Shard| incarnations.contains(&(shard.id, shard.incarnation));
-                let shards = live(state)?.into_iter().filter(|shard| shard.state == Phase::Recovering);
-                effects.extend(shards.filter(is_named).map(|shard| Shard { state: Phase::Serving, ..shard }.put()));
-            }
-        }
-        effects.extend((recovery != before).then(|| recovery.put()));
-        Ok(((), effects))
-    }
-
-    pub(crate) fn blank_secrets(&mut self) {
-        if let Self::Authorities(trust) = self {
-            trust.authorities.iter_mut().for_each(|authority| authority.sealed_key.clear());
-        }
-    }
-}
-
-impl Assignment {
-    fn write<S: State>(&self, state: &S, effects: &mut Vec<Effect>) -> Result<(), Stop> {
-        let Self { tenant, before, after } = self;
-        if Ownership::read(state, tenant)? != *before {
-            return Err(Refusal::CopyOutOfStep.into());
-        }
-        let listed = after.listed.clone().filter(|_| after.listed != before.listed);
-        effects.extend(listed.map(|listed| Effect::Shard(Put::Move(Box::new(listed)))));
-        if after.owner == before.owner {
-            return Ok(());
-        }
-        // A shard sees no placement in another, so this is what takes the tenant from it.
-        effects.push(Effect::Shard(Put::NoPlacement(tenant.clone())));
-        if let Some((shard, generation)) = after.owner.filter(|(shard, _)| *shard != GroupId::FIRST) {
-            effects.push(Effect::Shard(Put::Placement(Placement { tenant: tenant.clone(), shard, generation })));
-        }
-        let stays = after.owner.is_some_and(|(shard, _)| shard == GroupId::FIRST)
-            || state.transit(tenant)?.is_some_and(|transit| transit.stage.is_held());
-        effects.extend((!stays && state.has_tenant(tenant)?).then(|| Effect::DropTenant(tenant.clone())));
-        Ok(())
-    }
-}
-
-impl Ownership {
-    /// Returns what the root lists for a tenant.
-    pub fn read<S: State>(state: &S, tenant: &TenantId) -> Read<Self> {
-        let listed = state.listed_move(tenant)?;
-        let owner = match (state.placement(tenant)?, state.tenant(tenant)?) {
-            (Some(placed), _) => Some((placed.shard, placed.generation)),
-            (None, Some(own)) => {
-                let arrived = state.arrival(tenant)?.and(listed.as_ref());
-                Some((GroupId::FIRST, arrived.map_or(own.created, |listed| listed.of.generation)))
-            }
-            (None, None) => None,
-        };
-        Ok(Self { owner, listed })
-    }
-}
-
 /// Fails while a shard may yet report tenants or shards that the root does not know.
 pub(super) fn require_recovered<S: State>(state: &S) -> Result<(), Stop> {
     match state.root_recovery()?.filter(RootRecovery::is_pending) {
         Some(recovery) => Err(Refusal::AwaitsShards(recovery.awaited()).into()),
         None => Ok(()),
     }
+}
+
+/// Fails while a recovery has not decided who owns a tenant.
+pub(super) fn require_decided<S: State>(state: &S, tenant: &TenantId) -> Result<(), Stop> {
+    if state.recoveries()?.disputes.contains_key(tenant) {
+        return Err(Refusal::Disputed(tenant.clone()).into());
+    }
+    require_recovered(state)
 }
 
 /// The other party may have gone on since this state, so only the root can say who owns these tenants.

@@ -61,6 +61,11 @@ pub enum Refusal {
         .0.join(", ")
     )]
     AwaitsShards(Vec<String>),
+    #[error(
+        "tenant `{0}` waits for a recovery, because a shard that does not answer may have newer data of it: start, restore or \
+         give up the shards that `shard list` does not show as healthy"
+    )]
+    Disputed(TenantId),
 }
 
 impl Refusal {
@@ -81,7 +86,9 @@ impl Refusal {
             Self::Moving(_) => "TENANT_MOVING",
             Self::MoveUnfinished(_) | Self::BlocksDiffer => "MOVE_UNFINISHED",
             Self::CopyOutOfStep => "CONCURRENT_CHANGE",
-            Self::NotConfirmed(_) | Self::Recovering(_) | Self::AwaitsShards(_) => "SHARD_RECOVERING",
+            Self::NotConfirmed(_) | Self::Recovering(_) | Self::AwaitsShards(_) | Self::Disputed(_) => {
+                "SHARD_RECOVERING"
+            }
         }
     }
 
@@ -107,6 +114,7 @@ impl Refusal {
             | Self::BlocksDiffer
             | Self::NotConfirmed(_)
             | Self::Recovering(_)
+            | Self::Disputed(_)
             | Self::AwaitsShards(_) => RefusalKind::FailedPrecondition,
         }
     }

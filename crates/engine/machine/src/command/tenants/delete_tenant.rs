@@ -85,7 +85,7 @@ impl DeleteTenant {
 
     /// Removes the rows of `system` through which somebody could get rights over a later tenant of the same name, or its
     /// administrators over other tenants.
-    fn remove_references<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
+    pub(crate) fn remove_references<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
         let Context { state, tenant: system, .. } = *context;
         let scope = Right::scope(&self.id);
         let mut effects = Vec::new();

@@ -70,11 +70,11 @@ structs! {
 enums! {
     shard::copy::Row {
         Version(a), Serving, Tenant(a, b), Role(a, b), Grant(a, b), Terms(a), Relationship(a, b), Lock(a, b),
-        Deactivation(a, b), NotBefore(a, b)
+        Deactivation(a, b), NotBefore(a, b), Owner(a, b), Recoveries(a)
     }
     shard::recovery::Reconcile {
         Directory { shards, nodes, retired, version }, Authorities(a), Rights { head, position, rows },
-        Owners(a), Serve(a)
+        Owners(a), Serve(a), Decision(a)
     }
     crate::openfga::Put { Store(a), Model(a), Assertions(a) }
     command::Update { Create(a), Touch(a), Delete(a), CreateQualified(a), TouchQualified(a), CreateIfAbsent(a) }
@@ -89,6 +89,10 @@ enums! {
         Emergency(a), ApproveIf(a as quoted), DenyIf(a as quoted), Require(a as quoted), Justification(a),
         RequestTtl(a), MaxHolders(a), CoolDown(a), MaxUses(a), KeepAlive(a), Schedule(a), OnNarrow(a), Strict(a)
     }
+}
+
+structs! {
+    shard::recovery::Decision { head, known, adopted, rows, owners, dropped, created, recoveries, serving }
 }
 
 // Moves. A cursor's key is that of a row in the same record.

@@ -36,7 +36,7 @@ impersonal! {
     shard::ChangeShard, shard::CreateShard, shard::InitialiseShard, shard::PlaceTenant, shard::Placement, shard::Put,
     shard::Refusal, shard::RegisterNode, shard::Registration, shard::ReleaseTenant, shard::Shard, shard::StampTime,
     moves::AdvanceMove, moves::Arrival, moves::Fence, moves::ListedMove, moves::Move, moves::MovedWebhook, moves::StartMove,
-    recovery::AwaitShards, recovery::Owners, recovery::ReclaimShard, recovery::RecoverGroup,
+    recovery::AwaitShards, recovery::Owners, recovery::ReclaimShard, recovery::RecoverGroup, recovery::Recoveries,
     model::EventKind, model::GroupId,
     model::AccessReviewId, model::AlertRule, model::CaveatName, model::ClusterId, model::DeadLetter,
     model::EntitlementId, model::EventPlace, model::Fate, model::Fingerprint, model::GrantId, model::JoinTokenId,

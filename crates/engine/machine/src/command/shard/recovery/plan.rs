@@ -1,0 +1,289 @@
+//! The one function that decides a recovery: who owns each tenant, which copies are dropped, and which rights end.
+//!
+//! The root's leader repeats these steps until nothing is left to decide:
+//!
+//! 1. It asks the shards that [`Round::shards_to_ask`] names for their [`Report`]s.
+//! 2. If the root was recovered itself, it waits for those that [`Round::awaited`] names, and fetches the copies of `system` that
+//!    [`Round::copies_needed`] names.
+//! 3. It carries out the [`Plan`].
+//!
+//! A *restored* shard is one that does not serve a tenant because of a recovery. Any other is *running*.
+//!
+//! INVARIANT: no copy of a tenant is served or dropped while a shard that may have a newer one has not reported. The order in which
+//! shards are restored therefore does not matter.
+//!
+//! INVARIANT: each right in the root's `system` was given over the generations that the root lists.
+
+mod rights;
+mod tenant;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use portcullis_model::{Grant, GrantId, GrantState, GroupId, Revision, TenantId};
+
+use super::{Assignment, Decision, Directory, Gap, Ownership, Recoveries, Report, RootRecovery};
+use crate::shard::copy::Row;
+use crate::shard::moves::Move;
+use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, Step};
+use crate::{Change, Command, Effect, Read, since};
+
+/// The root's state at the start of a round.
+#[derive(Clone, Debug)]
+pub struct Round {
+    head: Revision,
+    recovery: RootRecovery,
+    recoveries: Recoveries,
+    /// The shards that may have served.
+    shards: Vec<Shard>,
+    deleted: BTreeSet<GroupId>,
+    /// The names in the recovery that no listed shard has, and that need no report.
+    names: BTreeSet<String>,
+    listed: BTreeMap<TenantId, Ownership>,
+}
+
+/// What the shards have answered, the root included.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    pub reports: BTreeMap<GroupId, Report>,
+    /// Copies of `system`, as of the positions in the reports.
+    pub copies: BTreeMap<GroupId, Vec<Row>>,
+    /// What the root has changed itself after the newest copy, oldest first.
+    pub later: Vec<Row>,
+    /// The grants in those copies that the root has revoked, and those of `later` that are older than the newest copy.
+    pub revoked: BTreeSet<GrantId>,
+    pub older: BTreeSet<GrantId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// The destinations must first discard these copies, whose restored sources may have lost their newest data.
+    Discard(Vec<Move>),
+    Decide(Box<Decision>, Vec<(TenantId, Loss)>),
+    /// Nothing changes until another shard reports.
+    Wait,
+}
+
+/// What a decision takes from a tenant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Empty,
+    Dropped,
+    Older,
+    Right(String),
+}
+
+impl Round {
+    /// Returns `None` if no recovery is unfinished.
+    pub fn begin<S: Records>(root: &S, version: u32) -> Read<Option<Self>> {
+        let (recovery, recoveries) = (root.root_recovery()?.unwrap_or_default(), root.recoveries()?);
+        let mut shards = root.shards()?;
+        shards.retain(|shard| matches!(shard.state, Phase::Serving | Phase::Recovering));
+        if !recovery.is_pending() && recoveries.disputes.is_empty() && !shards.iter().any(is_restored) {
+            return Ok(None);
+        }
+        let own = root.tenants()?.into_iter().map(|tenant| tenant.id);
+        let placed = root.placements()?.into_iter().map(|placement| placement.tenant);
+        let moved = root.listed_moves()?.into_iter().map(|listed| listed.of.tenant);
+        let mut listed = BTreeMap::new();
+        for tenant in own.chain(placed).chain(moved) {
+            listed.insert(tenant.clone(), Ownership::read(root, &tenant)?);
+        }
+        let all = root.shards()?;
+        let deleted = all.iter().filter(|shard| shard.is_deleted()).map(|shard| shard.id).collect();
+        // A lost shard may be a later one of a deleted shard's name. Version 10 does not record that it was given up.
+        let is_gone =
+            |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name) && version >= since::GENERATIONS);
+        let names = all.into_iter().filter(is_gone).map(|shard| shard.name).collect();
+        Ok(Some(Self {
+            head: root.shard_head()?.unwrap_or_default(),
+            recovery,
+            recoveries,
+            shards,
+            deleted,
+            names,
+            listed,
+        }))
+    }
+
+    /// Returns the shards other than the root whose reports count.
+    pub fn shards_to_ask(&self) -> impl Iterator<Item = &Shard> {
+        let is_first_round = !self.recovery.running.is_empty();
+        let counts = move |shard: &Shard| !is_first_round || self.recovery.running.contains(&shard.name);
+        self.shards.iter().filter(move |shard| !shard.members.is_empty() && counts(shard))
+    }
+
+    /// Returns the names of the shards without whose reports a recovered root decides nothing: first those that run, and then all.
+    pub fn awaited(&self, evidence: &Evidence) -> BTreeSet<String> {
+        let RootRecovery { running, lost, .. } = &self.recovery;
+        let mut names = if running.is_empty() { lost.clone() } else { running.clone() };
+        if running.is_empty() && !lost.is_empty() {
+            names.extend(self.shards.iter().map(|shard| shard.name.clone()));
+        }
+        names.retain(|name| match self.shards.iter().find(|shard| shard.name == *name) {
+            Some(shard) => !evidence.reports.contains_key(&shard.id),
+            None => name != ROOT_NAME && !self.names.contains(name),
+        });
+        names
+    }
+
+    /// Returns the shards whose copies of `system` the decision needs.
+    pub fn copies_needed(&self, evidence: &Evidence) -> Vec<GroupId> {
+        let is_needed = |shard: GroupId, report: &Report| {
+            if shard == GroupId::FIRST {
+                self.recovery.is_pending()
+            } else {
+                self.recovery.may_lack(report.claim.position)
+            }
+        };
+        evidence.reports.iter().filter(|(shard, report)| is_needed(**shard, report)).map(|(shard, _)| *shard).collect()
+    }
+
+    /// Returns the shard with the newest copy of `system` and its position, if that is newer than the root's.
+    pub fn newest(&self, evidence: &Evidence) -> Option<(GroupId, Revision)> {
+        let others = evidence.reports.iter().filter(|(shard, _)| **shard != GroupId::FIRST);
+        let positions = others.map(|(shard, report)| (*shard, report.claim.position));
+        let newer =
+            positions.filter(|(_, position)| self.recovery.may_lack(*position) && *position > self.recovery.adopted);
+        newer.max_by_key(|(_, position)| *position)
+    }
+
+    pub fn plan(&self, evidence: &Evidence) -> Plan {
+        let newest = self.newest(evidence);
+        let copy = newest.and_then(|(shard, _)| evidence.copies.get(&shard));
+        let directory = copy.and_then(|rows| complete_directory(rows));
+        let mut decision = self.unchanged();
+        decision.recoveries.disputes.clear();
+        for report in evidence.reports.values() {
+            decision.recoveries.merge(&report.recoveries);
+        }
+
+        let (mut discards, mut losses, mut generations) = (Vec::new(), Vec::new(), BTreeMap::new());
+        for tenant in self.tenants(evidence, directory.as_ref()) {
+            let before = self.listed.get(tenant).cloned().unwrap_or_default();
+            let case = tenant::Case::new(self, evidence, tenant, &before);
+            let mut after = before.clone();
+            if case.is_affected() {
+                discards.extend(case.orphan().cloned());
+                after = case.decide(directory.as_ref(), &mut decision, &mut losses);
+            }
+            generations.extend(after.owner.map(|(_, generation)| (tenant.clone(), generation)));
+            if after != before || decision.created.contains(tenant) {
+                decision.owners.assignments.push(Assignment { tenant: tenant.clone(), before, after });
+            }
+        }
+        if !discards.is_empty() {
+            return Plan::Discard(discards);
+        }
+        let is_gone = |tenant: &TenantId| !generations.contains_key(tenant) && self.listed.contains_key(tenant);
+        decision.recoveries.rollbacks.retain(|tenant, _| !is_gone(tenant));
+
+        let RootRecovery { running, lost, .. } = &self.recovery;
+        if self.recovery.is_pending() {
+            decision.rows = rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, &mut losses);
+            // Any tenant may have passed through these shards, which can no longer tell.
+            let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
+            decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
+            decision.owners.reported = if running.is_empty() { lost } else { running }.clone();
+        }
+        if let Some((_, position)) = newest {
+            decision.adopted = position;
+            if directory.is_some() {
+                decision.known = position;
+            }
+        }
+        // A shard that has yet to report may know of a revoked caller.
+        if running.is_empty() || lost.is_empty() {
+            let restored = self.shards.iter().filter(|it| is_restored(it) && evidence.reports.contains_key(&it.id));
+            decision.serving = restored.map(|shard| (shard.id, shard.incarnation)).collect();
+        }
+        if decision == self.unchanged() { Plan::Wait } else { Plan::Decide(Box::new(decision), losses) }
+    }
+
+    pub fn recovery(&self) -> &RootRecovery {
+        &self.recovery
+    }
+
+    fn unchanged(&self) -> Decision {
+        let (head, RootRecovery { known, adopted, .. }) = (self.head, &self.recovery);
+        Decision { head, known: *known, adopted: *adopted, recoveries: self.recoveries.clone(), ..Decision::default() }
+    }
+
+    /// Returns every tenant that can move and that anybody knows.
+    fn tenants<'a>(&'a self, evidence: &'a Evidence, directory: Option<&'a Directory>) -> BTreeSet<&'a TenantId> {
+        let claims = evidence.reports.values().map(|report| &report.claim);
+        let reported = claims.flat_map(|claim| claim.stays.keys().chain(claim.transits.keys()));
+        let all = self.listed.keys().chain(reported).chain(directory.into_iter().flat_map(Directory::keys));
+        all.filter(|tenant| !is_built_in(tenant)).collect()
+    }
+}
+
+impl Evidence {
+    /// Adds what the root knows beyond the copies. `changes` are its own after `position`, that of the newest copy.
+    pub fn add_own(
+        &mut self,
+        grant: &dyn Fn(&GrantId) -> Read<Option<Grant>>,
+        position: Revision,
+        changes: impl Iterator<Item = Read<Change>>,
+    ) -> Read<()> {
+        for change in changes {
+            let Change { command, effects, .. } = change?;
+            // The copy may have a later end for what expired here, and otherwise it expires again.
+            let is_expiry =
+                matches!(command, Command::ExpireGrants(_) | Command::ExpireLocks(_) | Command::ExpireRelationships(_));
+            let is_recovery = matches!(&command, Command::Shard(step) if matches!(**step, Step::Reconcile(_)));
+            if let Command::DeleteTenant(deletion) = &command
+                && effects.contains(&Effect::DropTenant(deletion.id.clone()))
+            {
+                self.later.push(Row::Tenant(deletion.id.clone(), None));
+            }
+            if !is_expiry && !is_recovery {
+                let is_release = matches!(&command, Command::Shard(step) if matches!(**step, Step::ReleaseTenant(_)));
+                let own = effects.iter().filter(|it| is_release || !matches!(it, Effect::Shard(Put::NoPlacement(_))));
+                self.later.extend(own.filter_map(|effect| Row::of(effect, GroupId::FIRST)));
+            }
+        }
+        for row in self.copies.values().flatten().chain(&self.later) {
+            let Row::Grant(id, _) = row else { continue };
+            let Some(own) = grant(id)? else { continue };
+            if matches!(own.state, GrantState::Revoked { .. } | GrantState::Relinquished { .. }) {
+                self.revoked.insert(id.clone());
+            }
+            if own.created <= position {
+                self.older.insert(id.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Empty => f.write_str("no shard has data of this tenant, so it starts empty"),
+            Self::Dropped => {
+                f.write_str("this tenant is dropped: it was deleted since the backup, or its shard is gone")
+            }
+            Self::Older => f.write_str("this tenant is older than its last move: repeat its later revocations"),
+            Self::Right(right) => {
+                write!(f, "{right} has ended, because it may be over another tenant of this name: give it again")
+            }
+        }
+    }
+}
+
+/// Returns whether a shard has a recovered member, which waits for the root.
+fn is_restored(shard: &Shard) -> bool {
+    shard.state == Phase::Recovering && !shard.members.is_empty()
+}
+
+fn is_built_in(tenant: &TenantId) -> bool {
+    matches!(tenant.as_str(), "system" | "default")
+}
+
+/// Returns the tenants in a copy, unless it is from before cluster version 11 or from a root that was still recovering.
+fn complete_directory(copy: &[Row]) -> Option<Directory> {
+    let owner =
+        |row: &Row| if let Row::Owner(tenant, Some(owner)) = row { Some((tenant.clone(), *owner)) } else { None };
+    Some(copy.iter().filter_map(owner).collect::<Directory>()).filter(|all| all.contains_key(&TenantId::system()))
+}

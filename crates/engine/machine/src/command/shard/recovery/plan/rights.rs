@@ -1,0 +1,146 @@
+//! Gives a recovered root the newest rights, without any that were given over another generation of a tenant.
+//!
+//! A right names its tenants, and not their generations. But each copy of `system` comes with the generations that it was about. A
+//! right therefore stays only if some copy, the *witness*, has both that right and the surviving generation of every tenant in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
+
+use super::{Evidence, Loss, Round, complete_directory, is_built_in};
+use crate::shard::copy::{Row, Rows};
+use crate::shard::relayed_tenant;
+
+type Generations = BTreeMap<TenantId, Revision>;
+
+/// What identifies a right in every copy.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Right<'a> {
+    Grant { id: &'a GrantId, subject: &'a Subject, role: &'a RoleId, scope: &'a Object },
+    Relationship(&'a Relationship),
+}
+
+struct Witness<'a> {
+    rights: BTreeSet<Right<'a>>,
+    generations: Generations,
+    /// Whether it knows every tenant, so that it can also tell that a name is free.
+    is_complete: bool,
+}
+
+/// Returns the rows that turn the root's `system` into `newest`, with the root's own later changes on top.
+pub(super) fn merge(
+    round: &Round,
+    evidence: &Evidence,
+    newest: Option<&[Row]>,
+    surviving: &Generations,
+    losses: &mut Vec<(TenantId, Loss)>,
+) -> Vec<Row> {
+    let own = evidence.copies.get(&GroupId::FIRST).map_or(&[][..], Vec::as_slice);
+    let merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, evidence));
+    let witnesses: BTreeMap<GroupId, Witness<'_>> =
+        evidence.copies.iter().map(|(shard, rows)| (*shard, Witness::new(round, evidence, *shard, rows))).collect();
+    let mut ended = BTreeSet::new();
+    let mut kept = Rows::default();
+    for row in merged.iter().filter(|row| row.is_right()) {
+        match row {
+            Row::Terms(terms) if ended.contains(&terms.grant) => continue,
+            row if let Some(right) = Right::of(row)
+                && let Some(tenant) = right.uncertain_tenant(&witnesses, surviving) =>
+            {
+                if let Right::Grant { id, .. } = right {
+                    ended.insert(id);
+                }
+                losses.push((tenant, Loss::Right(right.text())));
+                continue;
+            }
+            _ => {}
+        }
+        kept.insert(row.clone());
+    }
+    kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
+}
+
+fn with_own_changes(newest: &[Row], evidence: &Evidence) -> Vec<Row> {
+    let live = |row| if let Some(Right::Grant { id, .. }) = Right::of(row) { Some(id) } else { None };
+    let is_revoked = |row| live(row).is_some_and(|id| evidence.revoked.contains(id));
+    let copied: BTreeSet<&GrantId> = newest.iter().filter_map(live).collect();
+    // Starting or extending a grant must not undo its revocation.
+    let was_revoked = |row| live(row).is_some_and(|id| evidence.older.contains(id) && !copied.contains(id));
+    let later = evidence.later.iter().filter(|row| !was_revoked(*row));
+    let rows: Rows = newest.iter().filter(|row| !is_revoked(*row)).chain(later).cloned().collect();
+    rows.into_vec()
+}
+
+impl<'a> Witness<'a> {
+    fn new(round: &Round, evidence: &Evidence, shard: GroupId, copy: &'a [Row]) -> Self {
+        let directory = if shard == GroupId::FIRST {
+            Some(round.listed.iter().filter_map(|(tenant, listed)| Some((tenant.clone(), listed.owner?))).collect())
+        } else {
+            complete_directory(copy)
+        };
+        let is_complete = directory.is_some();
+        let generations = if let Some(directory) = directory {
+            directory.into_iter().map(|(tenant, (_, generation))| (tenant, generation)).collect()
+        } else {
+            let stays = evidence.reports.get(&shard).into_iter().flat_map(|report| &report.claim.stays);
+            stays.map(|(tenant, stay)| (tenant.clone(), stay.generation)).collect()
+        };
+        Self { rights: copy.iter().filter_map(Right::of).collect(), generations, is_complete }
+    }
+
+    fn knows(&self, tenant: &TenantId, surviving: &Generations) -> bool {
+        let known = self.generations.get(tenant);
+        known == surviving.get(tenant) && (known.is_some() || self.is_complete)
+    }
+}
+
+impl<'a> Right<'a> {
+    fn of(row: &'a Row) -> Option<Self> {
+        if let Row::Grant(id, Some(grant)) = row
+            && grant.state.is_live()
+        {
+            Some(Self::Grant { id, subject: &grant.subject, role: &grant.role, scope: &grant.scope })
+        } else if let Row::Relationship(relationship, true) = row {
+            Some(Self::Relationship(relationship))
+        } else {
+            None
+        }
+    }
+
+    /// Returns one of its tenants, unless it has a witness or needs none.
+    fn uncertain_tenant(
+        &self,
+        witnesses: &BTreeMap<GroupId, Witness<'a>>,
+        surviving: &Generations,
+    ) -> Option<TenantId> {
+        let (subject, object) = match self {
+            Self::Grant { subject, scope, .. } => (*subject, *scope),
+            Self::Relationship(relationship) => (&relationship.subject, &relationship.resource),
+        };
+        let relayed = relayed_tenant(object);
+        // A relay's grant is void if it is older than its tenant, which only the root can tell.
+        if let Some(tenant) = &relayed
+            && !is_built_in(tenant)
+            && !witnesses.get(&GroupId::FIRST).is_some_and(|root| root.knows(tenant, surviving))
+        {
+            return relayed;
+        }
+        let holder = match subject {
+            Subject::Object(object) | Subject::Userset { object, .. } => Some(object),
+            Subject::Wildcard(_) => None,
+        };
+        let named = [Some(object), holder].into_iter().flatten().filter(|it| it.object_type.as_str() == "tenant");
+        let mut tenants: Vec<TenantId> = named.filter_map(|it| it.key.as_str().parse().ok()).chain(relayed).collect();
+        tenants.retain(|tenant| !is_built_in(tenant));
+        let is_witness =
+            |it: &Witness<'a>| it.rights.contains(self) && tenants.iter().all(|name| it.knows(name, surviving));
+        if witnesses.values().any(is_witness) { None } else { tenants.into_iter().next() }
+    }
+
+    fn text(&self) -> String {
+        match self {
+            Self::Grant { id, role, scope, .. } => format!("the grant `{id}` of `{role}` on `{scope}`"),
+            Self::Relationship(relationship) => format!("the relationship `{relationship}`"),
+        }
+    }
+}

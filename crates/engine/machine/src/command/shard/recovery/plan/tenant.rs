@@ -1,0 +1,339 @@
+//! Decides which generation of a tenant survives, and which shard owns it: the one with its newest data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_model::{GroupId, Revision, TenantId};
+
+use super::{Evidence, Loss, Round, is_restored};
+use crate::shard::Phase;
+use crate::shard::copy::Row;
+use crate::shard::moves::{ListedMove, Move, MovePhase, Stage, Transit};
+use crate::shard::recovery::{Decision, Directory, Ownership, Rollback, Stay};
+
+/// The evidence about one name.
+pub(super) struct Case<'a> {
+    round: &'a Round,
+    evidence: &'a Evidence,
+    tenant: &'a TenantId,
+    before: &'a Ownership,
+    stays: BTreeMap<GroupId, Stay>,
+    transits: BTreeMap<GroupId, &'a Transit>,
+    /// The latest move that anybody knows, of any generation.
+    last: Option<&'a Move>,
+}
+
+/// A shard's complete copy of the surviving generation.
+#[derive(Clone, Copy)]
+struct Holder {
+    shard: GroupId,
+    arrival: Revision,
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn new(round: &'a Round, evidence: &'a Evidence, tenant: &'a TenantId, before: &'a Ownership) -> Self {
+        let claims = || evidence.reports.iter().map(|(shard, report)| (*shard, &report.claim));
+        let stays = claims().filter_map(|(shard, claim)| Some((shard, *claim.stays.get(tenant)?))).collect();
+        let transits: BTreeMap<GroupId, &Transit> =
+            claims().filter_map(|(shard, claim)| Some((shard, claim.transits.get(tenant)?))).collect();
+        let moves = transits.values().map(|transit| &transit.of).chain(before.listed.as_ref().map(|listed| &listed.of));
+        let last = moves.max_by_key(|of| of.id);
+        Self { round, evidence, tenant, before, stays, transits, last }
+    }
+
+    /// Returns whether this round concerns the tenant. Any other may be changing while the shards report.
+    pub(super) fn is_affected(&self) -> bool {
+        let round = self.round;
+        let mut restored = round.shards.iter().filter(|shard| is_restored(shard) && self.has_reported(shard.id));
+        round.recovery.is_pending()
+            || round.recoveries.disputes.contains_key(self.tenant)
+            || restored.any(|shard| self.involves(shard.id))
+    }
+
+    /// Returns a move whose destination is copying from a restored source.
+    pub(super) fn orphan(&self) -> Option<&'a Move> {
+        let mut arriving = self.transits.values().filter(|it| matches!(it.stage, Stage::Arriving(_))).map(|it| &it.of);
+        arriving.find(|of| self.has_reported(of.from) && !self.is_running(of.from))
+    }
+
+    /// Returns what the root should list, and adds the rest to `decision`.
+    pub(super) fn decide(
+        &self,
+        directory: Option<&Directory>,
+        decision: &mut Decision,
+        losses: &mut Vec<(TenantId, Loss)>,
+    ) -> Ownership {
+        let mut lose = |loss| losses.push((self.tenant.clone(), loss));
+        let generation = self.generation(directory);
+        let holder = generation.and_then(|generation| self.holder(generation));
+        let expected = generation.and_then(|generation| self.expected_owner(generation, directory));
+        let is_settled = generation.is_none() || self.is_settled(holder);
+        let shard = match holder {
+            Some(holder) if is_settled || self.is_running(holder.shard) => Some(holder.shard),
+            Some(holder) => expected.filter(|shard| self.is_listed(*shard)).or(Some(holder.shard)),
+            // A tenant without data keeps its name and its rights, unless its shard was given up.
+            None => expected.filter(|shard| !is_settled || self.is_listed(*shard)),
+        };
+        let owner = shard.zip(generation);
+
+        let own = self.stays.get(&GroupId::FIRST).filter(|_| !self.is_running(GroupId::FIRST));
+        if own.is_some_and(|own| Some(own.generation) != generation || (is_settled && shard != Some(GroupId::FIRST))) {
+            decision.dropped.insert(self.tenant.clone());
+        }
+        if !is_settled {
+            let waiting = self.waiting(shard);
+            decision.recoveries.disputes.extend((!waiting.is_empty()).then(|| (self.tenant.clone(), waiting)));
+            let owner = if self.round.recovery.is_pending() { owner } else { self.before.owner };
+            return Ownership { owner, listed: self.before.listed.clone() };
+        }
+
+        let surviving = owner.map(|(_, generation)| generation);
+        if self.stays.values().any(|stay| Some(stay.generation) != surviving) || surviving != generation {
+            lose(Loss::Dropped);
+        }
+        let listed = self.listing(owner, holder).or_else(|| self.before.listed.clone());
+        if let Some((shard, generation)) = owner {
+            let rollback = self.rollback((shard, generation), holder, expected, listed.as_ref());
+            if holder.is_none() && !self.is_being_created(shard, generation) {
+                lose(Loss::Empty);
+            } else if rollback.as_ref().is_some_and(|it| !it.lost_upto.is_empty() || expected != Some(shard)) {
+                lose(Loss::Older);
+            }
+            if holder.is_none() && shard == GroupId::FIRST {
+                decision.created.insert(self.tenant.clone());
+            }
+            rollback.into_iter().for_each(|rollback| decision.recoveries.roll_back(self.tenant, rollback));
+        } else if let Some((shard, generation)) = expected.zip(generation) {
+            // The shard was not named, and may yet be restored.
+            let rollback = Rollback { generation, shard, at: Revision::default(), lost_upto: BTreeMap::new() };
+            decision.recoveries.roll_back(self.tenant, rollback);
+        }
+        Ownership { owner, listed }
+    }
+
+    /// Returns the generation that was not deleted, as far as anybody knows.
+    fn generation(&self, directory: Option<&Directory>) -> Option<Revision> {
+        let Self { round, tenant, .. } = *self;
+        let listed = self.before.owner.map(|(_, generation)| generation);
+        let is_released = |row: &Row| matches!(row, Row::Tenant(released, None) if released == tenant);
+        // A survivor's log may go further than the newest copy.
+        let is_newer = listed.zip(round.newest(self.evidence)).is_some_and(|(listed, (_, copied))| listed > copied);
+        if !round.recovery.is_pending()
+            || is_newer
+            || (round.recovery.is_late() && listed.is_some())
+            || self.evidence.later.iter().any(is_released)
+        {
+            return listed;
+        }
+        // The root had yet to hear of a shard's deletion of the tenant.
+        let exists =
+            |generation: &Revision| self.holder(*generation).is_none_or(|holder| holder.arrival != Stay::DELETED);
+        if let Some(directory) = directory {
+            return directory.get(tenant).map(|(_, generation)| *generation).filter(exists);
+        }
+        // The root has seen the deletion of any other generation.
+        let was_given_up =
+            |generation| round.recoveries.rollbacks.get(tenant).is_some_and(|it| it.generation == generation);
+        let moved = self.transits.values().map(|transit| transit.of.generation).filter(|_| !round.recovery.is_late());
+        let seen = self.stays.values().map(|stay| stay.generation).chain(moved);
+        let unknown = seen.filter(|it| round.recovery.may_lack(*it) || (round.recovery.is_late() && was_given_up(*it)));
+        unknown.chain(listed).max().filter(|generation| exists(generation) && !self.is_deleted(*generation))
+    }
+
+    /// Returns whether the last owner lacks the tenant at a position that the root has not seen, although it has not moved on.
+    fn is_deleted(&self, generation: Revision) -> bool {
+        let holder = self.holder(generation);
+        let is_later = |shard: GroupId| {
+            let position = self.evidence.reports.get(&shard).map(|report| report.claim.position);
+            shard != GroupId::FIRST && position.is_some_and(|it| it >= generation && self.round.recovery.may_lack(it))
+        };
+        match self.last_move_of(generation) {
+            Some(of) => {
+                self.stage(of.to) == Some(&Stage::Settled)
+                    && is_later(of.to)
+                    && holder.is_none_or(|holder| holder.arrival < of.id)
+            }
+            None => {
+                holder.is_none() && self.before.owner.is_some_and(|(shard, it)| it == generation && is_later(shard))
+            }
+        }
+    }
+
+    /// Returns the newest copy. One that is being served is newer than any backup.
+    fn holder(&self, generation: Revision) -> Option<Holder> {
+        let stays = self.stays.iter().filter(|(_, stay)| stay.generation == generation);
+        let holders = stays.map(|(shard, stay)| Holder { shard: *shard, arrival: stay.arrival });
+        holders.max_by_key(|it| (self.serves(it.shard), it.arrival, self.is_running(it.shard)))
+    }
+
+    /// Returns the shard that should have the tenant, by the latest knowledge.
+    fn expected_owner(&self, generation: Revision, directory: Option<&Directory>) -> Option<GroupId> {
+        let last = self.last_move_of(generation);
+        let of_generation = |(shard, it): (GroupId, Revision)| (it == generation).then_some(shard);
+        let copied = directory.and_then(|directory| directory.get(self.tenant).copied()).and_then(of_generation);
+        let listed = self.before.owner.and_then(of_generation);
+        let is_news =
+            |of: &&Move| self.before.listed.as_ref().is_none_or(|it| it.of.id < of.id || !it.phase.is_finished());
+        let has_arrived =
+            |of: &&Move| self.stage(of.from) == Some(&Stage::Left) || self.stage(of.to) == Some(&Stage::Settled);
+        let moved = last.filter(is_news).filter(has_arrived).map(|of| of.to);
+        copied.or(moved).or(listed).or(last.map(|of| of.from))
+    }
+
+    /// Returns whether no shard that has yet to report can have a newer copy.
+    fn is_settled(&self, holder: Option<Holder>) -> bool {
+        let Round { recovery, shards, .. } = self.round;
+        let has_answered = |shard: GroupId| self.has_reported(shard) || !self.is_listed(shard);
+        let awaits_lost = !recovery.running.is_empty() && !recovery.lost.is_empty();
+        if holder.is_some_and(|holder| self.serves(holder.shard))
+            || (!awaits_lost && shards.iter().all(|shard| self.has_reported(shard.id)))
+        {
+            return true;
+        }
+        // No later move can begin while a running source keeps its fence.
+        if let Some(of) = self.last.filter(|of| self.is_running(of.from) && self.is_fenced(of.from)) {
+            return self.has_reported(of.to) || (!awaits_lost && has_answered(of.to));
+        }
+        if recovery.is_pending() {
+            return false;
+        }
+        // A running root knows the last move.
+        let Some(ListedMove { of, phase }) = self.before.listed.as_ref().filter(|listed| self.is_current(&listed.of))
+        else {
+            return self.before.owner.is_some_and(|(shard, _)| self.has_reported(shard));
+        };
+        holder.is_some_and(|Holder { shard, arrival }| {
+            let is_source = shard == of.from && self.stage(shard).is_some();
+            arrival >= of.id || (is_source && (*phase == MovePhase::Cancelled || has_answered(of.to)))
+        })
+    }
+
+    /// Returns the shards that must neither serve, drop nor create the tenant until it is settled.
+    fn waiting(&self, owner: Option<GroupId>) -> BTreeSet<GroupId> {
+        let waits = |shard: GroupId| {
+            let would_create = owner == Some(shard) && !self.stays.contains_key(&shard);
+            would_create || (self.involves(shard) && !self.is_running(shard))
+        };
+        let reported = self.evidence.reports.keys().copied().filter(|shard| *shard != GroupId::FIRST && waits(*shard));
+        let earlier = self.round.recoveries.disputes.get(self.tenant).into_iter().flatten().copied();
+        reported.chain(earlier.filter(|shard| !self.has_reported(*shard) && self.is_listed(*shard))).collect()
+    }
+
+    /// Returns the last move, in the phase from which its remaining steps lead to `owner`.
+    fn listing(&self, owner: Option<(GroupId, Revision)>, holder: Option<Holder>) -> Option<ListedMove> {
+        let of = self.last?;
+        let listed = self.before.listed.as_ref().filter(|listed| listed.of.id == of.id).map(|listed| listed.phase);
+        let is_unfinished = |party: GroupId| match self.stage(party) {
+            Some(stage) => !stage.is_finished(),
+            None => !self.has_reported(party) && self.is_listed(party) && listed.is_none(),
+        };
+        let is_open =
+            is_unfinished(of.from) || is_unfinished(of.to) || listed.is_some_and(|phase| !phase.is_finished());
+        let Some((shard, _)) = owner.filter(|(_, generation)| *generation == of.generation) else {
+            // The tenant was deleted, and a source may still have its copy.
+            let phase = if is_open { MovePhase::Releasing } else { listed.unwrap_or(MovePhase::Done) };
+            return Some(ListedMove { of: of.clone(), phase });
+        };
+        let has_arrived = shard == of.to && holder.is_none_or(|holder| holder.arrival >= of.id);
+        let phase = match (has_arrived, is_open) {
+            (true, true) => MovePhase::Releasing,
+            (true, false) => MovePhase::Done,
+            (false, true) if shard != of.from => MovePhase::Cancelled,
+            (false, true) if self.is_running(shard) && listed != Some(MovePhase::Cancelling) => MovePhase::Copying,
+            // This reaches the destination too, whose first step may still be on its way.
+            (false, true) => MovePhase::Cancelling,
+            (false, false) => MovePhase::Cancelled,
+        };
+        Some(ListedMove { of: of.clone(), phase })
+    }
+
+    /// Returns a rollback if the owner's copy may be older than one that has served.
+    fn rollback(
+        &self,
+        (shard, generation): (GroupId, Revision),
+        holder: Option<Holder>,
+        expected: Option<GroupId>,
+        listed: Option<&ListedMove>,
+    ) -> Option<Rollback> {
+        let last = self.last_move_of(generation);
+        // A fenced source hands the tenant over again, unless the destination has discarded the move.
+        let moves_again = listed.is_some_and(|it| it.phase == MovePhase::Copying && self.stage(it.of.to).is_none());
+        let undone = last.filter(|of| holder.is_none_or(|holder| holder.arrival < of.id));
+        let has_arrived = listed.is_some_and(|it| it.phase == MovePhase::Releasing && expected == Some(it.of.from));
+        let is_expected = expected == Some(shard) || has_arrived;
+        // A recovered root cannot tell where a tenant has been.
+        let is_emptied =
+            holder.is_none() && self.round.recovery.is_pending() && !self.is_being_created(shard, generation);
+        let is_intact = undone.is_none() && is_expected && !is_emptied;
+        if holder.is_some_and(|holder| self.serves(holder.shard)) || moves_again || is_intact {
+            return None;
+        }
+        let mut lost_upto = BTreeMap::new();
+        // The source of the last move lacks only the destination's writes, which are in that shard's gap.
+        if is_emptied || undone.is_some_and(|of| holder.is_none() || shard != of.from || self.stage(shard).is_none()) {
+            lost_upto.extend(self.evidence.reports.iter().map(|(shard, report)| (*shard, report.revision)));
+            lost_upto.extend(self.round.deleted.iter().map(|shard| (*shard, Revision(u64::MAX))));
+            if holder.is_some() {
+                lost_upto.remove(&shard);
+            }
+        }
+        let at = self.evidence.reports.get(&GroupId::FIRST)?.revision;
+        Some(Rollback { generation, shard, at, lost_upto })
+    }
+
+    /// Returns whether a shard has a copy of the tenant, should have one, or takes part in its unfinished move.
+    fn involves(&self, shard: GroupId) -> bool {
+        let is_party = |it: &ListedMove| !it.phase.is_finished() && [it.of.from, it.of.to].contains(&shard);
+        self.stays.contains_key(&shard)
+            || self.before.owner.is_some_and(|(owner, _)| owner == shard)
+            || self.before.listed.as_ref().is_some_and(is_party)
+    }
+
+    fn is_running(&self, shard: GroupId) -> bool {
+        let Round { recovery, recoveries, shards, .. } = self.round;
+        let Some(report) = self.evidence.reports.get(&shard) else { return false };
+        match shards.iter().find(|listed| listed.id == shard) {
+            None => !recovery.is_pending() || recovery.is_late(),
+            // A recovered root does not know what it had last told the shard.
+            Some(listed) if recovery.running.contains(&listed.name) || recovery.lost.contains(&listed.name) => {
+                report.is_serving && !report.recoveries.is_withheld(self.tenant, shard)
+            }
+            // The shard may begin to serve at any time after the root has allowed it.
+            Some(listed) => listed.state == Phase::Serving && !recoveries.is_withheld(self.tenant, shard),
+        }
+    }
+
+    fn serves(&self, shard: GroupId) -> bool {
+        self.is_running(shard) && !self.is_fenced(shard)
+    }
+
+    fn is_fenced(&self, shard: GroupId) -> bool {
+        self.transits.get(&shard).is_some_and(|transit| matches!(transit.stage, Stage::Fenced { .. }))
+    }
+
+    /// Returns whether a running shard lacks the tenant only because it has not copied its creation yet.
+    fn is_being_created(&self, shard: GroupId, generation: Revision) -> bool {
+        self.is_running(shard) && self.evidence.reports.get(&shard).is_some_and(|it| it.claim.position < generation)
+    }
+
+    fn is_current(&self, of: &Move) -> bool {
+        self.before.owner.is_some_and(|(_, generation)| generation == of.generation)
+    }
+
+    fn is_listed(&self, shard: GroupId) -> bool {
+        shard == GroupId::FIRST || self.round.shards.iter().any(|listed| listed.id == shard)
+    }
+
+    fn has_reported(&self, shard: GroupId) -> bool {
+        self.evidence.reports.contains_key(&shard)
+    }
+
+    fn last_move_of(&self, generation: Revision) -> Option<&'a Move> {
+        self.last.filter(|of| of.generation == generation)
+    }
+
+    /// Returns a shard's stage in the last move.
+    fn stage(&self, shard: GroupId) -> Option<&Stage> {
+        let transit = self.transits.get(&shard).filter(|transit| Some(transit.of.id) == self.last.map(|of| of.id))?;
+        Some(&transit.stage)
+    }
+}

@@ -1,0 +1,125 @@
+//! Loses shards and restores them, as the guide to recovering shards says.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use portcullis_machine::command::{RestoreCluster, Succession};
+use portcullis_machine::removal::{Reapplication, Removals, Survey};
+use portcullis_machine::shard::recovery::{AwaitShards, Gap, ReclaimShard, Reconcile, RecoverGroup};
+use portcullis_machine::shard::{Records, Shard, Step};
+use portcullis_machine::{Change, Command};
+use portcullis_model::{GroupId, Revision, TenantId};
+
+use super::cluster::{CLUSTER, Cluster, Group, NODE, ROOT, actor};
+use super::properties::{Expected, Violation};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Accident {
+    /// The lost shards in the order of their restores, each with the index of its backup.
+    pub(super) restores: Vec<(GroupId, usize)>,
+    /// Whether the root's backup is a point in its archive, whose later removals are reapplied.
+    pub(super) reapplies: bool,
+    /// Whether a right is revoked between the restores.
+    pub(super) revokes_meanwhile: bool,
+}
+
+impl Accident {
+    pub(super) fn happen(&self, cluster: &mut Cluster) -> Result<(), Violation> {
+        cluster.note(format!("{self:?}"));
+        let before = cluster.clone();
+        let listed = before.root().shards().unwrap();
+        let mut survivors = before.groups.clone();
+        survivors
+            .extend(self.restores.iter().map(|(shard, backup)| (*shard, Rc::clone(&before.history[shard][*backup]))));
+        // An archive does not reach back across a restore.
+        let archive = &before.groups[&ROOT];
+        let reapplies = self.reapplies && archive.gaps == survivors[&ROOT].gaps;
+        let mut expected = Expected::new(&before, &survivors, reapplies);
+        cluster.groups.retain(|shard, _| self.restores.iter().all(|(lost, _)| lost != shard));
+
+        for (shard, backup) in &self.restores {
+            // The later backups do not continue this history, and a restore does not choose them again.
+            cluster.history.get_mut(shard).unwrap().truncate(backup + 1);
+            let mut group = Group::clone(&survivors[shard]);
+            cluster.note(format!("restore shard {shard}"));
+            cluster.recoveries += 1;
+            // Like the time in microseconds, this is above every earlier revision.
+            let first = Revision(cluster.recoveries * 10_u64.pow(13));
+            let succession = Succession { previous: CLUSTER, committed: group.revision, last: group.revision, first };
+            group.gaps.insert(Gap { shard: *shard, after: group.revision, before: first });
+            group.revision = first;
+            if *shard == ROOT {
+                restore_root(cluster, group, succession, &listed, reapplies.then_some(archive));
+            } else {
+                assert!(group.step(recovery(succession)));
+                cluster.groups.insert(*shard, Rc::new(group));
+                let name = listed.iter().find(|listed| listed.id == *shard).unwrap().name.clone();
+                let reclaim = ReclaimShard { id: *shard, name, regions: [].into(), node: NODE, incarnation: first };
+                assert!(cluster.propose(ROOT, Step::ReclaimShard(reclaim)), "{}", cluster.trace());
+            }
+            cluster.settle()?;
+            expected.check_undisputed(cluster)?;
+            if self.revokes_meanwhile {
+                let known = cluster.groups[&ROOT].removals.clone();
+                cluster.revoke();
+                expected.removals.extend(cluster.groups[&ROOT].removals.difference(&known).cloned());
+                cluster.settle()?;
+            }
+        }
+        expected.check(cluster)
+    }
+}
+
+fn restore_root(
+    cluster: &mut Cluster,
+    mut root: Group,
+    succession: Succession,
+    listed: &[Shard],
+    archive: Option<&Rc<Group>>,
+) {
+    let names = |is_running: bool| -> BTreeSet<String> {
+        let live = listed.iter().filter(|shard| !shard.is_deleted());
+        live.filter(|shard| cluster.groups.contains_key(&shard.id) == is_running).map(|it| it.name.clone()).collect()
+    };
+    let (running, lost) = (names(true), names(false));
+    let keeps_cluster = !running.is_empty();
+    let known = archive.map_or(succession.committed, |archive| archive.revision);
+    let nodes = keeps_cluster.then(Vec::new);
+    assert!(root.step(Step::AwaitShards(AwaitShards { known, running, lost, nodes, former: [].into() })));
+    if keeps_cluster {
+        assert!(root.step(recovery(succession)));
+        // The nodes of the running shards have the last directory.
+        let own: BTreeMap<GroupId, Shard> = root.state.shards().unwrap().into_iter().map(|it| (it.id, it)).collect();
+        let is_later =
+            |it: &&Shard| own.get(&it.id).is_none_or(|ours| !ours.is_deleted() && ours.incarnation <= it.incarnation);
+        let shards = listed.iter().filter(is_later).cloned().collect();
+        let directory = Reconcile::Directory { shards, nodes: Vec::new(), retired: Vec::new(), version: 0 };
+        assert!(root.step(Step::Reconcile(directory)));
+    } else {
+        let restore = RestoreCluster { cluster: CLUSTER, node: NODE, succession, authorities: Vec::new() };
+        assert!(root.apply(&TenantId::system(), Command::RestoreCluster(Box::new(restore))));
+    }
+    if let Some(archive) = archive {
+        reapply(&mut root, archive, succession.last);
+    }
+    cluster.groups.insert(ROOT, Rc::new(root));
+}
+
+fn recovery(succession: Succession) -> Step {
+    Step::RecoverGroup(RecoverGroup { cluster: CLUSTER, node: NODE, succession, series: CLUSTER })
+}
+
+fn reapply(root: &mut Group, archive: &Group, point: Revision) {
+    let later = || archive.log.iter().filter(|change| change.revision > point);
+    let mut survey = Survey::default();
+    later().for_each(|change| survey.add(change));
+    let mut removals = Removals::new(survey);
+    for change in later() {
+        let found = removals.of(&root.state, change).unwrap();
+        root.revision.0 += 1;
+        let new = Reapplication { revision: root.revision, at: change.at, actor: actor() };
+        let effects = Removals::reapplied(&root.state, change, &found, &new).unwrap();
+        root.record(Change { revision: new.revision, effects, ..Change::clone(change) });
+    }
+    root.removals.extend(archive.removals.iter().cloned());
+}
