@@ -38,6 +38,8 @@ use replay::Replay;
 /// The most redirects of one call. Nodes whose directories disagree could otherwise pass it around until its deadline.
 const HOPS_MAX: u32 = 12;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How long a long read waits for a host. Its deadline is that of the whole stream, and its client expects the start much sooner.
+const STREAM_HOST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most of a call's time that is kept for reporting a failure.
 const REPORT_TIME_MAX: Duration = Duration::from_millis(100);
 const TIMEOUT_HEADER: &str = "grpc-timeout";
@@ -184,7 +186,10 @@ impl Dispatcher {
             if self.hosted(shard).is_some() {
                 return self.dispatch(call, Some(to)).await;
             }
-            let host = match shards.find_host(shard, call.deadline).await {
+            let now = Instant::now();
+            let is_long = call.deadline > now + Duration::from_millis(limit::STREAM_DEADLINE_MS);
+            let deadline = if is_read && is_long { now + STREAM_HOST_TIMEOUT } else { call.deadline };
+            let host = match shards.find_host(shard, deadline).await {
                 Ok(host) if host == self.root.id() => return self.dispatch(call, Some(to)).await,
                 Ok(host) => host,
                 Err(error) => break error.to_string(),

@@ -9,18 +9,23 @@ use std::time::Duration;
 use portcullis_consensus::AnswerError;
 use portcullis_model::{GroupId, NodeId};
 use portcullis_node::{Node, TypeErased};
+use portcullis_wire::Domain;
 use portcullis_wire::peer::peer_server::Peer;
 use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, ForwardPart, PostResponse, forward_part};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
-use tonic_types::StatusExt;
+use tonic_types::{ErrorDetails, StatusExt};
 
 use crate::dispatch::forward;
 use crate::{ConnectionInfo, Dispatcher, error};
 
 /// The error reason that informs a node that it was removed.
 const REMOVED: &str = "NODE_REMOVED";
+/// The key in its metadata for the shards whose data the node deletes. A node that was down gets no directory any more.
+const LEFT: &str = "left-shards";
+/// The most shards that it names, so that it fits in a header.
+const LEFT_MAX: usize = 1_000;
 
 #[derive(Clone)]
 pub(crate) struct Service {
@@ -189,15 +194,23 @@ fn check_sender(node: &Node, from: u64) -> Result<(), Status> {
         Ok(true) => {
             let why = format!("node id {from} is retired: wipe the node's data folder and let it join under a new id");
             // While its removal is in progress, the other nodes may still need its vote.
-            let reason = if node.has_left(from) { REMOVED } else { "NODE_RETIRED" };
-            Err(error::status(Code::FailedPrecondition, reason, why))
+            if !node.has_left(from) {
+                return Err(error::status(Code::FailedPrecondition, "NODE_RETIRED", why));
+            }
+            let directory = node.process().directory();
+            let left: Vec<String> = directory.left_by(from).rev().take(LEFT_MAX).map(|it| it.id.to_string()).collect();
+            let details = ErrorDetails::with_error_info(REMOVED, Domain::NAME, [(LEFT.to_owned(), left.join(","))]);
+            Err(Status::with_error_details(Code::FailedPrecondition, why, details))
         }
         Err(error) => Err(Status::failed_precondition(error.to_string())),
     }
 }
 
-pub(crate) fn says_removed(status: &Status) -> bool {
-    status.get_details_error_info().is_some_and(|info| info.reason == REMOVED)
+/// Returns the shards that this node has left, if the status says that it was removed from the cluster.
+pub(crate) fn says_removed(status: &Status) -> Option<Vec<GroupId>> {
+    let info = status.get_details_error_info().filter(|info| info.reason == REMOVED)?;
+    let ids = info.metadata.get(LEFT).into_iter().flat_map(|ids| ids.split(','));
+    Some(ids.filter_map(|id| id.parse().ok().map(GroupId)).collect())
 }
 
 /// Returns the node id from the connection's certificate.

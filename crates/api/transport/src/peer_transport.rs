@@ -377,7 +377,10 @@ fn failure(
             node.process().learn_incarnation(group, later);
         }
         // A node leaves another shard than the root when the directory says so.
-        if group == ROOT_GROUP && peer::says_removed(status) {
+        if group == ROOT_GROUP
+            && let Some(left) = peer::says_removed(status)
+        {
+            node.shards().delete_when_stopped(left);
             node.stop_as_removed(why.clone());
         }
     }

@@ -153,8 +153,10 @@ impl Watched {
                 .concat()
         };
         let of_replicas = merge_families(&replicas.iter().map(of_replica).collect::<String>());
+        let groups: Vec<String> =
+            replicas.iter().map(|replica| replica.group_id().to_string()).chain([group]).collect();
         let parts = [
-            self.recorded.render(),
+            of_groups(&self.recorded.render(), &groups),
             of_replicas,
             status::render_shards(node),
             portcullis_transport::render_calls(),
@@ -162,6 +164,15 @@ impl Watched {
         ];
         help::add(&parts.concat())
     }
+}
+
+/// Drops the samples of other groups. The recorder keeps those of a shard that this node has left.
+fn of_groups(text: &str, groups: &[String]) -> String {
+    let is_kept = |line: &&str| {
+        let label = line.split(['{', ',']).find_map(|label| label.strip_prefix("group=\""));
+        label.and_then(|label| label.split_once('"')).is_none_or(|(group, _)| groups.iter().any(|kept| kept == group))
+    };
+    text.split_inclusive('\n').filter(is_kept).collect()
 }
 
 /// Gathers the samples of each metric under one `# TYPE` line, as the text format requires.

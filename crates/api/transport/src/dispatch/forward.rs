@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::{CONNECT_TIMEOUT_HEADER, Call, Dispatcher, Protocol, TIMEOUT_HEADER, requested_timeout};
+use super::{CONNECT_TIMEOUT_HEADER, Call, Dispatcher, Protocol, REPORT_TIME_MAX, TIMEOUT_HEADER, requested_timeout};
 use crate::ConnectionInfo;
 
 /// The most of a call's time that is kept for the way to the host and back.
@@ -103,7 +103,7 @@ pub(super) async fn send(from: &Dispatcher, call: &Call, to: Redirect, host: Nod
     tokio::select! {
         response = begun => response.map_err(|status| failed(status.message().to_owned())),
         () = from.root.shards().until_silent(shard, host) => Err(failed("it has stopped answering".to_owned())),
-        () = tokio::time::sleep_until(deadline) => Err(failed("it did not answer in time".to_owned())),
+        () = tokio::time::sleep_until(deadline + REPORT_TIME_MAX) => Err(failed("it did not answer in time".to_owned())),
     }
 }
 

@@ -50,6 +50,8 @@ pub(crate) struct Host {
     verified: Mutex<Option<String>>,
     /// The shards whose regions exclude this node, once that has been logged.
     misplaced: Mutex<BTreeSet<GroupId>>,
+    /// The shards that this node had left when it was told of its removal from the cluster.
+    left: Mutex<BTreeSet<GroupId>>,
     /// The last replica of each shard that has stopped. A call in progress keeps its database locked.
     stopped: Mutex<BTreeMap<GroupId, Weak<Node>>>,
 }
@@ -69,6 +71,7 @@ impl Host {
             agrees_with_root: AtomicBool::new(false),
             verified: Mutex::default(),
             misplaced: Mutex::default(),
+            left: Mutex::default(),
             stopped: Mutex::default(),
         }
     }
@@ -77,6 +80,10 @@ impl Host {
     pub(crate) fn load(&self, data_dir: &Path, cluster: Option<ClusterId>) -> std::io::Result<()> {
         self.set(Some(Directory::read(data_dir)?).filter(|saved| saved.cluster == cluster).unwrap_or_default());
         Ok(())
+    }
+
+    fn left(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
+        self.left.lock().expect("INVARIANT: nothing panics while holding it")
     }
 
     fn stopped(&self) -> MutexGuard<'_, BTreeMap<GroupId, Weak<Node>>> {
@@ -200,7 +207,7 @@ impl Shards<'_> {
             let _changing = process.shards.changing.lock().await;
             let directory = process.directory();
             let me = root.id();
-            for shard in directory.shards.values().filter(|shard| shard.is_deleted() || shard.removed.contains(&me)) {
+            for shard in directory.left_by(me) {
                 leave(&root, shard).await;
             }
             if directory.retired.contains(&me) && !directory.nodes.contains_key(&me) && root.is_outside() {
@@ -249,12 +256,21 @@ impl Shards<'_> {
         })
     }
 
+    /// Notes shards whose data a removed node deletes on its way out.
+    pub fn delete_when_stopped(self, left: Vec<GroupId>) {
+        self.node.process.shards.left().extend(left.into_iter().filter(|shard| *shard != ROOT_GROUP));
+    }
+
     /// Stops the replicas of the shards other than the root.
     pub(crate) async fn stop_replicas(self) {
         let _changing = self.node.process.shards.changing.lock().await;
         self.node.is_stopping.store(true, Ordering::Release);
         let replicas = self.node.hosted.swap(Arc::default());
         futures::future::join_all(replicas.values().map(|replica| replica.stop())).await;
+        let left = std::mem::take(&mut *self.node.process.shards.left());
+        for shard in left {
+            delete(self.node, shard).await;
+        }
     }
 }
 
@@ -373,12 +389,17 @@ async fn stop(root: &Node, shard: GroupId) {
 /// Stops a replica and deletes its data, which must not stay on a node outside its shard.
 async fn leave(root: &Node, shard: &Shard) {
     stop(root, shard.id).await;
-    let folder = root.process.folder_of(shard.id);
+    delete(root, shard.id).await;
+}
+
+async fn delete(root: &Node, shard: GroupId) {
+    let folder = root.process.folder_of(shard);
     if !folder.exists() {
         return;
     }
+    let shard = root.process.directory().name_of(shard).to_owned();
     match tokio::fs::remove_dir_all(&folder).await {
-        Ok(()) => tracing::info!(shard = shard.name, "deleted the data of a shard that this node has left"),
-        Err(error) => tracing::warn!(%error, shard = shard.name, "cannot delete the data of a shard yet"),
+        Ok(()) => tracing::info!(shard, "deleted the data of a shard that this node has left"),
+        Err(error) => tracing::warn!(%error, shard, "cannot delete the data of a shard yet"),
     }
 }
