@@ -29,17 +29,17 @@ const OUTPUT_ONLY: &str = "output-only";
 type Values = BTreeMap<String, Value>;
 
 #[derive(Default)]
-struct Table {
+pub(crate) struct Table {
     /// Each method and request, and whether `user:ann` makes it.
-    setup: Vec<(String, Value, bool)>,
+    pub(crate) setup: Vec<(String, Value, bool)>,
     /// Values by path or by last name, for methods that give none.
     defaults: Values,
     /// The base request and the values of each method, in the order in which they run.
-    methods: Vec<(String, Value, Values)>,
+    pub(crate) methods: Vec<(String, Value, Values)>,
 }
 
 impl Table {
-    fn read(file: &str, key_id: &str) -> anyhow::Result<Self> {
+    pub(crate) fn read(file: &str, key_id: &str) -> anyhow::Result<Self> {
         let mut table = Self::default();
         let text = std::fs::read_to_string(tests().join(file))?.replace("KEY_ID", key_id);
         let (mut authority, keys) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);

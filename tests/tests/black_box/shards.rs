@@ -7,6 +7,7 @@ mod outages;
 mod recovery;
 mod replacement;
 mod routing;
+mod sweep;
 
 use std::time::Duration;
 

@@ -8,6 +8,7 @@ use portcullis_tests::{requests, wait};
 
 use super::{HOST, ROOT, Sharded, id_of};
 use crate::callers::{assert_not_on_disks, right};
+use crate::console::browser::Browser;
 use crate::shell::assert_refused_in_time;
 
 const HOSTS: [u64; 3] = [2, 3, 4];
@@ -198,6 +199,50 @@ async fn the_administrator_of_a_tenant_lists_the_rights_over_it() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rights_over_all_tenants_do_not_reach_those_of_a_shard_that_blocks_their_holder() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    let root = sharded.cluster.client(ROOT);
+    root.create_grant(right("service:sync", "granter", "system")).await?;
+    let key = crate::callers::key_of(root, "service:sync").await?.key;
+    sharded.must(ROOT, "--tenant system grant user:owner admin tenant:acme --id owner").await?;
+    sharded.must(ROOT, "shard block eu service:sync").await?;
+    for line in [
+        "grant user:friend granter tenant:acme",
+        "grant user:friend granter tenant:system",
+        "revoke owner",
+        "revoke --subject user:owner",
+        "revoke --subject user:owner --scope tenant:acme",
+        "lock add user:friend --reason none",
+    ] {
+        sharded
+            .run_by(&key, ROOT, &format!("--tenant system {line}"))
+            .await?
+            .assert_refused(&["blocked in shard `eu`"]);
+    }
+    sharded.run_by(&key, ROOT, "--tenant system grant user:friend granter tenant:default --id own").await?.done();
+    sharded.run_by(&key, ROOT, "--tenant system revoke own").await?.done();
+
+    // A revocation does not depend on the shard.
+    sharded.must(ROOT, "shard unblock eu service:sync").await?;
+    sharded.cluster.kill(HOST)?;
+    let revoke = async || sharded.run_by(&key, ROOT, "--tenant system revoke owner --timeout 3s").await;
+    assert_refused_in_time(&["not yet in force"], revoke).await?;
+    assert!(sharded.must(ROOT, "--tenant system grants list --subject user:owner").await?.contains("REVOKED"));
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sign_out_leaves_no_name_in_the_root() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let key = sharded.holder("user:owner", "admin").await?.key;
+    Browser::with_key(&sharded.cluster, &key).await?.submit("/ui/sign-out", &[]).await?;
+    let log = sharded.must(ROOT, "audit tail --shard root").await?;
+    let record = log.lines().find(|line| line.contains("Signed out"));
+    assert!(record.is_some_and(|record| !record.contains("user:owner")), "{log}");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_blocked_caller_cannot_pass_on_its_rights_through_the_root() -> anyhow::Result<()> {
     let sharded = Sharded::start(1, 0, &[]).await?;
     let key = sharded.holder("user:owner", "admin").await?;
@@ -209,4 +254,22 @@ async fn a_blocked_caller_cannot_pass_on_its_rights_through_the_root() -> anyhow
     }
     sharded.run_by(&key.key, ROOT, delegate).await?.done();
     sharded.cluster.finish()
+}
+
+#[cfg(test)]
+mod slow {
+    use futures::{StreamExt, TryStreamExt, stream};
+    use portcullis_model::limit;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_caller_can_be_blocked_when_system_has_no_lock_left() -> anyhow::Result<()> {
+        let sharded = Sharded::start(1, 0, &[]).await?;
+        let system = sharded.cluster.node(ROOT).client_within(WAIT_TIMEOUT)?.for_tenant("system");
+        let lock = async |nth| system.create_lock(requests::lock("", &format!("user:u{nth}"))).await;
+        stream::iter(0..limit::LOCKS_MAX).map(lock).buffer_unordered(4).try_collect::<Vec<_>>().await?;
+        sharded.must(HOST, "shard block eu service:web").await?;
+        sharded.cluster.finish()
+    }
 }

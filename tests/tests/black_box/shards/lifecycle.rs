@@ -5,6 +5,7 @@ use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::wait;
 
 use super::{HOST, ROOT, Sharded};
+use crate::endpoint::Endpoint;
 
 impl Sharded {
     async fn until_folder_is_gone(&self, node: u64) -> anyhow::Result<()> {
@@ -19,6 +20,7 @@ async fn wrong_input_is_refused_with_its_remedy() -> anyhow::Result<()> {
     sharded.must(ROOT, "shard create unrestricted --nodes 3").await?;
     assert!(sharded.must(ROOT, "shard status eu").await?.contains("tenants: acme\n"));
     let before = sharded.must(ROOT, "shard list -o json").await?;
+    let unused = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     for (line, says) in [
         ("shard create eu --nodes 3", "already exists"),
         ("shard create Europe --nodes 2", "`Europe` is not a valid shard name"),
@@ -37,6 +39,10 @@ async fn wrong_input_is_refused_with_its_remedy() -> anyhow::Result<()> {
         ("shard block root user:eve", "no blocks"),
         ("shard block eu user:root", "lock out every"),
         ("cluster remove-node 2", "shard remove-node eu 2"),
+        (&format!("cluster add-node 2 --peer {unused} --client {unused}"), "outside the root"),
+        ("cluster promote 2", "outside the root"),
+        ("cluster update-node 2 --region us-east", "shard remove-node eu 2"),
+        (&format!("cluster update-node 2 --peer {unused}"), "is running"),
         ("cluster transfer-leader --shard absent", "`absent` does not exist"),
         ("tenant create acme", "exists"),
         ("tenant create default --shard eu", "exists"),
@@ -197,5 +203,65 @@ async fn the_auditor_of_a_tenant_reads_who_changed_the_rights_over_it() -> anyho
     sharded.must(ROOT, "--tenant system role create only-audit --permission tenant#audit").await?;
     sharded.must(ROOT, "--tenant system grant user:auditor only-audit tenant:system").await?;
     sharded.run_by(&auditor, HOST, "--tenant acme audit keys").await?.assert_refused(&["give --shard"]);
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_is_deleted_only_after_the_last_events_of_its_tenants() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &["--webhook-allow", "127.0.0.0/8"]).await?;
+    let endpoint = Endpoint::open().await?;
+    endpoint.answer(503);
+    sharded
+        .must(ROOT, &format!("--tenant acme webhook create w --url {} --event grant.revoked", endpoint.url()))
+        .await?;
+    sharded.must(ROOT, "tenant delete acme").await?;
+    sharded.run(ROOT, "shard delete eu --timeout 6s").await?.assert_refused(&["last events"]);
+
+    let has_metrics = async || anyhow::Ok(sharded.http(HOST, "metrics", None).await?.body.contains("group=\"2\""));
+    assert!(has_metrics().await?);
+    endpoint.answer(204);
+    let is_deleted = async || Ok(sharded.run(ROOT, "shard delete eu").await?.status == Some(0));
+    wait::until_true("the shard to be deleted", WAIT_TIMEOUT, is_deleted).await?;
+    sharded.until_folder_is_gone(HOST).await?;
+    assert!(!has_metrics().await?);
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_missed_the_deletion_of_its_shard_admits_no_caller() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    sharded.must(ROOT, "tenant delete acme").await?;
+    sharded.must(HOST, "audit head --shard eu").await?;
+    sharded.cluster.kill(HOST)?;
+    let deleted = sharded.run(ROOT, "shard delete eu --timeout 8s").await?;
+    assert!(deleted.status == Some(0) && deleted.stderr.contains("keep the shard's data"), "{deleted:?}");
+
+    sharded.cluster.kill(ROOT)?;
+    sharded.cluster.restart_unready(HOST)?;
+    wait::until_true("the shard to miss the root", WAIT_TIMEOUT, async || {
+        let read = sharded.run(HOST, "audit head --shard eu --timeout 2s").await?;
+        assert_eq!(read.status, Some(2), "{read:?}");
+        Ok(read.stderr.contains("shard `root` cannot be reached"))
+    })
+    .await?;
+    sharded.cluster.restart(ROOT).await?;
+    sharded.until_folder_is_gone(HOST).await?;
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_in_another_region_does_not_host_a_restricted_shard() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    sharded.cluster.kill(HOST)?;
+    sharded.cluster.set_flags(HOST, &["--tls", "--region", "us-east"]);
+    sharded.cluster.restart_unready(HOST)?;
+    let has_refused = async || Ok(sharded.cluster.node(HOST).log().contains("outside the regions"));
+    wait::until_true("the node to refuse the shard", WAIT_TIMEOUT, has_refused).await?;
+    assert!(sharded.must(ROOT, "shard list").await?.contains("unavailable"));
+
+    sharded.cluster.kill(HOST)?;
+    sharded.cluster.set_flags(HOST, &["--tls", "--region", "eu-west"]);
+    sharded.cluster.restart(HOST).await?;
+    sharded.until_serves(HOST).await?;
     sharded.cluster.finish()
 }

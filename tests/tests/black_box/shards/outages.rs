@@ -1,14 +1,15 @@
 //! Calls that take several steps, in the root and in a shard, while one of them or a third is down.
 
+use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::wait;
+use portcullis_tests::{Cluster, wait};
 use serde_json::{Value, json};
 
 use super::{HOST, ROOT, Sharded};
 use crate::callers::assert_not_on_disks;
 use crate::console::browser::Browser;
 use crate::scim::Provider;
-use crate::shell::assert_refused_in_time;
+use crate::shell::{assert_refused_in_time, run_in};
 
 /// The only node of the shard `other`.
 const OTHER: u64 = 3;
@@ -138,4 +139,63 @@ async fn commands_over_all_shards_name_one_that_is_down_and_finish_in_the_others
     }
     sharded.cluster.resume(OTHER)?;
     sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_that_is_down_stops_no_later_step_and_loses_no_secret() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &["--webhook-allow", "127.0.0.0/8"]).await?;
+    sharded.holder("user:leaver", "reader").await?;
+    sharded.cluster.kill(HOST)?;
+
+    assert_eq!(sharded.run(ROOT, "offboard user:leaver --all-tenants --timeout 4s").await?.status, Some(2));
+    let has_no_key = async || Ok(!sharded.must(ROOT, "key list").await?.contains("user:leaver"));
+    wait::until_true("the key to be revoked", WAIT_TIMEOUT, has_no_key).await?;
+
+    let endpoint = crate::endpoint::Endpoint::open().await?;
+    sharded
+        .must(ROOT, &format!("--tenant system webhook create w --url {} --event alert.raised", endpoint.url()))
+        .await?;
+    sharded.must(ROOT, "--tenant system webhook rotate-secret w").await?;
+
+    sharded.cluster.kill(ROOT)?;
+    let folder = sharded.cluster.node(ROOT).data_dir.display().to_string();
+    let key = run_in(&[], &["cluster", "recover", "--data-dir", &folder, "--admin", "user:eve"]).await?.stdout;
+    sharded.cluster.restart(ROOT).await?;
+    let works = async || Ok(sharded.run_by(key.trim(), ROOT, "key list").await?.status == Some(0));
+    wait::until_true("the recovered key to work", WAIT_TIMEOUT, works).await?;
+    assert_eq!(sharded.must(ROOT, "--tenant system -o json grants list --subject user:eve").await?.lines().count(), 1);
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_lost_its_directory_gets_it_again() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    sharded.cluster.kill(HOST)?;
+    std::fs::remove_file(sharded.cluster.node(HOST).data_dir.join("directory"))?;
+    sharded.cluster.restart(HOST).await?;
+    sharded.until_serves(HOST).await?;
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_missed_the_first_shard_never_denies_that_its_tenant_exists() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let (leader, absent) = (cluster.leader().await?, cluster.followers().await?[0]);
+    cluster.terminate(absent).await?;
+    let client = cluster.node(leader).client_within(WAIT_TIMEOUT)?;
+    client
+        .create_shard(v1::CreateShardRequest { name: "eu".to_owned(), nodes: vec![leader], ..<_>::default() })
+        .await?;
+    client
+        .place_tenant(v1::PlaceTenantRequest { id: "acme".to_owned(), shard: "eu".to_owned(), ..<_>::default() })
+        .await?;
+
+    cluster.restart_unready(absent)?;
+    wait::until_true("the node to answer for `acme`", WAIT_TIMEOUT, async || {
+        let checked = cluster.client(absent).for_tenant("acme").check(super::views("alice")).await;
+        assert!(!checked.as_ref().is_err_and(|error| error.reason() == "TENANT_NOT_FOUND"));
+        Ok(checked.is_ok())
+    })
+    .await?;
+    cluster.finish()
 }

@@ -1,8 +1,8 @@
 //! Any node answers for any tenant, and only its shard stores it.
 
 use portcullis_client::v1;
-use portcullis_tests::cluster::CALL_TIMEOUT;
-use portcullis_tests::requests;
+use portcullis_tests::cluster::{CALL_TIMEOUT, WAIT_TIMEOUT};
+use portcullis_tests::{requests, wait};
 use serde_json::json;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -18,7 +18,7 @@ const IDLE: u64 = 3;
 const NODES: [u64; 3] = [ROOT, HOST, IDLE];
 
 impl Sharded {
-    async fn http(&self, node: u64, path: &str, body: Option<&serde_json::Value>) -> anyhow::Result<Reply> {
+    pub(super) async fn http(&self, node: u64, path: &str, body: Option<&serde_json::Value>) -> anyhow::Result<Reply> {
         let authorities = self.cluster.authorities(ROOT).display().to_string();
         let bearer = format!("Authorization: Bearer {}", self.admin);
         let url = format!("https://{}/{path}", self.cluster.node(node).http_address);
@@ -170,4 +170,95 @@ async fn the_console_of_a_root_node_shows_the_shards_and_their_tenants() -> anyh
     let grants = browser.get("/ui/access?tenant=acme").await?.body;
     assert!(grants.contains("user:alice"), "{grants}");
     sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_call_keeps_its_host_name_its_timeout_and_its_kind() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &["--http-api-host", "us.example.com"]).await?;
+    sharded.cluster.kill(HOST)?;
+    sharded.cluster.set_flags(HOST, &["--tls", "--http-api-host", "eu.example.com"]);
+    sharded.cluster.restart(HOST).await?;
+    let authorities = sharded.cluster.authorities(ROOT).display().to_string();
+    let bearer = format!("Authorization: Bearer {}", sharded.admin);
+    let url = format!("https://{}/portcullis.v1.Grants/ListGrants", sharded.cluster.node(ROOT).http_address);
+    let list = async |header: &str| {
+        let args = [&JSON[..], &["--cacert", &authorities, "-H", &bearer, "-H", header]].concat();
+        send(&url, &args, Some(br#"{"tenant": "acme"}"#)).await
+    };
+    sharded.until_serves(ROOT).await?;
+    list("Host: us.example.com").await?.ok();
+    list("Host: eu.example.com").await?.assert_refused(403, "HOST_NOT_ALLOWED");
+
+    sharded.cluster.pause(HOST)?;
+    list("Connect-Timeout-Ms: 2000").await?.assert_refused(503, "SHARD_UNREACHABLE");
+    sharded.cluster.resume(HOST)?;
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_its_state_forwards_streamed_checks() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    sharded.cluster.add_node_without_root(3, "eu-west").await?;
+    sharded.cluster.kill(3)?;
+    let is_listed = async || {
+        sharded.run(ROOT, "shard add-node eu 3 --timeout 3s").await?;
+        Ok(sharded.must(ROOT, "shard list").await?.contains("eu (learner)"))
+    };
+    wait::until_true("the node to be listed", WAIT_TIMEOUT, is_listed).await?;
+    sharded.cluster.restart_unready(3)?;
+    let has_replica = async || Ok(sharded.cluster.node(3).log().contains("hosting a shard"));
+    wait::until_true("the empty replica", WAIT_TIMEOUT, has_replica).await?;
+
+    let stream = sharded.cluster.client(3).check_stream();
+    let check = v1::CheckRequest { tenant: "acme".to_owned(), ..views("alice") };
+    wait::until_true("a streamed check", WAIT_TIMEOUT, async || Ok(stream.check(check.clone()).await.is_ok())).await?;
+    sharded.cluster.finish()
+}
+
+#[cfg(test)]
+mod slow {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::{StreamExt, stream};
+    use portcullis_wire::v1::relationships_client::RelationshipsClient;
+
+    use super::*;
+
+    /// The number of checks during which the imports must not advance, before they count as stalled.
+    const STALLED_FOR: usize = 300;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn stalled_imports_do_not_block_the_calls_for_another_shard() -> anyhow::Result<()> {
+        let mut sharded = Sharded::start(1, 1, &[]).await?;
+        sharded.must(ROOT, "shard create other --nodes 2,3 --timeout 25s").await?;
+        sharded.must(ROOT, "tenant create stalled --shard other").await?;
+        let sent = Arc::new(AtomicUsize::new(0));
+        let mut imports = tokio::task::JoinSet::new();
+        sharded.cluster.kill(IDLE)?;
+        for _ in 0..2 {
+            let sent = Arc::clone(&sent);
+            let batches = stream::repeat(()).map(move |()| {
+                let batch = sent.fetch_add(1, Ordering::Relaxed);
+                let relationships =
+                    (0..100).map(|row| format!("document:{batch}-{row:0900}#parent@folder:f")).collect();
+                v1::LoadRelationshipsRequest { tenant: "stalled".to_owned(), relationships, ..<_>::default() }
+            });
+            let mut request = tonic::Request::new(batches);
+            request.metadata_mut().insert("authorization", format!("Bearer {}", sharded.admin).parse()?);
+            let mut client = RelationshipsClient::new(sharded.cluster.node(ROOT).client_of(&sharded.admin)?.channel());
+            imports.spawn(async move {
+                let mut responses = client.load_relationships(request).await?.into_inner();
+                while responses.message().await?.is_some() {}
+                anyhow::Ok(())
+            });
+        }
+        let (mut before, mut unchanged) = (0, 0);
+        while unchanged < STALLED_FOR {
+            assert!(sharded.may_view(&sharded.admin, ROOT, "alice").await??);
+            let now = sent.load(Ordering::Relaxed);
+            unchanged = if std::mem::replace(&mut before, now) == now { unchanged + 1 } else { 0 };
+        }
+        sharded.cluster.finish()
+    }
 }
