@@ -16,8 +16,8 @@ const POLL_MS: u64 = 200;
 const POLLS_MAX: usize = 150;
 /// Parts of the names of the methods that read the history, which stays behind.
 const OF_HISTORY: [&str; 3] = ["ReadChanges", "GetGainedPermissions", "Past"];
-/// The fields that a move changes, because they hold a position, or the time or the cost of the call.
-const POSITIONS: [&str; 4] = ["position", "evaluation", "version", "visited"];
+/// The fields that a move changes, because they hold a position, the time or the cost of the call, or a tuple's time in the history.
+const POSITIONS: [&str; 5] = ["position", "evaluation", "version", "visited", "timestamp"];
 
 impl Workload<'_> {
     /// No other client may be running.
@@ -85,7 +85,8 @@ impl Workload<'_> {
         let session = &mut *self.session.borrow_mut();
         let mut request = session.draw(method, TENANT).request();
         if let Some(fields) = request.as_object_mut() {
-            fields.retain(|name, _| !["consistency", "cursor", "token"].iter().any(|part| name.contains(part)));
+            fields
+                .retain(|name, _| !["consistency", "cursor", "token", "period"].iter().any(|part| name.contains(part)));
         }
         Call {
             method,
