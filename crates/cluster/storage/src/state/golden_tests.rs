@@ -50,6 +50,8 @@ fn global_keys() -> Vec<(&'static str, Key)> {
         ("Shard", shards::SHARD.key(KEYS, Global, 0x0506)),
         ("Placement", shards::PLACEMENT.key(KEYS, Global, tenant)),
         ("Registration", shards::REGISTRATION.key(KEYS, Global, NodeId(3))),
+        ("Owner", shards::OWNER.key(KEYS, Global, tenant)),
+        ("Withheld", shards::WITHHELD.key(KEYS, Global, tenant)),
         ("ListedMove", moves::LISTED_MOVE.key(KEYS, Global, tenant)),
         ("Transit", moves::TRANSIT.key(KEYS, Global, tenant)),
         ("Arrival", moves::ARRIVAL.key(KEYS, tenant, ())),
@@ -201,6 +203,7 @@ fn keys_and_rows_match_golden_bytes() {
         ("Cluster/shard-progress", shards::PROGRESS.key(keys, Global, ())),
         ("Cluster/incarnation", shards::INCARNATION.key(keys, Global, ())),
         ("Cluster/root-recovery", shards::RECOVERY.key(keys, Global, ())),
+        ("Cluster/recoveries", shards::RECOVERIES.key(keys, Global, ())),
     ] {
         frozen.bytes(&format!("key/{name}"), key.as_bytes());
     }
