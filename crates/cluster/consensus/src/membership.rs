@@ -45,14 +45,14 @@ pub(crate) async fn initialise(raft: &Raft, me: u64, peer: Peer) -> Result<(), M
 
 /// Adds a node as a learner: it receives the log and does not vote.
 pub(crate) async fn add_learner(raft: &Raft, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
-    if nodes(raft).contains_key(&node.0) {
+    if is_member(raft, node).await? {
         return Err(MembershipError::Member(node));
     }
     changed(raft.add_learner(node.0, peer, false).await)
 }
 
 pub(crate) async fn promote(raft: &Raft, node: NodeId) -> Result<(), MembershipError> {
-    if !nodes(raft).contains_key(&node.0) {
+    if !is_member(raft, node).await? {
         return Err(MembershipError::NotMember(node));
     }
     changed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await)
@@ -60,7 +60,7 @@ pub(crate) async fn promote(raft: &Raft, node: NodeId) -> Result<(), MembershipE
 
 /// Removes a node, voter or learner.
 pub(crate) async fn remove(raft: &Raft, node: NodeId) -> Result<(), MembershipError> {
-    if !nodes(raft).contains_key(&node.0) {
+    if !is_member(raft, node).await? {
         return Err(MembershipError::NotMember(node));
     }
     let voters: BTreeSet<u64> = raft.voter_ids().collect();
@@ -76,16 +76,17 @@ pub(crate) async fn remove(raft: &Raft, node: NodeId) -> Result<(), MembershipEr
 
 /// Replaces a member's addresses and region.
 pub(crate) async fn update(raft: &Raft, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
-    if !nodes(raft).contains_key(&node.0) {
+    if !is_member(raft, node).await? {
         return Err(MembershipError::NotMember(node));
     }
     changed(raft.change_membership(ChangeMembers::SetNodes(BTreeMap::from([(node.0, peer)])), true).await)
 }
 
-pub(crate) fn nodes(raft: &Raft) -> BTreeMap<u64, Peer> {
-    let metrics = raft.server_metrics();
-    let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics).clone();
-    metrics.membership_config.nodes().map(|(id, peer)| (*id, peer.clone())).collect()
+/// Asks Raft itself, because its metrics may not show a change that has just returned.
+async fn is_member(raft: &Raft, node: NodeId) -> Result<bool, MembershipError> {
+    let found =
+        raft.with_raft_state(move |state| state.membership_state.effective().membership().get_node(&node.0).is_some());
+    found.await.map_err(|_| MembershipError::Stopped)
 }
 
 fn changed<T>(result: Result<T, RaftError<Types, ClientWriteError<Types>>>) -> Result<(), MembershipError> {
