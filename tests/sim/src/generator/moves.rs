@@ -16,8 +16,9 @@ const POLL_MS: u64 = 200;
 const POLLS_MAX: usize = 150;
 /// Parts of the names of the methods that read the history, which stays behind.
 const OF_HISTORY: [&str; 3] = ["ReadChanges", "GetGainedPermissions", "Past"];
-/// The fields that a move changes, because they hold a position, the time or the cost of the call, or a tuple's time in the history.
-const POSITIONS: [&str; 5] = ["position", "evaluation", "version", "visited", "timestamp"];
+/// The fields that a move changes, because they hold a position, the time or the cost of the call, a tuple's time in the
+/// history, or hints about the other tenants of the shard.
+const CHANGED_FIELDS: [&str; 6] = ["position", "evaluation", "version", "visited", "timestamp", "near_misses"];
 
 impl Workload<'_> {
     /// No other client may be running.
@@ -118,7 +119,10 @@ fn remove_positions(method: &Method, value: &mut Value) {
         let keeps_version = matches!(method.service(), "Roles" | "Grants");
         fields.retain(|name, _| {
             let is_revision = name.ends_with("revision") && !(keeps_version && name == "modified_revision");
-            !(is_revision || name.ends_with("token") || name.ends_with("cursor") || POSITIONS.contains(&name.as_str()))
+            !(is_revision
+                || name.ends_with("token")
+                || name.ends_with("cursor")
+                || CHANGED_FIELDS.contains(&name.as_str()))
         });
         fields.values_mut().for_each(|field| remove_positions(method, field));
     }
