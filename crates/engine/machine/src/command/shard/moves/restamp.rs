@@ -112,6 +112,7 @@ pub(crate) fn keep_versions_rising<S: State>(
     Ok(())
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "preconditions name only roles and grants")]
 fn version_of(effect: &mut Effect) -> Option<&mut Revision> {
     match effect {
         Effect::PutRole { role, .. } => Some(&mut role.modified),
@@ -121,6 +122,7 @@ fn version_of(effect: &mut Effect) -> Option<&mut Revision> {
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "preconditions name only roles and grants")]
 fn version_of_outcome(outcome: &mut Outcome) -> Option<&mut Revision> {
     match outcome {
         Outcome::Role(role) | Outcome::ElevatedRole { role, .. } => Some(&mut role.modified),
