@@ -170,6 +170,8 @@ struct Call<'a> {
     failures: Vec<(Arc<Node>, usize)>,
     /// The leader's address, if the last error named it.
     leader: Option<String>,
+    /// The last error with a reason, for a stream. The node does not know when its attempt ends, so the last one just times out.
+    answered: Option<Status>,
 }
 
 impl<'a> Call<'a> {
@@ -191,6 +193,7 @@ impl<'a> Call<'a> {
             running,
             failures,
             leader: None,
+            answered: None,
         }
     }
 
@@ -279,8 +282,11 @@ impl<'a> Call<'a> {
             self.pause = (self.pause * 2).min(PAUSE_MAX);
         }
         self.next = (!self.is_too_late(at)).then_some(at);
-        (self.next.is_none() && self.running.is_empty())
-            .then(|| self.client.gave_up(status, self.deadline - self.began))
+        if self.policy.lasting.is_some() && !Error::answered(status).reason().is_empty() {
+            self.answered = Some(status.clone());
+        }
+        let last = self.answered.as_ref().unwrap_or(status);
+        (self.next.is_none() && self.running.is_empty()).then(|| self.client.gave_up(last, self.deadline - self.began))
     }
 
     fn failures_of(&self, node: &Arc<Node>) -> usize {
