@@ -72,7 +72,7 @@ impl Service {
             if draining > 0 {
                 return Err(reason::SHARD_NOT_EMPTY.error(format!(
                     "shard `{}` has yet to deliver the last events of its deleted tenants to {draining} of their webhooks: \
-                     repair the endpoints and repeat the call, or stop the shard's nodes first to discard the events",
+                     repeat the call once the endpoints are repaired, or once the deliveries have run out of attempts",
                     shard.name
                 )));
             }

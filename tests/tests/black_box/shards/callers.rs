@@ -273,3 +273,26 @@ mod slow {
         sharded.cluster.finish()
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_holds_for_a_narrow_key_and_for_a_role_edit_while_its_shard_is_down() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    let narrow = sharded.must(ROOT, "key create user:root --role granter").await?;
+    let narrow = narrow.trim();
+    let delegate = |user: &str| format!("--tenant system grant user:{user} granter tenant:acme");
+    sharded.run_by(narrow, ROOT, &delegate("first")).await?.done();
+    sharded.must(ROOT, &format!("shard block eu {}", narrow.split('_').nth(1).unwrap_or_default())).await?;
+    sharded.run_by(narrow, ROOT, &delegate("second")).await?.assert_refused(&["is blocked in shard `eu`"]);
+
+    let permissions = ["define", "escalate", "read"].map(|right| format!("--permission tenant#{right}")).join(" ");
+    sharded.must(ROOT, &format!("--tenant system role create definer {permissions}")).await?;
+    sharded.must(ROOT, "--tenant system role create small --permission tenant#read").await?;
+    sharded.must(ROOT, "--tenant system grant service:definer definer tenant:system").await?;
+    let key = sharded.must(ROOT, "key create service:definer").await?;
+    sharded.must(ROOT, "shard block eu service:definer").await?;
+    sharded.cluster.kill(HOST)?;
+    let edit = "--tenant system role edit small --add-permission tenant#check --timeout 3s";
+    assert_eq!(sharded.run_by(key.trim(), ROOT, edit).await?.status, Some(2));
+    assert!(!sharded.must(ROOT, "--tenant system role get small").await?.contains("tenant#check"));
+    sharded.cluster.finish()
+}

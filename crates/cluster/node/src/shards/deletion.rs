@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use portcullis_machine::since;
 use portcullis_model::{EventPlace, GroupId, TenantId};
 use tokio::time::Instant;
 
@@ -23,7 +24,12 @@ impl<'n> Shards<'n> {
     /// Returns whether the root may have deleted this replica's shard.
     pub(crate) fn may_be_deleted(self) -> bool {
         let is_built_in = |tenant: &TenantId| matches!(tenant.as_str(), "system" | "default");
-        !self.node.is_root() && self.node.reader.view().resident.tenants().all(is_built_in)
+        if self.node.is_root() {
+            return false;
+        }
+        // Rows that are only arriving or withheld do not keep the root from deleting it.
+        let resident = &self.node.reader.view().resident;
+        resident.tenants().all(|tenant| is_built_in(tenant) || !resident.owns(tenant))
     }
 
     /// Fails unless the root lists this replica's shard now.
@@ -43,6 +49,10 @@ impl<'n> Shards<'n> {
     pub fn await_drained(self, shard: GroupId, deadline: Instant) -> BoxFuture<'n, u64> {
         async move {
             let mut draining = 0;
+            // A node of release 0.3.0 does not know the request.
+            if self.node.active_version().is_none_or(|version| version < since::GENERATIONS) {
+                return draining;
+            }
             while let Ok(Reply::Draining(count)) = self.call(shard, Request::Draining, deadline).await {
                 draining = count;
                 if count == 0 || Instant::now() + POLL_EVERY >= deadline {

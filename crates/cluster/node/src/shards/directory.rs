@@ -141,7 +141,9 @@ impl Directory {
 
     /// Returns the shards of which a node must keep no data.
     pub fn left_by(&self, node: NodeId) -> impl DoubleEndedIterator<Item = &Shard> {
-        self.shards.values().filter(move |shard| shard.is_deleted() || shard.removed.contains(&node))
+        // A removed node is a member again if the shard was recovered from its data.
+        let has_left = move |shard: &Shard| shard.removed.contains(&node) && !shard.members.contains_key(&node);
+        self.shards.values().filter(move |shard| shard.is_deleted() || has_left(shard))
     }
 
     /// Returns the number of shards that a node hosts, with the root.

@@ -207,8 +207,14 @@ impl Shards<'_> {
             let _changing = process.shards.changing.lock().await;
             let directory = process.directory();
             let me = root.id();
+            let recovered = ShardIdentity::find(&process.config.data_dir);
             for shard in directory.left_by(me) {
-                leave(&root, shard).await;
+                // What an operator has just recovered may be the only copy.
+                if recovered.iter().all(|it| it.id != shard.id) {
+                    leave(&root, shard).await;
+                } else if shard.is_deleted() {
+                    stop(&root, shard.id).await;
+                }
             }
             if directory.retired.contains(&me) && !directory.nodes.contains_key(&me) && root.is_outside() {
                 return root.fail_permanently(format!("node id {me} is retired: wipe the node's data folder"));
@@ -223,9 +229,8 @@ impl Shards<'_> {
                 }
             }
             let is_running = |shard: GroupId| root.hosted.load().contains_key(&shard);
-            for shard in ShardIdentity::find(&process.config.data_dir) {
-                let is_gone = |listed: &Shard| listed.is_deleted() || listed.removed.contains(&me);
-                let is_over = directory.shards.get(&shard.id).is_some_and(is_gone)
+            for shard in recovered {
+                let is_over = directory.shards.get(&shard.id).is_some_and(Shard::is_deleted)
                     || superseded_by(&process.folder_of(shard.id)).is_some();
                 if !is_running(shard.id)
                     && !is_over

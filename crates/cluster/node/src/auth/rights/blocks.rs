@@ -1,6 +1,6 @@
 //! Keeps a caller that a shard blocks from changing the rights over that shard's tenants, which the root stores.
 //!
-//! Only the shard knows its blocks, so the root asks each shard that a write to `system` may affect. The cluster's administrators
+//! Only the shard knows its blocks, so the node that authorizes it asks each shard that a write to `system` may affect. The cluster's administrators
 //! are exempt, and a write that only ends access goes ahead without the answer of a shard that is unreachable.
 
 use std::collections::BTreeMap;
@@ -39,8 +39,7 @@ impl<'n> Auth<'n> {
         async move {
             let Some(request) = admission.decided.as_ref().map(|decided| &decided.request) else { return Ok(()) };
             let (command, system) = (write.proposal.command(), TenantId::system());
-            if !(self.node.is_root()
-                && command.waits_for_shards(&write.tenant)
+            if !(command.waits_for_shards(&write.tenant)
                 && request.needs.iter().any(|right| OVER_RIGHTS.contains(right))
                 && self.node.shards().exist().await.map_err(WriteError::Unreachable)?)
             {
@@ -49,7 +48,14 @@ impl<'n> Auth<'n> {
             let Subject::Object(caller) = &admission.actor.caller else { return Ok(()) };
             let other = request.on_behalf_of.iter().map(|other| (other, [].as_slice()));
             for holder in std::iter::once((caller, admission.token_groups())).chain(other) {
-                if !self.holds_right(holder, Right::Administer, &system, None, deadline).await? {
+                // An administrator's API key may be narrower than its owner.
+                let is_exempt = self.holds_right(holder, Right::Administer, &system, None, deadline).await?
+                    && (holder.0 != caller
+                        || self
+                            .admit_as(admission, None, &[Right::Administer], system.clone(), deadline)
+                            .await
+                            .is_ok());
+                if !is_exempt {
                     let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
                     let shards = self.affected_shards(&source, &request.tenant, command)?;
                     let asked = shards.into_iter().map(|of| self.ask_about(holder.0, admission, write, of, deadline));
@@ -91,7 +97,12 @@ impl<'n> Auth<'n> {
                         && tenant != system
                         && !self.node.shards().has_children(source, &tenant)? =>
                 {
-                    shards.extend(self.node.shards().placement(&tenant)?.map(|placed| (placed.shard, tenant)));
+                    let shard = if self.node.is_root() {
+                        self.node.shards().placement(&tenant)?.map(|placed| placed.shard)
+                    } else {
+                        directory.tenants.get(&tenant).copied()
+                    };
+                    shards.extend(shard.map(|shard| (shard, tenant)));
                 }
                 Ok(_) | Err(_) => {
                     return Ok(directory.tenants.iter().map(|(tenant, shard)| (*shard, tenant.clone())).collect());
@@ -109,12 +120,9 @@ impl<'n> Auth<'n> {
         (shard, tenant): (GroupId, TenantId),
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // These add no rows, and can still give access.
-        let may_widen = matches!(
-            write.proposal.command(),
-            Command::DeleteLock(_) | Command::ReactivateSubject(_) | Command::UpdateRole(_)
-        );
-        let only_ends = write.adds() == Adds::Not && !may_widen;
+        // A command that adds no rows can still give access, as the lifting of a lock does.
+        let only_ends =
+            write.adds() == Adds::Not && write.proposal.command().write_set(&write.tenant).may_add.is_empty();
         let now = Instant::now();
         let soon = now + REVOCATION_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
         // Without rights to suspend, only a block makes the answer positive.

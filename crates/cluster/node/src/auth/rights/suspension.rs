@@ -271,6 +271,10 @@ impl<'n> Auth<'n> {
     /// Answers the root's question about a holder of rights over a tenant, or passes it on to the tenant's shard.
     pub(crate) async fn is_suspended(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
         let (shards, tenant) = (self.node.shards(), &suspect.tenant);
+        // This asks only about the shard's blocks, whatever has become of the tenant.
+        if suspect.needs.is_empty() && self.node.reader.view().resident.is_withheld(tenant) {
+            return self.is_suspended_here(suspect, deadline).await;
+        }
         loop {
             let location = shards.locate(tenant, Some(suspect.location), false, deadline).await;
             let location = location.map_err(DecideError::from)?;
@@ -300,6 +304,9 @@ impl<'n> Auth<'n> {
         let holder = Holder { subject, groups, needs: &needs, is_lockable: *is_lockable, key };
         if blocks.iter().any(|block| holder.is_named(block.target.as_subject())) {
             return Ok(true);
+        }
+        if needs.is_empty() {
+            return Ok(false);
         }
         let served = self.node.prove_fresh(deadline).await.map_err(DecideError::from)?;
         match self.check_holder(&holder, tenant, &served, deadline).await {
