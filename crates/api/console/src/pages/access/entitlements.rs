@@ -1,5 +1,7 @@
 //! Lists, creates, edits and deletes entitlements.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use maud::{Markup, html};
 use portcullis_service::Error;
 use portcullis_wire::{FieldMask, v1};
@@ -79,7 +81,7 @@ fn form(cx: &Context, one: &v1::Entitlement) -> Markup {
     let is_new = one.id.is_empty();
     let fields = html! {
         @if is_new { (ui::field("ID", "id", "").placeholder("prod-admin").required()) }
-        @else { (ui::hidden("id", &one.id)) (ui::hidden("revision", &one.modified_revision.to_string())) }
+        @else { (ui::hidden("id", &one.id)) (ui::hidden("revision", &version(one).to_string())) }
         @for (title, settings) in GROUPS {
             fieldset.settings {
                 legend { (title) }
@@ -130,6 +132,13 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     Ok(written(url, &format!("{what} the entitlement.{}", warnings.concat()), position.as_ref()))
 }
 
+/// Identifies the stored settings. The revision of the last change cannot, because a move of the tenant renumbers it.
+fn version(entitlement: &v1::Entitlement) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    settings().for_each(|setting| (setting.text)(entitlement).hash(&mut hasher));
+    hasher.finish()
+}
+
 /// Refuses an edit if the entitlement has changed since its preview. A repeated submission finds its own values stored.
 async fn check_previewed(cx: &Context, new: &v1::Entitlement, paths: &[String]) -> Result<(), Error> {
     let Some(revision) = number(cx, "previewed")? else { return Ok(()) };
@@ -137,13 +146,13 @@ async fn check_previewed(cx: &Context, new: &v1::Entitlement, paths: &[String]) 
     let is_applied = settings()
         .filter(|setting| paths.iter().any(|path| path == setting.name))
         .all(|setting| (setting.text)(&stored) == (setting.text)(new));
-    if stored.modified_revision == revision || is_applied { Ok(()) } else { Err(changed_meanwhile("entitlement")) }
+    if version(&stored) == revision || is_applied { Ok(()) } else { Err(changed_meanwhile("entitlement")) }
 }
 
 /// Shows the changed settings. Only those are written.
 async fn preview(cx: &Context, new: &v1::Entitlement, revision: u64) -> Outcome {
     let old = get(cx, &new.id).await?;
-    if old.modified_revision != revision {
+    if version(&old) != revision {
         return Err(changed_meanwhile("entitlement"));
     }
     let changes = settings().map(|setting| (setting, (setting.text)(&old), (setting.text)(new)));

@@ -106,13 +106,15 @@ impl Shards<'_> {
             }
             after = read.reached;
         }
-        Ok(true)
+        // A time during the handover is after the fence.
+        Ok(after < upto || !matches!(self.own_stage(&of), Some(Stage::Fenced { .. })))
     }
 }
 
+/// Nothing changes between the fence and the deletion, so a reader that starts in between meets only that.
 fn is_fence(effect: &Effect, of: &Move) -> bool {
     let Effect::Move { put: Put::Transit(transit), .. } = effect else { return false };
-    transit.of.id == of.id && matches!(transit.stage, Stage::Fenced { .. })
+    transit.of.id == of.id && matches!(transit.stage, Stage::Fenced { .. } | Stage::Left)
 }
 
 fn is_selected(effect: &Effect, tenant: &TenantId, filter: Option<&WatchFilter>) -> bool {
