@@ -108,8 +108,18 @@ impl Target {
     /// Parses contextual tuples. A call that names no model stays unpinned, so that the guard withdraws an allow that a newer
     /// model does not give.
     fn contextual(&self, model: &Model, keys: &[v1::TupleKey]) -> Result<Contextual, portcullis_openfga::Error> {
-        let tuples: Result<Vec<_>, _> = keys.iter().map(|key| tuple::allowed(&model.schema, key)).collect();
-        Ok(Contextual::in_store(self.pinned.clone(), tuples?))
+        let tuples = keys.iter().map(|key| tuple::allowed(&model.schema, key)).collect::<Result<Vec<_>, _>>()?;
+        // An edge has one condition, and dropping either could lift a ban.
+        let mut conditions = std::collections::BTreeMap::new();
+        for (tuple, v1::TupleKey { user, relation, object, .. }) in tuples.iter().zip(keys) {
+            if conditions.insert(&tuple.relationship, &tuple.qualifier).is_some_and(|other| *other != tuple.qualifier) {
+                return Err(Code::InvalidTuple.error(format!(
+                    "the contextual tuple `{object:.300}#{relation}@{user:.300}` is given twice with different conditions: give it \
+                     once, with a list in its context"
+                )));
+            }
+        }
+        Ok(Contextual::in_store(self.pinned.clone(), tuples))
     }
 }
 

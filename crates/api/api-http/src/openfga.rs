@@ -116,7 +116,10 @@ pub(crate) fn request(rpc: &MethodDescriptor, body: &[u8], fields: Fields) -> Re
     let malformed = |part, problem: serde_json::Error| Failure::from(error::invalid(part, &problem.to_string()));
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let text = body::json_text(body).trim_ascii();
-    body::check_nesting(text)?;
+    // A model has no context, and its rewrites have a limit of their own.
+    if rpc.name() != "WriteAuthorizationModel" {
+        body::check_nesting(text)?;
+    }
     let mut message = Vec::new();
     if !text.is_empty() {
         let mut parser = serde_json::Deserializer::from_slice(text);

@@ -50,11 +50,14 @@ pub(crate) struct Import {
     /// If the store exists here, make its tuples those of the source. This undoes every write that was made only here.
     #[arg(long)]
     overwrite: bool,
+    /// Leave out the tuples that cannot be copied, and name them. A ban among them no longer applies.
+    #[arg(long)]
+    skip_tuples: bool,
 }
 
 pub(crate) async fn run(client: &Client, output: Output, Command::Import(flags): Command) -> anyhow::Result<ExitCode> {
     let source = Source::open(&flags).await?;
-    let mut copy = Copy::begin(client, &source, flags.overwrite).await?;
+    let mut copy = Copy::begin(client, &source, &flags).await?;
     copy.catch_up().await?;
     if flags.follow {
         follow(&mut copy).await?;

@@ -102,3 +102,37 @@ async fn a_cluster_at_version_9_says_why_it_has_no_stores() -> anyhow::Result<()
     assert_fails(&cluster, &format!("tenant|create|{}", store.id), "exists").await;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_is_neither_dropped_nor_refused_for_its_form() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let store = Api::of(&cluster, 1).create_store("input").await?;
+    let model = "group#member: [user]\ndoc#banned: [group#member with gate]\ndoc#can_view: [user] but not banned";
+    let store = store.add_model(model).await?;
+    store.write("group:g#member@user:ann doc:a#can_view@user:ann").await?.ok();
+
+    let ban = |open: bool| key(&format!("doc:a#banned@group:g#member[{open}]"));
+    let check = |bans: [Value; 2]| json!({"tuple_key": key("doc:a#can_view@user:ann"), "contextual_tuples": {"tuple_keys": bans}});
+    assert_eq!(store.post("/check", check([ban(true), ban(true)])).await?.ok()["allowed"], false);
+    store.post("/check", check([ban(false), ban(true)])).await?.assert_refused(400, "invalid_tuple");
+
+    let poll = async |token: &str| store.get(&format!("/changes?type=group&continuation_token={token}")).await;
+    let token = |page: &Value| page["continuation_token"].as_str().unwrap().to_owned();
+    let first = store.get("/changes?type=group&start_time=0001-01-01T00:00:00Z").await?.ok();
+    assert_eq!(first["changes"].as_array().unwrap().len(), 1);
+    store.write("doc:b#can_view@user:ann").await?.ok();
+    let second = poll(&token(&first)).await?.ok();
+    assert!(second["changes"] == json!([]) && token(&second) != token(&first), "{second}");
+    assert_eq!(poll(&token(&second)).await?.ok(), second);
+
+    for (levels, status) in [(30, 201), (31, 400), (200, 400)] {
+        let mut nested = text::model("doc#owner: [user]");
+        let owner = json!({"computedUserset": {"relation": "owner"}});
+        let wrap =
+            |inner: Value, level: usize| json!({(["union", "intersection"][level % 2]): {"child": [inner, owner]}});
+        nested["type_definitions"][0]["relations"]["viewer"] = (1..levels).fold(owner.clone(), wrap);
+        let reply = store.send("POST", "/authorization-models", &nested).await?;
+        assert_eq!(reply.status, status, "{levels} levels: {}", reply.body);
+    }
+    cluster.finish()
+}

@@ -10,6 +10,8 @@ use super::Failure;
 
 const TUPLES: &str = "tuples";
 const CHANGES: &str = "changes";
+/// The year 1, which Go's clients send for a time that is not set.
+const GO_ZERO_TIME_S: i64 = -62_135_596_800;
 
 pub(super) async fn tuples(service: &Service, request: Request<v1::ReadRequest>) -> Result<v1::ReadResponse, Failure> {
     let message = &request.message;
@@ -74,6 +76,7 @@ pub(super) async fn changes(
         token::parse::<String>(CHANGES, &continuation_token)?.map(|text| position(&text, &r#type)).transpose()?;
     // Times are stored in milliseconds, so a change in the same one is included.
     let start = start_time
+        .filter(|time| (time.seconds, time.nanos) != (GO_ZERO_TIME_S, 0))
         .map(|time| Timestamp(time.seconds.saturating_mul(1_000).saturating_add(i64::from(time.nanos / 1_000_000))));
     let call = Call::new(service, request).await?;
     field::require(start.is_none_or(|start| start <= call.now()), "start_time", || "it is in the future".to_owned())?;

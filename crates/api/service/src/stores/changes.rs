@@ -83,15 +83,18 @@ impl CallContext {
             after.is_none_or(|after| after.revision < timed.position.revision || after.index < timed.position.index)
                 && query.object_type.iter().all(|of| *of == timed.change.tuple.relationship.resource.object_type)
         };
-        let page = |found: Vec<TimedChange>| {
-            let next = found.last().map(|last| last.position).or(resumed);
-            Ok(TupleChanges::Page(found, next))
+        // The reader need not scan the skipped revisions again, and they may be pruned.
+        let page = |found, scanned: Option<Revision>| {
+            let next = scanned.map(|revision| ChangePosition { group, revision, index: LAST });
+            Ok(TupleChanges::Page(found, next.or(resumed)))
         };
-        let mut found = Vec::new();
+        let (mut found, mut scanned): (Vec<TimedChange>, _) = (Vec::new(), None);
+        let now = Instant::now();
+        let halfway = now + self.deadline.saturating_duration_since(now) / 2;
         loop {
             let revisions = source.read_latest(|rows| rows.store_changes(store, reached, REVISIONS_PER_STEP))?;
-            let Some((last, _)) = revisions.last() else { return page(found) };
-            reached = *last;
+            let Some(&(last, last_time)) = revisions.last() else { return page(found, scanned) };
+            (reached, scanned) = (last, Some(last));
             for (revision, time) in
                 revisions.into_iter().filter(|(_, time)| query.start.is_none_or(|start| start <= *time))
             {
@@ -107,8 +110,13 @@ impl CallContext {
                 }
                 found.extend(selected.into_iter().take(query.max - found.len()));
                 if found.len() == query.max {
-                    return page(found);
+                    let next = found.last().map(|last| last.position);
+                    return Ok(TupleChanges::Page(found, next));
                 }
+            }
+            // A token forgets the start time, so the scan must have passed that.
+            if Instant::now() >= halfway && query.start.is_none_or(|start| start <= last_time) {
+                return page(found, scanned);
             }
             if Instant::now() >= self.deadline {
                 return Err(ViewError::Late.into());

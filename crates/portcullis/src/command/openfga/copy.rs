@@ -3,9 +3,10 @@
 //! The tuples are read in pages while the source changes, and then the changes since before the first page are replayed. Both
 //! steps only state what a tuple should be, so repeating either is harmless.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use portcullis_client::{Client, Error};
 use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, Ulid};
 use portcullis_openfga::{model, tuple};
@@ -33,22 +34,51 @@ pub(super) struct Copy<'a> {
     /// Where the changes of the source continue: after a token, or else from a time.
     token: String,
     start_time: String,
+    skipped: Skipped,
+}
+
+/// What is left out of the copy.
+struct Skipped {
+    /// Whether tuples may be.
+    allows_tuples: bool,
+    /// The warnings that were printed.
+    named: RefCell<BTreeSet<String>>,
+}
+
+impl Skipped {
+    fn name(&self, error: &anyhow::Error) {
+        let warning = format!("{error:#}; it is skipped");
+        if self.named.borrow_mut().insert(warning.clone()) {
+            portcullis_cli::output::warnings(&[warning]);
+        }
+    }
+
+    /// Returns `None` for a tuple that cannot be copied, or fails unless the operator accepts that.
+    fn tuple<T>(&self, copied: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        match copied {
+            Err(error) if self.allows_tuples => {
+                self.name(&error);
+                Ok(None)
+            }
+            Err(error) => bail!("{error:#}; or leave such tuples out with `--skip-tuples`"),
+            Ok(copied) => Ok(Some(copied)),
+        }
+    }
 }
 
 impl<'a> Copy<'a> {
-    /// Copies the store as it is. Nothing is created unless every model can be translated.
-    pub(super) async fn begin(client: &'a Client, source: &'a Source, may_overwrite: bool) -> anyhow::Result<Self> {
+    /// Copies the store as it is. Nothing is created unless its newest model can be translated.
+    pub(super) async fn begin(client: &'a Client, source: &'a Source, flags: &super::Import) -> anyhow::Result<Self> {
         let (models, tuples, token, start_time) = Default::default();
-        let mut copy = Self { client, source, models, tuples, changes: 0, token, start_time };
-        for model in copy.new_models().await? {
-            translated(&model)?;
-        }
+        let skipped = Skipped { allows_tuples: flags.skip_tuples, named: RefCell::default() };
+        let mut copy = Self { client, source, models, tuples, changes: 0, token, start_time, skipped };
+        copy.new_models().await?.last().map(translated).transpose()?;
         let v1::GetStoreResponse { id, name, .. } = &source.store;
         let existing = client.openfga().get_store(v1::GetStoreRequest { store_id: id.clone() }).await;
         let is_new = existing.is_err();
         match existing {
             Ok(_) => ensure!(
-                may_overwrite,
+                flags.overwrite,
                 "the store {id} exists here: pass --overwrite to replace its tuples with the source's"
             ),
             Err(error) if has_reason(&error, "STORE_ID_NOT_FOUND") => {
@@ -77,13 +107,15 @@ impl<'a> Copy<'a> {
             ..Default::default()
         };
         let began = std::time::Instant::now();
-        let (wanted, newest) = read_all(&first, async |request| self.source.post("/read", &request).await).await?;
+        let (wanted, newest) =
+            read_all(&first, &self.skipped, async |request| self.source.post("/read", &request).await).await?;
         if self.token.is_empty() {
             // The source's own times are used, because this machine's clock may be ahead of it.
             let start = newest.saturating_sub(i64::try_from(began.elapsed().as_millis())? + OVERLAP_MS);
             self.start_time = if start > 0 { Timestamp(start).to_string() } else { String::new() };
         }
-        self.tuples = read_all(&first, async |request| Ok(self.client.openfga().read(request).await?)).await?.0;
+        self.tuples =
+            read_all(&first, &self.skipped, async |request| Ok(self.client.openfga().read(request).await?)).await?.0;
         self.copy_models().await?;
         let mut changes: BTreeMap<_, _> = self.tuples.keys().map(|relationship| (relationship.clone(), None)).collect();
         changes.extend(wanted.into_iter().map(|(relationship, qualifier)| (relationship, Some(qualifier))));
@@ -93,7 +125,7 @@ impl<'a> Copy<'a> {
 
     /// Copies the changes that the source has listed so far.
     pub(super) async fn catch_up(&mut self) -> anyhow::Result<()> {
-        let mut changes = BTreeMap::new();
+        let (mut changes, mut unparsed) = (BTreeMap::new(), BTreeMap::new());
         let mut token = self.token.clone();
         loop {
             let start_time = if token.is_empty() { self.start_time.as_str() } else { "" };
@@ -103,11 +135,20 @@ impl<'a> Copy<'a> {
                 break;
             }
             for change in &page.changes {
-                let Tuple { relationship, qualifier } = parsed(change.tuple_key.as_ref())?;
-                changes.insert(relationship, (change.operation() == v1::TupleOperation::Write).then_some(qualifier));
+                let (key, is_write) = (change.tuple_key.as_ref(), change.operation() == v1::TupleOperation::Write);
+                let name = key.map(text).unwrap_or_default();
+                unparsed.remove(&name);
+                match parsed(key) {
+                    Ok(tuple) => drop(changes.insert(tuple.relationship, is_write.then_some(tuple.qualifier))),
+                    // It matters only if no later change deletes it.
+                    Err(error) => unparsed.extend(is_write.then_some((name, error))),
+                }
             }
             ensure!(!page.continuation_token.is_empty(), "the source lists changes without a continuation token");
             token = page.continuation_token;
+        }
+        for error in unparsed.into_values() {
+            self.skipped.tuple::<()>(Err(error))?;
         }
         self.copy_models().await?;
         self.apply(changes).await?;
@@ -140,7 +181,14 @@ impl<'a> Copy<'a> {
         let new = self.new_models().await?;
         let Some(newest) = new.last().map(|model| model.id.clone()) else { return Ok(()) };
         for model in new {
-            let (id, schema) = translated(&model)?;
+            // OpenFGA can neither change nor delete a model. A call that names a skipped one fails here.
+            let (id, schema) = match translated(&model) {
+                Err(error) if model.id != newest => {
+                    self.skipped.name(&error);
+                    continue;
+                }
+                translated => translated?,
+            };
             let v1::AuthorizationModel { schema_version, type_definitions, conditions, .. } = model;
             let request = v1::WriteAuthorizationModelRequest {
                 store_id: store_id.clone(),
@@ -186,21 +234,21 @@ impl<'a> Copy<'a> {
     /// Gives each tuple a condition, or deletes it.
     async fn apply(&mut self, mut changes: BTreeMap<Relationship, Option<Qualifier>>) -> anyhow::Result<()> {
         changes.retain(|relationship, wanted| self.tuples.get(relationship) != wanted.as_ref());
-        self.changes += changes.len();
-        let mut by_model: BTreeMap<Ulid, Vec<Tuple>> = BTreeMap::new();
+        let (mut by_model, mut left_out): (BTreeMap<Ulid, Vec<Tuple>>, _) = (BTreeMap::new(), 0);
         for (relationship, qualifier) in changes.iter().filter_map(|(key, wanted)| Some((key, wanted.clone()?))) {
             let wanted = Tuple { relationship: relationship.clone(), qualifier };
             // The newest model may ignore the tuple, but the one that it was written under allows it.
             let allows =
                 |(_, model): &&(Ulid, Schema)| portcullis_machine::command::check_tuple(model, &wanted).is_ok();
-            let (id, _) = self.models.iter().rev().find(allows).with_context(|| {
-                format!(
-                    "no model of the source allows its tuple `{}`: delete the tuple there",
-                    text(&tuple::key(&wanted))
-                )
-            })?;
-            by_model.entry(id.clone()).or_default().push(wanted);
+            let model = self.models.iter().rev().find(allows).with_context(|| {
+                format!("no copied model allows its tuple `{}`: delete the tuple there", text(&tuple::key(&wanted)))
+            });
+            match self.skipped.tuple(model)? {
+                Some((id, _)) => by_model.entry(id.clone()).or_default().push(wanted),
+                None => left_out += usize::from(!self.tuples.contains_key(relationship)),
+            }
         }
+        self.changes += changes.len() - left_out;
         let store_id = &self.source.store.id;
         let stale: Vec<&Relationship> = changes.keys().filter(|key| self.tuples.contains_key(key)).collect();
         for batch in stale.chunks(TUPLES_PER_WRITE) {
@@ -239,6 +287,7 @@ impl<'a> Copy<'a> {
 /// Returns all tuples of one side, and the latest of their times in milliseconds.
 async fn read_all(
     first: &v1::ReadRequest,
+    skipped: &Skipped,
     read: impl AsyncFn(v1::ReadRequest) -> anyhow::Result<v1::ReadResponse>,
 ) -> anyhow::Result<(Tuples, i64)> {
     let mut tuples = Tuples::new();
@@ -247,8 +296,7 @@ async fn read_all(
     loop {
         let page = read(v1::ReadRequest { continuation_token, ..first.clone() }).await?;
         for stored in &page.tuples {
-            let Tuple { relationship, qualifier } = parsed(stored.key.as_ref())?;
-            tuples.insert(relationship, qualifier);
+            tuples.extend(skipped.tuple(parsed(stored.key.as_ref()))?.map(|it| (it.relationship, it.qualifier)));
             newest = newest.max(stored.timestamp.map_or(0, |time| time.seconds.saturating_mul(1_000)));
         }
         if page.continuation_token.is_empty() {
