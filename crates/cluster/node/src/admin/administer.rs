@@ -84,6 +84,12 @@ impl Admin<'_> {
         let (identity, authority) = founded.unzip();
         // A node that crashed between these steps resumes where it stopped.
         let cluster = if let Some(cluster) = self.node.cluster() {
+            if self.node.is_outside() {
+                return Err(AdministerError::Refused(format!(
+                    "this node already belongs to cluster {cluster}, outside its root: to add a missing administrator, run \
+                     `cluster init` on a member of the root"
+                )));
+            }
             // A node that has joined has no members until the leader reaches it, and Raft would let it start a second
             // group under the same cluster id. Only the founder of a secured cluster can prove that it has not joined.
             if identity.is_none() && self.members().await.is_empty() {
