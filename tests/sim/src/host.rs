@@ -223,7 +223,7 @@ impl Host {
         *self.node.lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
         let (stop, stopped) = watch::channel(false);
         if world.shape.serves_api {
-            Port::serve(&self, &node, Arc::clone(&transport), &self.folder.with_extension("jwks"), stopped.clone())?;
+            Port::serve(&world, &self, &node, &self.folder.with_extension("jwks"), stopped.clone()).await?;
         }
         let serving = serve_peers(&node, listen(PEER_PORT, &self).await?, stopped);
         formation::take_part(&world, &self, &node);

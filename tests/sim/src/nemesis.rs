@@ -118,6 +118,18 @@ impl Nemesis {
         }
     }
 
+    /// Like [`Self::act`] for a cluster with shards. Calls need several groups there, so the faults leave pauses.
+    pub(crate) fn act_with_shards(&mut self, run: &mut Run) {
+        self.end_expired(run);
+        if run.world.now() >= self.next && self.lasting.is_empty() {
+            let lasts = self.ms(100, 3_000);
+            self.next = run.world.now() + lasts + self.ms(1_500, 4_000);
+            for fault in crate::shards::draw_faults(&mut self.rng, &run.world.shape) {
+                self.begin_for(fault, lasts, run);
+            }
+        }
+    }
+
     /// Ends the faults that have expired.
     pub(crate) fn end_expired(&mut self, run: &mut Run) {
         let now = run.world.now();

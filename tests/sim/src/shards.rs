@@ -162,7 +162,7 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<History> {
 }
 
 /// Draws faults that begin and end together.
-fn draw_faults(rng: &mut StdRng, shape: &Shape) -> Vec<Fault> {
+pub(crate) fn draw_faults(rng: &mut StdRng, shape: &Shape) -> Vec<Fault> {
     let mut faults = if rng.random_bool(0.3) { ocean(shape) } else { Vec::new() };
     for _ in 0..rng.random_range(1..=2) {
         let node = rng.random_range(shape.nodes());

@@ -18,7 +18,7 @@ const EXCLUDED: [(&str, &str); 9] = [
     ("Cluster/PromoteNode", "the nemesis changes the members"),
     ("Cluster/UpdateNode", "the nemesis changes the members"),
     ("Cluster/RemoveNode", "the nemesis changes the members"),
-    ("Shards/JoinWithoutRoot", "a history with shards has one node"),
+    ("Shards/JoinWithoutRoot", "the nodes outside the root join while the cluster forms"),
     ("OpenFGAService/UpdateStore", "is not implemented, in OpenFGA either"),
 ];
 

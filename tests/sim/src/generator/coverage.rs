@@ -126,7 +126,7 @@ fn expected() -> BTreeSet<String> {
         ("OpenFga.", variants::<openfga::Put>()),
     ];
     let mut names = BTreeSet::from(
-        ["Erasure", "LockBounds", "LockReach", "ReadsAcrossMove", "Reapply", "Restore"]
+        ["Delivery", "Erasure", "Forwarding", "LockBounds", "LockReach", "ReadsAcrossMove", "Reapply", "Restore"]
             .map(|name| format!("check {name}")),
     );
     for (kind, enums) in [("refusal", &refusals[..]), ("effect", &effects[..])] {

@@ -20,6 +20,8 @@ pub(super) const TENANT: &str = "0000000000000000000000ACME";
 pub(super) const OTHER_TENANT: &str = "beta";
 /// The shard of both, in a history with shards.
 pub(super) const SHARD: &str = "eu";
+/// Another shard, which may not exist.
+pub(super) const OTHER_SHARD: &str = "us";
 
 /// The weight of a write of an enabled service is drawn from these. Other methods weigh less than any but the first.
 const WRITE_WEIGHTS: [f64; 5] = [0.5, 2.0, 4.0, 6.0, 9.0];

@@ -8,7 +8,7 @@ use portcullis_machine::elevation::Put;
 use portcullis_machine::shard::{self, Progress, moves};
 use portcullis_machine::{Change, Effect, idp, openfga};
 use portcullis_model::{
-    AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, RequestState, TenantId, Terms,
+    AccessRequest, Entitlement, Grant, GrantState, GroupId, Qualifier, Relationship, RequestState, TenantId, Terms,
 };
 
 use super::model::{self, Edge, Facts, Moment, SYSTEM};
@@ -23,6 +23,8 @@ pub(super) struct State {
     pub(super) lease_length: Option<Duration>,
     /// In a shard, how far it has copied the root.
     pub(super) progress: Option<Progress>,
+    /// In the root, the other shards that are not deleted.
+    pub(super) shards: BTreeSet<GroupId>,
     records: BTreeMap<String, Arc<Records>>,
     /// The facts of the tenants that are arriving or fenced.
     pub(super) held: BTreeMap<String, Arc<model::Tenant>>,
@@ -144,6 +146,8 @@ impl State {
             }
             Effect::Leases(leases) => self.lease_length = Some(leases.parameters().length()),
             Effect::Shard(shard::Put::Progress(progress)) => self.progress = Some(*progress),
+            Effect::Shard(shard::Put::Shard(shard)) if shard.is_deleted() => _ = self.shards.remove(&shard.id),
+            Effect::Shard(shard::Put::Shard(shard)) => _ = self.shards.insert(shard.id),
             Effect::PutSchema { tenant, schema } => self.edit(tenant).schema = Some(schema.text.as_str().into()),
             Effect::OpenFga { tenant, put: openfga::Put::Store(_) } => self.edit(tenant).is_store = true,
             Effect::OpenFga { tenant, put: openfga::Put::Model(model) } => {

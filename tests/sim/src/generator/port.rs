@@ -16,7 +16,7 @@ use h2::client::SendRequest;
 use http::HeaderMap;
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_service::{Callers, Service};
-use portcullis_transport::{Connection, Dispatcher, GrpcTransport, HttpHandler, Services, serve_local_clients};
+use portcullis_transport::{Connection, Dispatcher, Handlers, HttpHandler, Services, serve_local_clients};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -24,12 +24,15 @@ use tonic_types::StatusExt;
 
 use super::call::Failure;
 use super::callers::{self, Caller, ROOT};
+use super::forwarding::{self, Receiver};
 use super::idp;
 use super::replicas::Served;
 use super::restore::Image;
+use super::webhooks::{self, EventId};
 use crate::clocks::Clocks;
 use crate::host::Host;
 use crate::time::{TICK, pass};
+use crate::world::World;
 
 /// The capacity of a connection in each direction.
 const BUFFER_BYTES: usize = 256 * 1_024;
@@ -46,6 +49,8 @@ pub(crate) struct Port(Mutex<Queues>);
 pub(super) struct Queues {
     pub(super) calls: Vec<Outgoing>,
     pub(super) replies: Vec<Incoming>,
+    /// The events that the node has delivered.
+    pub(super) events: Vec<EventId>,
     pub(super) wants_image: bool,
     pub(super) image: Option<Image>,
     /// Like the image, for a search of the rows of all replicas.
@@ -69,34 +74,38 @@ pub(super) struct Incoming {
     pub(super) body: Vec<u8>,
     pub(super) error: Option<Failure>,
     pub(super) is_complete: bool,
+    pub(super) is_forwarded: bool,
     /// The node's visible revision when the reply ended.
     pub(super) visible: u64,
 }
 
 impl Port {
     /// Serves the public API of a node, and sends it the calls that are queued from now on.
-    pub(crate) fn serve(
+    pub(crate) async fn serve(
+        world: &Arc<World>,
         host: &Arc<Host>,
         node: &Arc<Node>,
-        transport: Arc<GrpcTransport>,
         key_file: &Path,
         stopped: watch::Receiver<bool>,
     ) -> Result<()> {
-        let served = Served::new(node, Callers::authenticated(&callers::trusted(key_file)?)?, stopped.clone());
+        let transport = forwarding::transport(world, host, node);
+        let dispatcher = Dispatcher::new(node, transport, tokio::runtime::Handle::current());
+        let callers = Callers::authenticated(&callers::trusted(key_file)?)?;
+        let served = Served::new(node, Arc::clone(&dispatcher), callers, stopped.clone());
         let (service, handlers) = served.find(ROOT_GROUP).context("the root has no services")?;
         await_issuer_key(&service)?;
-        let dispatcher = Dispatcher::new(node, transport, tokio::runtime::Handle::current());
         dispatcher.serve(Arc::downgrade(&served) as Weak<_>);
         let inline = portcullis_api_grpc::inline_methods(&service, None);
         let inline = dispatcher.inline(portcullis_api_grpc::INLINE_PATHS.into_iter().zip(inline).collect());
         let (listener, connections) = mpsc::unbounded();
-        serve_local_clients(
-            connections,
-            Services::of_clients(node, dispatcher.grpc(handlers.grpc.clone()), inline),
-            stopped,
-        );
+        let (grpc, http) = (dispatcher.grpc(handlers.grpc.clone()), dispatcher.http(Arc::clone(&handlers.http)));
+        serve_local_clients(connections, Services::of_clients(node, grpc.clone(), inline), stopped.clone());
+        if world.shape.shards.outside > 0 {
+            let entry = Handlers { grpc, inline: Vec::new(), http: Arc::clone(&http) };
+            Receiver { replicas: Arc::downgrade(&served) as Weak<_>, entry }.serve(host, node, stopped).await?;
+            tokio::spawn(webhooks::deliver(Arc::clone(host), Arc::clone(node)));
+        }
         host.port.queues().calls.clear();
-        let http = dispatcher.http(Arc::clone(&handlers.http));
         tokio::spawn(forward(Arc::clone(host), listener, http).map(move |()| drop(served)));
         Ok(())
     }
@@ -215,6 +224,7 @@ async fn exchange(connection: SendRequest<Bytes>, call: Outgoing, reply: &mut In
     let (response, mut request) = connection.ready().await?.send_request(call.head, false)?;
     request.send_data(call.body, true)?;
     let (head, mut body) = response.await?.into_parts();
+    reply.is_forwarded = head.headers.contains_key(portcullis_wire::FORWARDED_HEADER);
     while let Some(data) = body.data().await.transpose()? {
         reply.body.extend_from_slice(&data);
         if reply.body.len() > call.read_bytes_max {

@@ -3,29 +3,42 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_model::GroupId;
 use portcullis_node::{Node, ROOT_GROUP};
-use portcullis_service::{
-    Backups, Callers, Code, Dependencies, Error, EventSender, Request, Router, Service, Webhooks,
-};
-use portcullis_transport::{Handlers, Replicas};
-use portcullis_wire::v1;
+use portcullis_service::{Backups, Callers, Dependencies, Error, EventSender, Request, Router, Service, Webhooks};
+use portcullis_transport::{Dispatcher, Handlers, InlineRequest, Replicas};
+use portcullis_wire::{Message, v1};
 use tokio::sync::watch;
+
+/// The bytes before a gRPC message: its flags and its length.
+const PREFIX_BYTES: usize = 5;
 
 pub(super) struct Served {
     this: Weak<Self>,
     root: Arc<Node>,
+    dispatcher: Arc<Dispatcher>,
     callers: Callers,
     stopped: watch::Receiver<bool>,
     started: Mutex<BTreeMap<GroupId, (Service, Arc<Handlers>)>>,
 }
 
 impl Served {
-    pub(super) fn new(root: &Arc<Node>, callers: Callers, stopped: watch::Receiver<bool>) -> Arc<Self> {
+    pub(super) fn new(
+        root: &Arc<Node>,
+        dispatcher: Arc<Dispatcher>,
+        callers: Callers,
+        stopped: watch::Receiver<bool>,
+    ) -> Arc<Self> {
         let root = Arc::clone(root);
-        Arc::new_cyclic(|this| Self { this: this.clone(), root, callers, stopped, started: Mutex::default() })
+        Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            root,
+            dispatcher,
+            callers,
+            stopped,
+            started: Mutex::default(),
+        })
     }
 
     pub(super) fn find(&self, shard: GroupId) -> Option<(Service, Arc<Handlers>)> {
@@ -67,15 +80,22 @@ impl Replicas for Served {
 
 impl Router for Served {
     fn service(&self, shard: GroupId) -> Option<Service> {
+        self.root.process().answering_replica(shard)?;
         Some(self.find(shard)?.0)
     }
 
     fn forward_check(
         &self,
-        _: portcullis_service::Redirect,
-        _: Request<v1::CheckRequest>,
+        to: portcullis_service::Redirect,
+        Request { mut headers, connection, message }: Request<v1::CheckRequest>,
     ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
-        let why = "a history with shards has one node, so there is no other to ask".to_owned();
-        std::future::ready(Err(Error::new(Code::Unavailable, "SHARD_UNREACHABLE", why))).boxed()
+        // That is the timeout of the whole stream.
+        headers.remove("grpc-timeout");
+        let request = InlineRequest { headers, connection, message: message.encode_to_vec().into() };
+        Box::pin(async move {
+            let frame = self.dispatcher.unary(to, portcullis_api_grpc::INLINE_PATHS[0], request).await;
+            let frame = frame.map_err(|status| portcullis_api_grpc::from_status(&status))?;
+            Ok(v1::CheckResponse::decode(&frame[PREFIX_BYTES..]).expect("INVARIANT: the host answers a check"))
+        })
     }
 }

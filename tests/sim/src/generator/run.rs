@@ -1,12 +1,15 @@
 //! One generated history: on a single node, or on a cluster under faults.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::FutureExt;
 use portcullis_lease::Faults;
+use portcullis_machine::shard;
 use portcullis_model::Revision;
+use portcullis_node::{Node, ROOT_GROUP};
 use rand::Rng;
 
 use super::coverage::Coverage;
@@ -16,18 +19,23 @@ use crate::check::check;
 use crate::fault::Fault;
 use crate::nemesis::Nemesis;
 use crate::run::Run;
-use crate::world::{Phase, Shape};
+use crate::shards::Layout;
+use crate::world::{Phase, Shape, World};
 
 /// Each seed's remainder by this decides the kind of its run.
 const KINDS: u64 = 6;
 /// The remainder of the seeds whose episodes are all about the parties to temporary access.
 const ABOUT_PARTIES: u64 = 5;
+/// The remainder of the seeds with shards. Every other one of them runs on a cluster.
+const WITH_SHARDS: u64 = 3;
 /// The share of such episodes in other histories.
 const PARTIES_SHARE: f64 = 0.08;
 /// The number of episodes on a single node.
 const EPISODES: usize = 8;
 /// How long a cluster is under faults.
 const CHAOS: Duration = Duration::from_secs(15);
+/// How long a cluster with shards has no faults at first, so that its shard and its tenant exist.
+const CALM: Duration = Duration::from_secs(3);
 /// The clock error bound of a single node, whose clock is exact.
 const EXACT_CLOCK_ERROR_MS: u64 = 20;
 /// How long a node may take to provide a dump, or to apply its log again.
@@ -65,7 +73,7 @@ impl Mutant {
 ///
 /// If a node does.
 pub fn run(seed: u64, prints: bool, mutant: Mutant) -> Result<Report> {
-    let mode = Mode { prints, inverts_metadata: false, has_shards: seed % KINDS == 3 };
+    let mode = Mode { prints, inverts_metadata: false, has_shards: seed % KINDS == WITH_SHARDS };
     let mut session = run_once(seed, mode, mutant)?;
     if seed % KINDS == 1 && session.findings.is_empty() {
         let mut twin = run_once(seed, Mode { inverts_metadata: true, ..mode }, mutant)?;
@@ -86,11 +94,15 @@ pub fn run(seed: u64, prints: bool, mutant: Mutant) -> Result<Report> {
 }
 
 fn run_once(seed: u64, mode: Mode, Mutant { faults, version_max }: Mutant) -> Result<Session> {
-    let is_cluster = seed.is_multiple_of(KINDS);
+    let is_cluster = seed.is_multiple_of(KINDS) || seed % (2 * KINDS) == KINDS + WITH_SHARDS;
     let single = Shape { voters: 1, clock_error_ms: EXACT_CLOCK_ERROR_MS, ..Shape::plain() };
     // Most clusters are small, because each node costs as much as a whole run on a single one.
-    let cluster =
-        Shape { clients: 1, ..if seed.is_multiple_of(4 * KINDS) { Shape::draw(seed) } else { Shape::plain() } };
+    let cluster = if mode.has_shards {
+        let (voters, outside) = if seed % (4 * KINDS) < 2 * KINDS { (3, 1) } else { (1, 3) };
+        Shape { voters, shards: Layout { outside, ..Layout::default() }, ..Shape::plain() }
+    } else {
+        Shape { clients: 1, ..if seed.is_multiple_of(4 * KINDS) { Shape::draw(seed) } else { Shape::plain() } }
+    };
     let mut run =
         Run::new(seed, Shape { serves_api: true, faults, version_max, ..if is_cluster { cluster } else { single } })?;
     if !is_cluster {
@@ -102,6 +114,7 @@ fn run_once(seed: u64, mode: Mode, Mutant { faults, version_max }: Mutant) -> Re
     let mut session = session.into_inner();
     if let Err(error) = sent.and_then(|()| check_replicas(&mut run, &mut session)) {
         session.found("nodes keep running and agree", "any", format!("{error:#}"));
+        session.note(format_args!("undelivered events: {:?}", session.undelivered.events().collect::<Vec<_>>()));
     }
     for violation in check(&run.world.history()).0 {
         let calls: Vec<String> = violation.calls.iter().map(ToString::to_string).collect();
@@ -123,7 +136,8 @@ fn send_history(run: &mut Run, session: &RefCell<Session>) -> Result<()> {
     };
     let mut clients = workload.run(episodes).boxed_local();
     let mut operator = workload.operate().boxed_local();
-    let (mut nemesis, end) = (Nemesis::new(seed), run.sim.elapsed() + CHAOS);
+    let (mut nemesis, began) = (Nemesis::new(seed), run.sim.elapsed());
+    let (end, has_shards) = (began + CHAOS, session.borrow().mode.has_shards);
     // Without other faults, more calls succeed, and more lease changes meet the loss of their leader.
     let has_random_faults = seed.is_multiple_of(2 * KINDS);
     let dump_at = session.borrow_mut().rng.random_range(10..500);
@@ -141,11 +155,13 @@ fn send_history(run: &mut Run, session: &RefCell<Session>) -> Result<()> {
         if !is_cluster {
             continue;
         }
-        if std::mem::take(&mut session.is_reconfigured) && session.rng.random_bool(0.7) {
+        if std::mem::take(&mut session.is_reconfigured) && !has_shards && session.rng.random_bool(0.7) {
             nemesis.isolate_leader(run);
         }
         if has_random_faults {
             nemesis.act(run);
+        } else if has_shards && run.sim.elapsed() >= began + CALM {
+            nemesis.act_with_shards(run);
         } else {
             nemesis.end_expired(run);
         }
@@ -158,6 +174,11 @@ fn send_history(run: &mut Run, session: &RefCell<Session>) -> Result<()> {
         }
     }
     nemesis.heal(run);
+    let mut writes = workload.write_through_every_node().boxed_local();
+    while is_cluster && has_shards && (&mut writes).now_or_never().is_none() {
+        run.step()?;
+        session.borrow_mut().observe()?;
+    }
     Ok(())
 }
 
@@ -175,7 +196,15 @@ fn check_replicas(run: &mut Run, session: &mut Session) -> Result<()> {
     };
     run.world.begin(Phase::Quiet);
     until(run, "the last calls", &|_, session| session.is_idle())?;
-    let (revision, _) = if run.world.hosts.len() > 1 { run.converge()? } else { run.agree()? };
+    let revision = if run.world.shape.shards.outside > 0 {
+        until(run, "the last webhook events", &|_, session| session.undelivered.events().next().is_none())?;
+        until(run, "the replicas of each shard to have one state", &|run, _| shards_agree(&run.world))?;
+        run.world.hosts[&1].node().context("node 1 is not running")?.visible().0
+    } else if run.world.hosts.len() > 1 {
+        run.converge()?.0
+    } else {
+        run.agree()?.0
+    };
     until(run, "the last changes", &|_, session| session.revision() >= revision)?;
     let (id, world) = (run.world.members()[0], run.world.clone());
     let hash_at = |revision| world.hosts[&id].node().and_then(|node| node.state_hash(Revision(revision)));
@@ -193,4 +222,21 @@ fn check_replicas(run: &mut Run, session: &mut Session) -> Result<()> {
         session.coverage.count("check", "Restore");
     }
     Ok(())
+}
+
+/// Returns whether each shard has a leader, and all its members have that one's state hash. A replica that is no member may remain
+/// after an interrupted command, which the operator would repeat.
+fn shards_agree(world: &World) -> bool {
+    let Some(root) = world.hosts[&1].node() else { return false };
+    let directory = root.process().directory();
+    let serving = directory.shards().filter(|shard| shard.state == shard::Phase::Serving).map(|shard| shard.id);
+    let state = |replica: &Arc<Node>| (replica.visible(), replica.state_hash(replica.visible()));
+    serving.chain([ROOT_GROUP]).all(|group| {
+        let replica = |id: u64| world.hosts[&id].node()?.process().replica(group);
+        let leader = world.shape.nodes().filter_map(replica).find(|replica| replica.group_status().leads);
+        leader.is_some_and(|leader| {
+            let members = leader.group_status().nodes;
+            members.iter().all(|member| replica(member.id.0).is_some_and(|it| state(&it) == state(&leader)))
+        })
+    })
 }

@@ -33,6 +33,7 @@ use super::probes::Probes;
 use super::request::{Draw, Memory};
 use super::shards::{self, Ledgers, Revisions};
 use super::values::METADATA;
+use super::webhooks::Undelivered;
 use crate::clocks::Clocks;
 use crate::world::World;
 
@@ -79,7 +80,7 @@ pub(super) struct Mode {
     pub(super) prints: bool,
     /// Whether each write has metadata exactly if it was drawn without.
     pub(super) inverts_metadata: bool,
-    /// Whether the tenants are placed in a shard. The cluster then has one node.
+    /// Whether the tenants are placed in a shard.
     pub(super) has_shards: bool,
 }
 
@@ -92,6 +93,7 @@ pub(super) struct Session {
     /// The present state of the root, with the tenants of all shards.
     pub(super) latest: Arc<State>,
     pub(super) probes: Probes,
+    pub(super) undelivered: Undelivered,
     pub(super) coverage: Coverage,
     pub(super) findings: Vec<Finding>,
 
@@ -130,6 +132,7 @@ impl Session {
             ledgers: [(ROOT_GROUP, Ledger::new())].into(),
             latest: Arc::default(),
             probes: Probes::default(),
+            undelivered: Undelivered::default(),
             coverage: Coverage::default(),
             findings: Vec::new(),
 
@@ -234,6 +237,11 @@ impl Session {
             for reply in replies {
                 self.land(reply);
             }
+            let events = std::mem::take(&mut host.port.queues().events);
+            for event in events {
+                self.undelivered.receive(&event);
+                self.coverage.count("check", "Delivery");
+            }
         }
         while let Some(oldest) =
             self.in_flight.values().next().filter(|oldest| oldest.invoked + TIMEOUT + GRACE < world.now())
@@ -287,7 +295,7 @@ impl Session {
     }
 
     fn land(&mut self, incoming: Incoming) {
-        let Incoming { id, body, error, is_complete, visible } = incoming;
+        let Incoming { id, body, error, is_complete, is_forwarded, visible } = incoming;
         let Some(flight) = self.in_flight.remove(&id) else { return };
         let Call { method, .. } = &flight.call;
         let decoded = if method.is_http && error.is_none() { idp::decode(&body) } else { method.decode(&body) };
@@ -307,6 +315,9 @@ impl Session {
         self.note(format_args!("call {id}: {reply}"));
         self.results.push(format!("call {id}, {}: {} {written:?}", method.path, reply.reason()));
         self.coverage.add_call(method, &reply);
+        if is_forwarded {
+            self.coverage.count("check", "Forwarding");
+        }
         self.memory.learn(&flight.call, &reply);
         self.callers.keep_key(reply.message());
         flight.landed.get_or_init(|| Landing { reply, returned: self.world.now(), last });

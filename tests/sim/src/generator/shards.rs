@@ -42,6 +42,12 @@ pub(super) fn candidates(
     if ["Shards", "Audit"].contains(&call.method.service()) {
         return last.keys().copied().collect();
     }
+    // A node outside the root answers this from a copy of `system`.
+    if call.method.name() == "GetCurrentApiKey" {
+        let states = ledgers[&ROOT_GROUP].between(first[&ROOT_GROUP], last[&ROOT_GROUP]);
+        let is_live = |group: &&GroupId| states.iter().any(|(_, state)| state.shards.contains(*group));
+        return last.keys().filter(is_live).copied().chain([ROOT_GROUP]).collect();
+    }
     let is_by_id = call.method.service() == "Tenants" && !call.method.name().contains("Configuration");
     let tenant = if is_by_id { text(&call.request["id"]) } else { &call.tenant };
     let tenant = call.request["store_id"].as_str().unwrap_or(tenant);
@@ -95,20 +101,15 @@ pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -
 }
 
 /// Checks that a change of `system` has reached every serving shard by the time its call returns.
-pub(super) fn is_in_force_everywhere(
-    ledgers: &Ledgers,
-    call: &Call,
-    written: u64,
-    last: &Revisions,
-    live: &BTreeSet<GroupId>,
-) -> Result<()> {
+pub(super) fn is_in_force_everywhere(ledgers: &Ledgers, call: &Call, written: u64, last: &Revisions) -> Result<()> {
     let states = ledgers[&ROOT_GROUP].between(written.saturating_sub(1), written);
     let [(_, before), (_, after)] = states else { return Ok(()) };
     // The end of rights over a tenant of the root leaves no access in another shard.
     let is_local = |row: &String| {
         call.method.path.ends_with("/OffboardSubject") && row.contains(&format!("\"tenant:{}\"", call.tenant))
     };
-    if live.len() == 1 || rows(before).symmetric_difference(&rows(after)).all(is_local) {
+    let live = &ledgers[&ROOT_GROUP].latest().shards;
+    if live.is_empty() || rows(before).symmetric_difference(&rows(after)).all(is_local) {
         return Ok(());
     }
     for (group, last) in last.iter().filter(|(group, _)| live.contains(group)) {

@@ -16,7 +16,7 @@ use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
 use super::callers::{self, Proof, ROOT};
-use super::features::{OTHER_TENANT, SHARD, TENANT, pick};
+use super::features::{OTHER_SHARD, OTHER_TENANT, SHARD, TENANT, pick};
 use super::idp;
 use super::model::{Question, SYSTEM, type_of};
 use super::request::Draw;
@@ -62,7 +62,7 @@ impl Draw<'_> {
             (_, "expected_digest") => self.recalled("digest"),
             (_, "id" | "ids" | "delete_ids") => self.id(),
             (_, "name" | "shard") if self.method.service() == "Shards" => {
-                self.pick(&[SHARD, SHARD, SHARD, "us", "root"])
+                self.pick(&[SHARD, SHARD, SHARD, OTHER_SHARD, "root"])
             }
             (_, "caller") if self.chance(0.3) => self.key(),
             ("CreateLockRequest", "target") | ("DeactivateSubjectRequest", "subject")

@@ -26,6 +26,7 @@ use super::model::{Decision, SYSTEM};
 use super::request::Draw;
 use super::session::{Flight, Session};
 use super::values::{ADMINISTRATORS, ROLES, USERS, schema, stores};
+use super::webhooks::{URL, WEBHOOK};
 
 /// The number of calls that are drawn in an episode.
 const EPISODE_CALLS: usize = 120;
@@ -58,7 +59,7 @@ pub(super) struct Workload<'a> {
 impl Workload<'_> {
     /// Runs episodes until there have been `episodes`, or calls have taken the administrator's rights.
     pub(super) async fn run(self, episodes: usize) {
-        self.by_root("Init", json!({"admin": ROOT})).await;
+        self.initialise().await;
         let has_shards = self.session.borrow().mode.has_shards;
         for episode in 0..episodes {
             let is_cluster = self.session.borrow().world.hosts.len() > 1;
@@ -79,17 +80,21 @@ impl Workload<'_> {
             } else {
                 calls.await;
             }
-            if has_shards {
+            if has_shards && !is_cluster {
                 Box::pin(self.compare_reads_across_move()).await;
             }
         }
     }
 
-    /// Changes the lease configuration again and again, with any options.
+    /// Changes the shards again and again, or without any the lease configuration, with any options.
     pub(super) async fn operate(self) {
         loop {
             self.pause(self.roll(|rng| rng.random_range(300..1_200))).await;
-            self.converse(self.draw(Method::named("SetLeaseConfig")).0).await;
+            if self.session.borrow().mode.has_shards {
+                self.operate_shards().await;
+            } else {
+                self.converse(self.draw(Method::named("SetLeaseConfig")).0).await;
+            }
         }
     }
 
@@ -278,6 +283,9 @@ impl Workload<'_> {
                 self.by_root("WriteSchema", json!({"tenant": TENANT, "schema": self.roll(schema)})).await;
             }
         }
+        if self.session.borrow().world.shape.shards.outside > 0 {
+            self.by_root("CreateWebhook", json!({"tenant": TENANT, "id": WEBHOOK, "url": URL})).await;
+        }
         let permissions = [json!(["document#view", "folder#view"]), json!(["document#edit"]), json!(["folder#edit"])];
         for (id, permissions) in ROLES.into_iter().zip(permissions) {
             self.by_root("CreateRole", json!({"tenant": TENANT, "id": id, "permissions": permissions})).await;
@@ -302,7 +310,7 @@ impl Workload<'_> {
             self.by_root("WriteAuthorizationModel", self.roll(|rng| stores::model(TENANT, rng))).await;
         }
         if self.session.borrow().mode.has_shards {
-            self.by_root("CreateShard", json!({"name": SHARD, "nodes": [1]})).await;
+            self.create_shard().await;
         }
     }
 
@@ -310,7 +318,7 @@ impl Workload<'_> {
     async fn place(self, tenant: &str) -> bool {
         let has_shards = self.session.borrow().mode.has_shards;
         if has_shards {
-            self.by_root("CreateShard", json!({"name": SHARD, "nodes": [1]})).await;
+            self.create_shard().await;
             self.by_root("PlaceTenant", json!({"id": tenant, "shard": SHARD})).await;
         }
         has_shards
@@ -427,18 +435,24 @@ impl Workload<'_> {
         flight
     }
 
-    /// Calls a running node, preferably one that knows the leader, and waits for the reply.
+    /// Calls a running node, and waits for the reply. Without shards, it prefers one that knows the leader.
     pub(super) async fn call(self, call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
-        let flight = {
+        let node = {
             let session = &mut *self.session.borrow_mut();
             let leader = crate::nemesis::leader(&session.world);
-            let follows =
-                |id: &u64| session.world.hosts[id].node().and_then(|node| node.leader()).map(|node| node.0) == leader;
+            let follows = |id: &u64| {
+                session.mode.has_shards
+                    || session.world.hosts[id].node().and_then(|node| node.leader()).map(|node| node.0) == leader
+            };
             let weighted: Vec<_> =
                 session.running_nodes().into_iter().map(|id| (id, if follows(&id) { 20 } else { 1 })).collect();
-            let node = weighted.choose_weighted(&mut session.rng, |(_, weight)| *weight).map_or(1, |(id, _)| *id);
-            session.send(node, call, repeats)
+            weighted.choose_weighted(&mut session.rng, |(_, weight)| *weight).map_or(1, |(id, _)| *id)
         };
+        self.call_at(node, call, repeats).await
+    }
+
+    pub(super) async fn call_at(self, node: u64, call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
+        let flight = self.session.borrow_mut().send(node, call, repeats);
         until(&|| flight.landed.get().is_some()).await;
         flight
     }

@@ -1,6 +1,5 @@
 //! Reads the nodes' changes into the ledgers, and applies the rules to each change and each call.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,9 +37,7 @@ impl Session {
             return false;
         }
         if let Some(written) = reply.revision().filter(|_| candidates == [ROOT_GROUP] && is_acknowledged(reply)) {
-            let replicas = self.world.hosts[&1].node().map(|node| node.process().replicas()).unwrap_or_default();
-            let live: BTreeSet<GroupId> = replicas.iter().map(|replica| replica.group_id()).collect();
-            let problem = shards::is_in_force_everywhere(&self.ledgers, &flight.call, written, last, &live).err();
+            let problem = shards::is_in_force_everywhere(&self.ledgers, &flight.call, written, last).err();
             broken.extend(problem.map(|problem| ("a write to `system` waits for every shard", problem)));
         }
         for (rule, problem) in broken {
@@ -81,7 +78,11 @@ impl Session {
     pub(super) fn read_changes(&mut self) -> Result<()> {
         let world = Arc::clone(&self.world);
         let Some(cluster) = world.cluster() else { return Ok(()) };
-        for node in world.hosts.values().filter_map(|host| host.node()).flat_map(|node| node.process().replicas()) {
+        let nodes = world.hosts.values().filter_map(|host| host.node());
+        let mut replicas: Vec<_> = nodes.flat_map(|node| node.process().replicas()).collect();
+        // The root comes first, because the copies of `system` are compared with it.
+        replicas.sort_by_key(|replica| replica.group_id());
+        for node in replicas {
             let group = node.group_id();
             let after = Revision(self.ledger_of(group).revision);
             if node.visible() <= after {
@@ -105,6 +106,7 @@ impl Session {
     }
 
     fn apply(&mut self, group: GroupId, change: &Change) {
+        self.undelivered.apply(group, change);
         let ledger = self.ledger_of(group);
         let before = Arc::clone(ledger.latest());
         ledger.apply(change);
