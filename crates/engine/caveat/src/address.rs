@@ -1,8 +1,51 @@
 //! IPv4 and IPv6 addresses and CIDR ranges.
 
-use core::net::IpAddr;
+use core::fmt;
+use core::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
+
+use crate::edition::Edition;
+
+/// The length of the prefix that IPv4-mapped addresses share.
+const MAPPED_BITS: u8 = 96;
+
+/// An IP address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Address {
+    Plain(IpAddr),
+    /// An IPv6 address with a zone, as canonical text. As in OpenFGA, it is in no range.
+    Zoned(Arc<str>),
+}
+
+impl Address {
+    pub(crate) fn parse(edition: Edition, text: &str) -> Option<Self> {
+        let Some((address, zone)) = text.split_once('%') else {
+            let address: IpAddr = text.parse().ok()?;
+            let unmaps = edition.is_openfga() || edition >= Edition::V11;
+            return Some(Self::Plain(if unmaps { address.to_canonical() } else { address }));
+        };
+        // Other tenants reject a zone, because it would take an address past a list of blocked ranges.
+        if zone.is_empty() || !edition.is_openfga() || edition < Edition::V11 {
+            return None;
+        }
+        let address: Ipv6Addr = address.parse().ok()?;
+        Some(match address.to_ipv4_mapped() {
+            Some(address) => Self::Plain(address.into()),
+            None => Self::Zoned(format!("{address}%{zone}").into()),
+        })
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Plain(address) => address.fmt(f),
+            Self::Zoned(text) => text.fmt(f),
+        }
+    }
+}
 
 /// A CIDR range: the addresses that share a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,10 +62,19 @@ impl Range {
         IpNet::new(address, bits.parse().ok().filter(|_| plain)?).ok().map(Self)
     }
 
-    /// Returns whether the range contains `address`. An address never matches a range of the other IP version, even if
-    /// it is an IPv4-mapped IPv6 address.
-    pub(crate) fn contains(self, address: IpAddr) -> bool {
-        self.0.contains(&address)
+    /// Returns whether the range contains `address`. An address never matches a range of the other IP version.
+    pub(crate) fn contains(self, edition: Edition, address: &Address) -> bool {
+        let Address::Plain(address) = address else { return false };
+        match self.unmapped() {
+            Some(range) if edition >= Edition::V11 => IpNet::V4(range).contains(address),
+            Some(_) | None => self.0.contains(address),
+        }
+    }
+
+    /// Returns the IPv4 range, if this one has only IPv4-mapped addresses.
+    fn unmapped(self) -> Option<Ipv4Net> {
+        let IpNet::V6(range) = self.0 else { return None };
+        Ipv4Net::new(range.addr().to_ipv4_mapped()?, range.prefix_len().checked_sub(MAPPED_BITS)?).ok()
     }
 }
 
@@ -47,7 +99,7 @@ mod tests {
             ("10.0.0.0/8", "::ffff:10.0.0.1", false),
         ] {
             assert_eq!(
-                Range::parse(range).unwrap().contains(address.parse().unwrap()),
+                Range::parse(range).unwrap().contains(Edition::V10, &Address::Plain(address.parse().unwrap())),
                 contained,
                 "{address} in {range}"
             );

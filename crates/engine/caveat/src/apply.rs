@@ -88,7 +88,9 @@ fn apply_to_two(edition: Edition, function: Function, one: &Value, two: &Value, 
             texts(edition, function, text, part, meter).map(Value::Bool)
         }
         Function::InCidr => match (one, two) {
-            (Value::Address(address), Value::Text(range)) => Ok(Value::Bool(range_of(range)?.contains(*address))),
+            (Value::Address(address), Value::Text(range)) => {
+                Ok(Value::Bool(range_of(range)?.contains(edition, address)))
+            }
             _ => wrong_operands(function, &[one, two]),
         },
         Function::IsSubtreeOf => match (one, two) {

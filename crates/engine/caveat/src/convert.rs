@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use portcullis_model as model;
 
+use crate::address::Address;
 use crate::date_time::DateTime;
 use crate::edition::Edition;
 use crate::error::{Error, shortened};
@@ -61,7 +62,7 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
                 timestamp(edition, text).map_err(|form| ConversionError::Type { given: display(given), form });
             Some(Value::Timestamp(date_time?))
         }
-        (Type::IpAddress, model::Value::Text(text)) => edition.address(text).map(Value::Address),
+        (Type::IpAddress, model::Value::Text(text)) => Address::parse(edition, text).map(Value::Address),
         (Type::List(element), model::Value::List(items)) => {
             let items: Result<Vec<Value>, ConversionError> =
                 items.iter().map(|item| read(edition, element, item)).collect();
@@ -93,7 +94,7 @@ fn duration(edition: Edition, text: &str) -> Option<Span> {
 
 /// Parses CEL's form of a timestamp or, after version 8, any absolute time that a flag takes. The error is the form to ask for.
 fn timestamp(edition: Edition, text: &str) -> Result<DateTime, &'static str> {
-    if let Some(date_time) = DateTime::parse(text) {
+    if let Some(date_time) = DateTime::parse_in(edition, text) {
         return Ok(date_time);
     }
     let form = Type::Timestamp.form();

@@ -2,15 +2,40 @@
 //!
 //! The date arithmetic starts each year in March, so that the leap day is the last day of the year.
 
+use std::cmp::Ordering;
+
+use crate::edition::Edition;
 use crate::span::Span;
 
 /// A timestamp.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct DateTime {
     /// Seconds since 1970-01-01 UTC.
     seconds: i64,
     nanos: u32,
+    /// The seconds ahead of UTC that it was written with. They affect only its text.
+    offset: i32,
 }
+
+impl Ord for DateTime {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.seconds, self.nanos).cmp(&(other.seconds, other.nanos))
+    }
+}
+
+impl PartialOrd for DateTime {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for DateTime {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other) == Ordering::Equal
+    }
+}
+
+impl Eq for DateTime {}
 
 /// The local date and time of a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,23 +68,28 @@ const SECONDS_MAX: i64 = 253_402_300_799;
 
 impl DateTime {
     /// The start of year 1.
-    pub(crate) const FIRST: Self = Self { seconds: SECONDS_MIN, nanos: 0 };
+    pub(crate) const FIRST: Self = Self { seconds: SECONDS_MIN, nanos: 0, offset: 0 };
 
     /// Returns `None` if the time is before year 1 or after year 9999.
     pub(crate) fn from_seconds(seconds: i64) -> Option<Self> {
-        Self::new(seconds, 0)
+        Self::new(seconds, 0, 0)
     }
 
-    fn new(seconds: i64, nanos: u32) -> Option<Self> {
-        (SECONDS_MIN..=SECONDS_MAX).contains(&seconds).then_some(Self { seconds, nanos })
+    fn new(seconds: i64, nanos: u32, offset: i32) -> Option<Self> {
+        (SECONDS_MIN..=SECONDS_MAX).contains(&seconds).then_some(Self { seconds, nanos, offset })
     }
 
     pub(crate) fn seconds(self) -> i64 {
         self.seconds
     }
 
-    /// Parses an RFC 3339 timestamp. The zone is required.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// Parses an RFC 3339 timestamp. The zone is required, and is kept from version 11 on.
+    pub(crate) fn parse_in(edition: Edition, text: &str) -> Option<Self> {
+        let parsed = Self::parse(text)?;
+        Some(if edition >= Edition::V11 { parsed } else { Self { offset: 0, ..parsed } })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
         let date = text.get(..10)?;
         let rest = text.get(10..)?.strip_prefix('T')?;
         let year = digits(date.get(..4)?)?;
@@ -80,14 +110,14 @@ impl DateTime {
         let (nanos, zone) = fraction(rest)?;
         let offset = if zone == "Z" { 0 } else { offset_seconds(zone)? };
         let local = days(year, month, day) * DAY_SECONDS + (hour * 60 + minute) * 60 + second;
-        Self::new(local - offset, nanos)
+        Self::new(local - offset, nanos, i32::try_from(offset).ok()?)
     }
 
     /// Adds a duration. Returns `None` if the result is out of range.
     pub(crate) fn plus(self, span: Span) -> Option<Self> {
         let nanos = i64::from(self.nanos) + span.nanos() % SECOND_NANOS;
         let seconds = self.seconds + span.nanos() / SECOND_NANOS + nanos.div_euclid(SECOND_NANOS);
-        Self::new(seconds, u32::try_from(nanos.rem_euclid(SECOND_NANOS)).ok()?)
+        Self::new(seconds, u32::try_from(nanos.rem_euclid(SECOND_NANOS)).ok()?, self.offset)
     }
 
     /// Returns the duration from `other` to `self`, or `None` on overflow.
@@ -126,12 +156,16 @@ impl DateTime {
 
 impl std::fmt::Display for DateTime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Reading { year, month, day, hour, minute, second, nanos, .. } = self.read(0);
+        let Reading { year, month, day, hour, minute, second, nanos, .. } = self.read(self.offset.into());
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
         if nanos > 0 {
             write!(f, ".{}", format!("{nanos:09}").trim_end_matches('0'))?;
         }
-        f.write_str("Z")
+        if self.offset == 0 {
+            return f.write_str("Z");
+        }
+        let minutes = self.offset.abs() / 60;
+        write!(f, "{}{:02}:{:02}", if self.offset < 0 { '-' } else { '+' }, minutes / 60, minutes % 60)
     }
 }
 
@@ -203,7 +237,8 @@ mod tests {
             assert_eq!(DateTime::parse(text).unwrap().to_string(), text);
         }
         let zoned = DateTime::parse("2026-12-01T01:00:00.123456789123+02:30").unwrap();
-        assert_eq!(zoned.to_string(), "2026-11-30T22:30:00.123456789Z");
+        assert_eq!(zoned.to_string(), "2026-12-01T01:00:00.123456789+02:30");
+        assert_eq!(Some(zoned), DateTime::parse("2026-11-30T22:30:00.123456789Z"));
         for bad in [
             "",
             "2026-12-01",

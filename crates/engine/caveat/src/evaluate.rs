@@ -68,10 +68,13 @@ impl<'p> Evaluation<'p> {
                 Value::Text(text) => is_match(&text, pattern, meter).map(Value::Bool),
                 other => wrong_operands(Function::Matches, &[&other]),
             }),
-            Node::InRange(address, range) => self.with(address, |value, _| match value {
-                Value::Address(address) => Ok(Value::Bool(range.contains(address))),
-                other => wrong_operands(Function::InCidr, &[&other]),
-            }),
+            Node::InRange(address, range) => {
+                let edition = self.edition;
+                self.with(address, |value, _| match value {
+                    Value::Address(address) => Ok(Value::Bool(range.contains(edition, &address))),
+                    other => wrong_operands(Function::InCidr, &[&other]),
+                })
+            }
             Node::List(items) => self.list(items),
             Node::Map(entries) => self.map(entries),
             Node::Has(map, key) => self.with(map, |value, meter| match value {

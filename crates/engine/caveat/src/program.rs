@@ -71,9 +71,10 @@ pub(crate) fn compile_within(
     patterns: Budget,
 ) -> Result<Program, Vec<Problem>> {
     let compiled = build(edition, parameters, expression, &mut budget).or_else(|problems| {
-        // Stored text must keep compiling, even if it is within a limit only by the rules under which it was written.
-        let earlier = (edition > Edition::V8).then(|| build(Edition::V8, parameters, expression, &mut budget));
-        earlier.and_then(Result::ok).ok_or(problems)
+        // Stored text must keep compiling, even if it is valid only by the rules under which it was written.
+        let earlier = [Edition::V10.with_openfga(edition.is_openfga()), Edition::V8];
+        let mut earlier = earlier.into_iter().filter(|earlier| *earlier < edition);
+        earlier.find_map(|earlier| build(earlier, parameters, expression, &mut budget).ok()).ok_or(problems)
     })?;
     Ok(Program(Arc::new(Compiled { edition, patterns, ..compiled })))
 }

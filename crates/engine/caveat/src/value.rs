@@ -2,11 +2,11 @@
 
 pub(crate) mod number;
 
-use core::net::IpAddr;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::address::Address;
 use crate::date_time::DateTime;
 use crate::error::Error;
 use crate::limit;
@@ -26,7 +26,7 @@ pub(crate) enum Value {
     Bytes(Arc<[u8]>),
     Duration(Span),
     Timestamp(DateTime),
-    Address(IpAddr),
+    Address(Address),
     List(Arc<List>),
     Map(Arc<Map>),
     /// An optional value, as a list of at most one element.
@@ -181,7 +181,8 @@ impl Value {
         Ok(match (self, other) {
             (Self::Null, Self::Null) => true,
             (Self::Bool(one), Self::Bool(two)) => one == two,
-            (Self::Text(one), Self::Text(two)) => {
+            (Self::Text(one), Self::Text(two))
+            | (Self::Address(Address::Zoned(one)), Self::Address(Address::Zoned(two))) => {
                 meter.charge(bytes_steps(one.len().min(two.len())))?;
                 one == two
             }

@@ -65,6 +65,10 @@ pub trait GraphSource {
     fn qualifier_of(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Qualifier>>;
     /// Up to `max` tuples that match.
     fn tuples_of(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>>;
+    /// The edition that decides which stored contexts a model allows. Commands need one that every node has.
+    fn edition_of_contexts(&self) -> Read<Edition> {
+        Ok(Edition::LATEST)
+    }
 }
 
 impl<S: State> GraphSource for S {
@@ -78,6 +82,10 @@ impl<S: State> GraphSource for S {
 
     fn tuples_of(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>> {
         self.tuples_where(tenant, filter, max, &|_| true)
+    }
+
+    fn edition_of_contexts(&self) -> Read<Edition> {
+        self.active_version().map(Edition::of)
     }
 }
 
@@ -94,19 +102,20 @@ pub struct Graph<'a, S> {
 impl<'a, S: State> Graph<'a, S> {
     /// Returns the graph of a command's tenant before the command, under the schema that its rules are to see.
     pub(crate) fn of(context: &Context<'a, S>) -> Read<Self> {
-        Ok(Self::under(context.schema()?, context.state, context.tenant, context.clock))
+        Self::under(context.schema()?, context.state, context.tenant, context.clock)
     }
 }
 
 impl<'a, S: GraphSource> Graph<'a, S> {
     pub fn new(state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
-        Ok(Self::under(state.schema_of(tenant)?, state, tenant, clock))
+        Self::under(state.schema_of(tenant)?, state, tenant, clock)
     }
 
-    fn under(schema: Option<Schema>, state: &'a S, tenant: &'a TenantId, clock: Clock) -> Self {
+    fn under(schema: Option<Schema>, state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
         let model = schema.clone().filter(Schema::is_model);
-        let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model };
-        Self { relationships, schema, has_new_schema: false, token_groups: &[] }
+        let edition = state.edition_of_contexts()?;
+        let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model, edition };
+        Ok(Self { relationships, schema, has_new_schema: false, token_groups: &[] })
     }
 
     /// Makes the subject of each question a `member` of the groups, even where the schema would not allow that relationship.

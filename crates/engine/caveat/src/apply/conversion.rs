@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Applied, wrong_operands};
+use crate::address::Address;
 use crate::date_time::DateTime;
 use crate::edition::Edition;
 use crate::error::Error;
@@ -39,12 +40,12 @@ pub(super) fn convert(edition: Edition, target: Target, value: &Value, meter: &m
             other => wrong(target, other),
         },
         Target::Address => match value {
-            Value::Text(text) => fitting(edition.address(text).map(Value::Address), target, value),
+            Value::Text(text) => fitting(Address::parse(edition, text).map(Value::Address), target, value),
             other => wrong(target, other),
         },
         Target::Timestamp => match value {
             Value::Timestamp(_) => Ok(value.clone()),
-            Value::Text(text) => fitting(DateTime::parse(text).map(Value::Timestamp), target, value),
+            Value::Text(text) => fitting(DateTime::parse_in(edition, text).map(Value::Timestamp), target, value),
             Value::Int(seconds) => fitting(DateTime::from_seconds(*seconds).map(Value::Timestamp), target, value),
             other => wrong(target, other),
         },
@@ -158,7 +159,8 @@ fn text(value: &Value, meter: &mut Meter) -> Applied {
         Value::Double(value) => Value::text(&decimal(*value)),
         Value::Timestamp(date_time) => Value::text(&date_time.to_string()),
         Value::Duration(span) => Value::text(&span.to_string()),
-        Value::Address(address) => Value::text(&address.to_string()),
+        Value::Address(Address::Zoned(text)) => Value::Text(Arc::clone(text)),
+        Value::Address(Address::Plain(address)) => Value::text(&address.to_string()),
         Value::Bytes(bytes) => {
             meter.charge(bytes_steps(bytes.len()))?;
             let text = std::str::from_utf8(bytes).ok().map(|text| Value::Text(Arc::from(text)));

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use portcullis_model::{Clock, Qualifier, RelationName, Relationship, TenantId, Tuple, TupleFilter};
-use portcullis_schema::Schema;
+use portcullis_schema::{Edition, Schema};
 
 use super::{GraphSource, Truth};
-use crate::command::check_tuple;
+use crate::command::relationships::typed::check_tuple_in;
 use crate::{Effect, Read, Stored};
 
 pub(super) struct Relationships<'a, S> {
@@ -16,6 +16,7 @@ pub(super) struct Relationships<'a, S> {
     pub(super) changes: Changes<'a>,
     /// The OpenFGA model, which ignores the relationships that it does not allow.
     pub(super) model: Option<Schema>,
+    pub(super) edition: Edition,
 }
 
 /// The relationships that a command writes and deletes.
@@ -141,7 +142,7 @@ impl<S: GraphSource> Relationships<'_, S> {
     /// An expired relationship stays uncertain until it is deleted, as it does for checks.
     fn holds(&self, relationship: &Relationship, qualifier: &Qualifier) -> Truth {
         let tuple = || Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
-        if self.model.as_ref().is_some_and(|model| check_tuple(model, &tuple()).is_err()) {
+        if self.model.as_ref().is_some_and(|model| check_tuple_in(self.edition, model, &tuple()).is_err()) {
             return Truth::No;
         }
         let is_certain = qualifier.caveat.is_none() && qualifier.expires.is_none_or(|end| self.clock.latest() < end);
