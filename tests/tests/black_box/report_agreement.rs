@@ -55,6 +55,7 @@ async fn a_grant_is_suspended_only_if_locks_deny_all_of_its_access() -> anyhow::
          grant group:eng#member viewer folder:a --id eng
          grant user:ann viewer folder:f60 --id deep
          grant user:sam viewer folder:a --id sam
+         lock add folder:f00 --reason r
          lock add group:eng --reason r",
     )
     .await?;

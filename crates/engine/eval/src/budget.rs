@@ -27,7 +27,8 @@ pub(crate) const GROWTH: u64 = 4;
 const TRIAL_MIN: u64 = 16;
 const TRIAL_MAX: u64 = 65_536;
 
-/// The limits of one evaluation. Exceeding a limit is an error, never a deny.
+/// The limits of one evaluation. Exceeding a limit is never a deny. A chain that is too long is an error only if the answer
+/// depends on it.
 pub struct Budget<'a> {
     /// The maximum length of a chain of groups or scopes.
     pub depth: u32,
@@ -84,12 +85,15 @@ pub(crate) type Trial<'t> = dyn FnMut(usize, &mut Meter<'_>) -> Result<bool, Err
 /// Tracks the cost of an evaluation against its budget.
 pub(crate) struct Meter<'a> {
     pub(crate) budget: &'a Budget<'a>,
-    depth_max: u32,
+    /// The longest chain that the schema may follow.
+    pub(crate) depth_max: u32,
     pub(crate) visited: u64,
     /// The current limit of `visited`.
     max: u64,
     /// The visits of attempts, which are not part of `visited`.
     attempted: u64,
+    /// The visits of an evaluation that was given up, which are not part of `visited` either.
+    abandoned: Option<u64>,
     /// The number of expressions on the current path.
     pub(crate) frames: u32,
     /// The number of expressions entered. A schema can make it exponential without any tuple being visited.
@@ -104,6 +108,7 @@ impl<'a> Meter<'a> {
             visited: 0,
             max: budget.visited,
             attempted: 0,
+            abandoned: None,
             frames: 0,
             expressions: 0,
         }
@@ -126,7 +131,18 @@ impl<'a> Meter<'a> {
 
     /// Returns the number of visits, including those of attempts.
     pub(crate) fn total(&self) -> u64 {
-        self.visited + self.attempted
+        self.visited + self.attempted + self.abandoned.unwrap_or(0)
+    }
+
+    /// Gives back the budget that was used since there were `visited` visits, for another way to evaluate.
+    pub(crate) fn restart(&mut self, visited: u64) {
+        self.abandoned = Some(self.visited - visited);
+        (self.visited, self.expressions) = (visited, 0);
+    }
+
+    #[inline]
+    pub(crate) fn has_restarted(&self) -> bool {
+        self.abandoned.is_some()
     }
 
     /// Returns the length from which a list is wide.

@@ -273,7 +273,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         };
         let itself = itself.map(|relation| NodeKey { relation, object });
         members.switch_subject(CheckedSubject { subject: itself.or(self.checked.subject), ..self.checked });
-        let value = if self.is_proven { Value::YES } else { members.item(object, item)? };
+        let value = if self.is_proven { Value::YES } else { members.decide(object, item)? };
         self.grant = members.grant.take();
         Ok(value)
     }
@@ -323,7 +323,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
                 let Members { conditions, meter, .. } = &mut *members;
                 scopes.ancestors(snapshot, order, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
                 members.grants_on(scopes, |members, row, on_scope| {
-                    let joined = on_scope.and(row.certainty.into()).and(members.is_in(row.subject)?);
+                    let joined = on_scope.and(row.certainty.into()).and(members.decide_is_in(row.subject)?);
                     Ok(!joined.is_no() && visit(row, joined))
                 })
             }
@@ -371,7 +371,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         }
     }
 
-    /// Returns the decision, or the caveat error that it depends on.
+    /// Returns the decision, or the error that it depends on.
     pub(crate) fn outcome(&self, value: &Value) -> Result<Outcome, Error> {
         if let Some(failure) = self.failure(value) {
             return Err(failure);
@@ -380,12 +380,15 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         Ok(Outcome::new(value, grant, self.is_lessened, self.visited(), self.ends()))
     }
 
-    /// Returns the caveat error that `value` depends on, if any.
+    /// Returns the error of a caveat or of a long chain that `value` depends on, if any.
     pub(crate) fn failure(&self, value: &Value) -> Option<Error> {
-        match &self.side {
-            Side::BySchema(members) if value.is_conditional() => members.conditions.failure(value),
-            Side::BySchema(_) | Side::Plain(..) => None,
+        if !value.is_conditional() {
+            return None;
         }
+        value.depth_failure().or_else(|| match &self.side {
+            Side::BySchema(members) => members.conditions.failure(value),
+            Side::Plain(..) => None,
+        })
     }
 
     /// Returns whether a relationship or grant with an expiry was examined.

@@ -11,7 +11,10 @@
 //! A cycle through an exclusion, as with `view = viewer - parent->view` in a loop of folders, has no consistent result,
 //! so encountering one is an error. Results that may be part of such a cycle are never cached, because a cached result
 //! would hide it.
+//!
+//! If this evaluation goes too deep, [`Members::decide`] repeats it as a breadth-first [`search`].
 
+mod search;
 mod wide;
 
 use portcullis_schema::Mode;
@@ -26,6 +29,7 @@ use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, Snapshot};
 use crate::subject::CheckedSubject;
 use crate::value::Value;
 use crate::walk::Reached;
+use search::Search;
 use wide::Climbs;
 
 pub(crate) use wide::List;
@@ -49,6 +53,9 @@ pub(crate) struct Members<'a, 'b, S> {
     depth: u32,
     /// How far the current subproblem has descended, or would have without cached results.
     extent: Extent,
+    /// Whether the evaluation met a cycle in the data.
+    has_looped: bool,
+    search: Option<Box<Search>>,
 }
 
 /// Whether `Memory::reached` contains the subject's groups.
@@ -98,6 +105,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             excluded_at: 0,
             depth: 0,
             extent: Extent::default(),
+            has_looped: false,
+            search: None,
         }
     }
 
@@ -137,6 +146,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
 
     /// Returns whether the subject is a member of a relation or permission of an object.
     pub(crate) fn item(&mut self, object: ObjectKey, key: ItemKey) -> Result<Value, Error> {
+        if self.search.is_some() {
+            return self.read((object, key));
+        }
         let item = self.program.item(key);
         let node = NodeKey { relation: item.name, object };
         if self.checked.subject == Some(node) {
@@ -156,26 +168,14 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         if let Some(index) = self.memory.path.iter().position(|checked| *checked == question) {
             self.depends_on = self.depends_on.min(index);
-            return match index < self.excluded_at {
-                true if self.program.is_model() => Ok(Value::cycle()),
-                true => Err(Error::ExclusionCycle),
-                false => Ok(Value::NO),
-            };
+            self.has_looped = true;
+            return if index < self.excluded_at { self.exclusion_cycle() } else { Ok(Value::NO) };
         }
         let index = self.memory.path.len();
         let others = std::mem::replace(&mut self.depends_on, usize::MAX);
         let outer = std::mem::replace(&mut self.extent, start);
         self.memory.path.push(question);
-        let value = match &item.kind {
-            Kind::Permission(expr)
-                if self.checked.subject.is_some_and(|own| self.snapshot.is_disallowed(node, own)) =>
-            {
-                self.expr(object, expr).map(|computed| computed.or(Bounds::MAYBE.into()))
-            }
-            Kind::Permission(expr) => self.expr(object, expr),
-            Kind::Group => self.relation(node, Leads::ToGroups),
-            Kind::Relation(leads) => self.relation(node, *leads),
-        }?;
+        let value = self.compute(node, &item.kind)?;
         self.memory.path.pop();
         if self.depends_on >= index {
             if !item.wavers {
@@ -187,6 +187,25 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         self.extent = self.extent.max(outer);
         Ok(value)
+    }
+
+    /// Evaluates the expression or the relationships of a userset.
+    #[inline]
+    fn compute(&mut self, node: NodeKey, kind: &Kind) -> Result<Value, Error> {
+        match kind {
+            Kind::Permission(expr)
+                if self.checked.subject.is_some_and(|own| self.snapshot.is_disallowed(node, own)) =>
+            {
+                self.expr(node.object, expr).map(|computed| computed.or(Bounds::MAYBE.into()))
+            }
+            Kind::Permission(expr) => self.expr(node.object, expr),
+            Kind::Group => self.relation(node, Leads::ToGroups),
+            Kind::Relation(leads) => self.relation(node, *leads),
+        }
+    }
+
+    fn exclusion_cycle(&self) -> Result<Value, Error> {
+        if self.program.is_model() { Ok(Value::cycle()) } else { Err(Error::ExclusionCycle) }
     }
 
     /// Returns whether a subproblem is already being evaluated, in which case it evaluates to no.
@@ -387,7 +406,10 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     fn deeper(&mut self, ask: impl FnOnce(&mut Self) -> Result<Value, Error>) -> Result<Value, Error> {
         self.depth += 1;
         self.extent.hops = self.extent.hops.max(self.depth);
-        self.meter.descend(self.depth)?;
+        // A search knows the shortest path to each subproblem, and limits that.
+        if self.search.is_none() {
+            self.meter.descend(self.depth)?;
+        }
         let value = ask(self)?;
         self.depth -= 1;
         Ok(value)
@@ -410,13 +432,10 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                     let next = |node| all.iter().flat_map(move |one| snapshot.usersets_of(node, *one));
                     reached.walk(starts, max, meter, next, evaluate)
                 }
-            };
-            let all = match all {
-                // OpenFGA's limit is low, and applies only to the chains that the resource leads to.
-                Err(Error::DepthExceeded { .. }) if self.program.is_model() => false,
-                all => all?,
-            };
-            self.groups = if all { Groups::Collected } else { Groups::TooMany };
+            }?;
+            // OpenFGA's limit is low, and applies only to the chains that the resource leads to.
+            let is_too_deep = self.program.is_model() && reached.is_deeper_than(meter.depth_max);
+            self.groups = if all && !is_too_deep { Groups::Collected } else { Groups::TooMany };
         }
         Ok(self.groups == Groups::Collected)
     }

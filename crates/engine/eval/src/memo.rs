@@ -9,7 +9,7 @@ use crate::snapshot::ObjectKey;
 use crate::value::Value;
 
 /// A relation or permission of an object.
-type Subproblem = (ObjectKey, ItemKey);
+pub(crate) type Subproblem = (ObjectKey, ItemKey);
 
 /// Up to this many entries, a linear scan is faster than a map.
 const SCAN_MAX: usize = 32;

@@ -80,7 +80,7 @@ pub fn permissions<'a, S: Snapshot>(
             effective.permissions.push((name, value.bounds()));
         }
     }
-    effective.all = all.definite_bounds();
+    effective.all = all.within_depth()?.definite_bounds();
     effective.visited = joined.visited();
     Ok(effective)
 }

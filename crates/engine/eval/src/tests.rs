@@ -1,6 +1,7 @@
 //! Cases that the scripts and the random fixtures do not cover.
 
 mod basis;
+mod depth;
 mod fixtures;
 mod growth;
 mod interval;
@@ -46,7 +47,8 @@ fn bounds(memory: &Memory) -> Bounds {
 fn the_default_depth_is_the_api_limit() {
     let chain = |n: usize| is_in(&format!("group:g{}", n + 1), &format!("group:g{n}#member"));
     let groups = |count: usize| {
-        let mut facts = vec![viewer(), is_in("group:g0", "user:u"), views_plan("g", "group:g0#member")];
+        let grant = views_plan("g", &format!("group:g{}#member", count - 1));
+        let mut facts = vec![viewer(), is_in("group:g0", "user:u"), grant];
         facts.extend((0..count - 1).map(chain));
         load(&facts)
     };

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::bounds::Bounds;
+use crate::budget::Error;
 
 /// A three-valued result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +32,8 @@ impl Truth {
 
 /// Stands among the missing parameters for a cycle through an exclusion. No parameter can have this name.
 const CYCLE: &str = "#cycle";
+/// Stands among them for a chain that is too long, followed by the limit. It starts like the placeholder of a failed caveat.
+const TOO_DEEP: &str = "!a chain longer than ";
 
 /// Parameter names, shared because values are cloned as they propagate upwards.
 pub(crate) type Names = Option<Arc<BTreeSet<Arc<str>>>>;
@@ -61,6 +64,23 @@ impl Value {
     /// gives access nor lifts an exclusion.
     pub(crate) fn cycle() -> Self {
         Self::conditional([Arc::from(CYCLE)].into())
+    }
+
+    /// Creates the result of a chain that is longer than `max`. It is unknown, and an answer that depends on it is an error.
+    #[cold]
+    pub(crate) fn too_deep(max: u32) -> Self {
+        Self::conditional([Arc::from(format!("{TOO_DEEP}{max}"))].into())
+    }
+
+    /// Returns the error for a chain that is [too long](Value::too_deep), if the result may depend on one.
+    pub(crate) fn depth_failure(&self) -> Option<Error> {
+        let max = self.missing.as_ref()?.iter().find_map(|name| name.strip_prefix(TOO_DEEP)?.parse().ok())?;
+        Some(Error::DepthExceeded { max })
+    }
+
+    /// Fails if the result may depend on a chain that is too long. For callers that would take it for a condition.
+    pub(crate) fn within_depth(self) -> Result<Self, Error> {
+        self.depth_failure().map_or(Ok(self), Err)
     }
 
     /// Turns a final result that depends only on a [cycle](Value::cycle) into no.

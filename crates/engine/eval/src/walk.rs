@@ -4,6 +4,8 @@
 //! it was reached in the first phase, even if an uncertain path to it is shorter. In the second phase a node may be
 //! reached again with a better value and is then expanded again. A value can improve only a few times, so the walk
 //! terminates.
+//!
+//! An edge that makes a chain too long counts as [undecided](Value::too_deep), and so does all that is reached only through it.
 
 mod wide;
 
@@ -56,6 +58,11 @@ impl Reached {
         }
     }
 
+    /// Returns whether a node was reached through more than `depth` edges.
+    pub(crate) fn is_deeper_than(&self, depth: u32) -> bool {
+        self.from.iter().any(|(_, length)| *length > depth)
+    }
+
     /// Returns the path from a start node to a reached node, including both.
     pub(crate) fn path_to(&self, node: NodeKey) -> Vec<NodeKey> {
         let mut position = self.position(node).expect("INVARIANT: paths are requested only for reached nodes");
@@ -87,8 +94,8 @@ impl Reached {
             for edge in next(self.nodes[position]) {
                 meter.visit()?;
                 let value = evaluate(&edge);
-                if value.is_yes() {
-                    self.step(position, edge.node, meter)?;
+                if value.is_yes() && self.from[position].1 < meter.budget.depth {
+                    self.step(position, edge.node);
                 } else if !value.is_no() {
                     self.uncertain.push((position, edge.node, value));
                 }
@@ -104,14 +111,14 @@ impl Reached {
         }
         let mut waiting = VecDeque::new();
         for (from, node, value) in std::mem::take(&mut self.uncertain) {
-            waiting.extend(self.improve(from, node, value, meter)?);
+            waiting.extend(self.improve(from, node, value, meter.budget.depth));
         }
         while let Some(position) = waiting.pop_front() {
             for edge in next(self.nodes[position]) {
                 meter.visit()?;
                 let value = self.value_at(position).and(evaluate(&edge));
                 if !value.is_no() {
-                    waiting.extend(self.improve(position, edge.node, value, meter)?);
+                    waiting.extend(self.improve(position, edge.node, value, meter.budget.depth));
                 }
                 if self.nodes.len() > max {
                     return Ok(false);
@@ -122,27 +129,28 @@ impl Reached {
     }
 
     /// Follows an uncertain edge. Returns the position of the node if its value improved.
-    fn improve(&mut self, from: usize, node: NodeKey, value: Value, meter: &Meter<'_>) -> Result<Option<usize>, Error> {
-        self.step(from, node, meter)?;
+    fn improve(&mut self, from: usize, node: NodeKey, mut value: Value, depth_max: u32) -> Option<usize> {
+        self.step(from, node);
         let position = self.position(node).expect("INVARIANT: a step reaches its node");
-        let Some(index) = position.checked_sub(self.certain) else { return Ok(None) };
+        let index = position.checked_sub(self.certain)?;
+        // The second phase must not make a node certain.
+        if self.from[from].1 >= depth_max && (value.is_yes() || self.from[position].1 > depth_max) {
+            value = value.and(Value::too_deep(depth_max));
+        }
         if index == self.others.len() {
             self.others.push(value);
-            return Ok(Some(position));
+            return Some(position);
         }
         let better = self.others[index].clone().or(value);
         let is_better = better != self.others[index];
         self.others[index] = better;
-        Ok(is_better.then_some(position))
+        is_better.then_some(position)
     }
 
-    fn step(&mut self, from: usize, node: NodeKey, meter: &Meter<'_>) -> Result<(), Error> {
+    fn step(&mut self, from: usize, node: NodeKey) {
         if self.position(node).is_none() {
-            let depth = self.from[from].1 + 1;
-            meter.descend(depth)?;
-            self.add(node, (from, depth));
+            self.add(node, (from, self.from[from].1 + 1));
         }
-        Ok(())
     }
 
     #[inline]

@@ -30,7 +30,7 @@ pub fn locked<'a, S: Snapshot>(
         return Ok(Bounds::NO);
     }
     let mut joined = Evaluator::new(snapshot, subject, resource, eval_context.into(), budget);
-    Ok(joined.locked(&mut Scratch::default())?.bounds())
+    Ok(joined.locked(&mut Scratch::default())?.within_depth()?.bounds())
 }
 
 /// Returns whether locks deny everybody the access that a grant gives. Unlike [`locked`], it is about the members of a userset or
@@ -61,7 +61,7 @@ pub fn grant_locked<S: Snapshot>(
     if !locked.is_yes() {
         locked = locked.or(joined.resource_locked(&mut scratch)?);
     }
-    Ok(locked.bounds())
+    Ok(locked.within_depth()?.bounds())
 }
 
 /// Returns whether a userset that contains a set may still lack some of its members.
@@ -83,7 +83,7 @@ pub fn subject_locked<S: Snapshot>(
     }
     let subject = Subject::Object(who.clone());
     let mut joined = Evaluator::new(snapshot, &subject, who, Some(clock).into(), budget);
-    Ok(joined.subject_locked(&mut Scratch::default())?.bounds())
+    Ok(joined.subject_locked(&mut Scratch::default())?.within_depth()?.bounds())
 }
 
 impl<S: Snapshot> Evaluator<'_, '_, S> {
@@ -189,7 +189,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 }
                 Side::BySchema(members) => {
                     members.meter.visit()?;
-                    members.is_in(row.target)?
+                    members.decide_is_in(row.target)?
                 }
             };
             let covers = is_in.and(row.certainty.into());

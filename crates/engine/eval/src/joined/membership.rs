@@ -50,13 +50,13 @@ pub fn groups_in_use<S: Snapshot>(
 impl<S: Snapshot> Evaluator<'_, '_, S> {
     fn is_in(&mut self, set: NodeKey) -> Result<Value, Error> {
         match &mut self.side {
-            Side::BySchema(members) => Ok(members.is_in(set)?.without_cycles()),
+            Side::BySchema(members) => members.decide_is_in(set)?.without_cycles().within_depth(),
             Side::Plain(meter) => {
                 let mut groups = Reached::default();
                 if !groups.groups(self.snapshot, Order::AsStored, self.checked, meter)? {
                     groups.finish_groups(self.snapshot, Order::AsStored, self.checked, Targets::One(set), meter)?;
                 }
-                Ok(groups.value(set))
+                groups.value(set).within_depth()
             }
         }
     }

@@ -34,6 +34,22 @@ fn nested_chain() -> String {
     format!("permission p0 = nil {}", (1..=40).map(link).collect::<Vec<_>>().join(" "))
 }
 
+/// A search takes any chain of permissions without recursion, unless each excludes the next.
+#[test]
+fn deeply_nested_permissions_do_not_overflow_the_stack() {
+    for (operator, far) in [("&", Ok(Bounds::YES)), ("-", Err(Error::NestingExceeded { max: 500 }))] {
+        let chain = (1..3_000).map(|n| format!("permission p{n} = viewer {operator} p{}", n - 1));
+        let memory = tenant(&format!("permission p0 = viewer {}", chain.collect::<Vec<_>>().join(" ")), &[]);
+        let run = |query: Query<'_>| {
+            let explained = explain(&memory, query, Some(CLOCK), &Budget::new(&in_time));
+            let checked = check(&memory, query, Some(CLOCK), &Budget::new(&in_time));
+            assert_eq!(explained.is_ok(), checked.is_ok());
+            checked.map(|outcome| outcome.bounds)
+        };
+        assert_eq!((ask("p244", run), ask("p2999", run)), (Ok(Bounds::YES), far));
+    }
+}
+
 #[test]
 fn expansions_stop_at_the_nesting_limit() {
     let memory = tenant(&nested_chain(), &[]);
@@ -98,7 +114,7 @@ fn a_lookup_goes_no_deeper_than_a_check() {
         ("user:u".parse().unwrap(), "view".parse().unwrap(), "document".parse().unwrap());
     let query = ResourceQuery { subject: &subject, permission: &permission, object_type: &object_type, within: None };
     let (now, budget) = (Some(CLOCK).into(), Budget::new(&in_time));
-    // The first reaches the limit on depth, and the second that on nesting.
+    // The second reaches the limit on nesting before that on depth.
     for nesting in [0, 20] {
         let memory = tenant(&format!("permission view = viewer + parent->view{}", " - nil".repeat(nesting)), &rows);
         let mut ids = Vec::new();

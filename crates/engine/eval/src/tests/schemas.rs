@@ -1,5 +1,6 @@
 //! Compares schema evaluation with a naive reference implementation, on dense fixtures and random schemas.
 
+mod depth;
 mod granted;
 
 use std::cell::Cell;
@@ -433,29 +434,4 @@ fn all_arrow_is_not_monotone_in_pending_changes() {
         let bounds = check(&memory, query, Some(CLOCK), &Budget::new(&in_time)).unwrap().bounds;
         assert_eq!(bounds, expected);
     }
-}
-
-/// The nesting limit is reached before the stack overflows, with the stack size of the threads that run checks.
-#[test]
-fn deeply_nested_permissions_fail_with_an_error() {
-    let mut schema =
-        "definition user {} definition document { relation viewer: user permission p0 = viewer ".to_owned();
-    schema.extend((1..3_000).map(|n| format!("permission p{n} = p{} ", n - 1)));
-    schema.push('}');
-    let worker = std::thread::Builder::new().stack_size(2 * 1_024 * 1_024).spawn(move || {
-        let memory =
-            load(&[Fact::Schema(compile(&schema).unwrap()), Fact::Tuple("document:d#viewer@user:u".parse().unwrap())]);
-        let (subject, resource) = ("user:u".parse().unwrap(), "document:d".parse().unwrap());
-        ["p490", "p2999"].map(|permission| {
-            let permission = permission.parse().unwrap();
-            let query = Query { subject: &subject, permission: &permission, resource: &resource };
-            let explained = explain(&memory, query, Some(CLOCK), &Budget::new(&in_time));
-            let checked = check(&memory, query, Some(CLOCK), &Budget::new(&in_time));
-            assert_eq!(explained.is_ok(), checked.is_ok());
-            checked.map(|outcome| outcome.bounds)
-        })
-    });
-    let [near, far] = worker.unwrap().join().unwrap();
-    assert_eq!(near, Ok(Bounds::YES));
-    assert!(matches!(far, Err(Error::NestingExceeded { .. })), "{far:?}");
 }
