@@ -137,6 +137,13 @@ pub fn user_text(user: &Subject) -> String {
     }
 }
 
+/// Returns a tuple as the store's callers write it.
+pub fn text(relationship: &Relationship) -> String {
+    let Relationship { resource, relation, subject } = relationship;
+    let object = object_text(&resource.object_type, &resource.key);
+    format!("{object}#{}@{}", name::unescape(relation.as_str()), user_text(subject))
+}
+
 pub fn key(Tuple { relationship, qualifier }: &Tuple) -> v1::TupleKey {
     v1::TupleKey {
         user: user_text(&relationship.subject),

@@ -116,6 +116,9 @@ async fn input_is_neither_dropped_nor_refused_for_its_form() -> anyhow::Result<(
     assert_eq!(store.post("/check", check([ban(true), ban(true)])).await?.ok()["allowed"], false);
     store.post("/check", check([ban(false), ban(true)])).await?.assert_refused(400, "invalid_tuple");
 
+    let missing = store.delete("doc:a#can_view@user:b%40x").await?;
+    assert!(missing.body.contains("user:b%40x`"), "{}", missing.body);
+
     let poll = async |token: &str| store.get(&format!("/changes?type=group&continuation_token={token}")).await;
     let token = |page: &Value| page["continuation_token"].as_str().unwrap().to_owned();
     let first = store.get("/changes?type=group&start_time=0001-01-01T00:00:00Z").await?.ok();

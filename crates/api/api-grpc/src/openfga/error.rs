@@ -5,7 +5,7 @@
 
 use portcullis_machine::Refusal;
 use portcullis_machine::openfga::Refusal as StoreRefusal;
-use portcullis_model::{Relationship, Ulid};
+use portcullis_model::Ulid;
 use portcullis_openfga::{CODE_HEADER, Code, Error, name, tuple};
 use portcullis_service as service;
 use portcullis_service::error::{Cause, Details};
@@ -64,11 +64,16 @@ impl From<Failure> for Status {
 /// Returns a message with the names that the caller knows, and with a remedy that its API has.
 fn in_their_terms(details: &Details) -> String {
     if let Some(Cause::Refused(Refusal::RelationshipExists(relationship))) = &details.cause {
-        let key = tuple::key(&Relationship::clone(relationship).into());
         return format!(
-            "cannot write a tuple which already exists: `{}#{}@{}`; set `on_duplicate` to `ignore` if that is expected",
-            key.object, key.relation, key.user
+            "cannot write a tuple which already exists: `{}`; set `on_duplicate` to `ignore` if that is expected",
+            tuple::text(relationship)
         );
+    }
+    if let Some(Cause::Refused(Refusal::OpenFga(
+        StoreRefusal::TupleMissing(named) | StoreRefusal::ConditionDiffers(named),
+    ))) = &details.cause
+    {
+        return details.message.replace(&named.to_string(), &tuple::text(named));
     }
     let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let words = details.message.split_inclusive(|letter| !is_in_name(letter));

@@ -34,6 +34,7 @@ pub(super) async fn tuples(
     let mut seen = BTreeSet::new();
     if let Some(repeated) = removed.iter().chain(written.iter().map(|it| &it.relationship)).find(|it| !seen.insert(*it))
     {
+        let repeated = tuple::text(repeated);
         return Err(Code::DuplicateTuples.error(format!("the tuple `{repeated}` is named twice: name it once")).into());
     }
     too_many("tuples", seen.len(), TUPLES_MAX)?;
@@ -68,14 +69,15 @@ fn writable(model: &Model, key: &v1::TupleKey) -> Result<Tuple, Error> {
     let own = &tuple.relationship;
     if matches!(&own.subject, Subject::Userset { object, relation } if (object, relation) == (&own.resource, &own.relation))
     {
-        return Err(
-            Code::Validation.error(format!("the tuple `{own}` always holds, and cannot be written: leave it out"))
-        );
+        return Err(Code::Validation
+            .error(format!("the tuple `{}` always holds, and cannot be written: leave it out", tuple::text(own))));
     }
     let bytes = key.condition.iter().flat_map(|condition| &condition.context).map(Message::encoded_len).sum::<usize>();
     if bytes > CONTEXT_BYTES_MAX {
-        return Err(Code::Validation
-            .error(format!("the context of `{own}` has {bytes} bytes: the limit is {CONTEXT_BYTES_MAX}")));
+        return Err(Code::Validation.error(format!(
+            "the context of `{}` has {bytes} bytes: the limit is {CONTEXT_BYTES_MAX}",
+            tuple::text(own)
+        )));
     }
     Ok(tuple)
 }

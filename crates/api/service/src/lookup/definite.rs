@@ -10,9 +10,6 @@ use super::ActiveLookup;
 use crate::call::CallContext;
 use crate::{Error, Guarded, Service, error, reason};
 
-/// How often a whole list is narrowed again because a deletion overtook it.
-const ATTEMPTS_MAX: usize = 32;
-
 impl Service {
     /// Starts a linearizable lookup that fails at a conditional result.
     pub async fn definite_lookup(
@@ -43,7 +40,7 @@ impl ActiveLookup {
             }
             batches.push((found, guard));
         }
-        for _ in 0..ATTEMPTS_MAX {
+        loop {
             let response = message(&mut batches.iter().flat_map(|(found, _)| found));
             let checks = self.call.node.checks();
             if batches.iter_mut().all(|(found, guard)| checks.revalidate_lookup(guard, found)) {
@@ -53,11 +50,14 @@ impl ActiveLookup {
                     batches.lock().is_ok_and(|mut batches| batches.iter_mut().all(holds))
                 }));
             }
+            if tokio::time::Instant::now() >= self.call.deadline {
+                return Err(error::check(&CheckError::Overtaken));
+            }
             for (found, guard) in &mut batches {
                 *guard = self.confirm(guard.clone(), found).await?;
             }
+            tokio::task::yield_now().await;
         }
-        Err(error::check(&CheckError::Overtaken))
     }
 
     pub(super) fn require_definite(&self, found: &[Found]) -> Result<(), Error> {
