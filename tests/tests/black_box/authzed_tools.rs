@@ -100,6 +100,15 @@ async fn schemas_errors_and_the_version_are_as_zed_expects() -> anyhow::Result<(
         assert_eq!(response.into_inner().schema_text, read);
     }
 
+    // tonic merges the trailers of a unary call into its metadata.
+    let single = services.permissions.check_permission(question("user:a", "reader", "doc:d")).await?;
+    let bulk = v1::CheckBulkPermissionsRequest { items: vec![item("user:a", "reader", "doc:d")], ..Default::default() };
+    let bulk = services.permissions.check_bulk_permissions(bulk).await?;
+    for metadata in [single.metadata(), bulk.metadata()] {
+        assert_eq!(metadata.get("io.spicedb.respmeta.dispatchedoperationscount").context("no count")?, "1");
+        assert_eq!(metadata.get("io.spicedb.respmeta.cachedoperationscount").context("no count")?, "0");
+    }
+
     let refused = services.write_schema("definition doc { relation reader: usr; }").await.unwrap_err();
     assert_eq!(told(&refused), (Code::FailedPrecondition, "SCHEMA_TYPE_ERROR".to_owned()));
     assert_eq!(metadata(&refused)["definition_name"], "usr");

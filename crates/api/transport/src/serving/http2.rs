@@ -205,6 +205,7 @@ async fn serve_call(
     } else {
         MeasuredCall::default()
     };
+    let trailers = respond::Trailers::of(request.uri().path());
     let served = async move {
         let response = tokio::select! {
             biased;
@@ -212,7 +213,7 @@ async fn serve_call(
             _ = poll_fn(|context| respond.poll_reset(context)) => return Code::Cancelled,
         };
         // The stream is the only place to report an error to.
-        respond::send(response, respond).await.unwrap_or_else(|ended| ended.0)
+        respond::send(response, trailers, respond).await.unwrap_or_else(|ended| ended.0)
     };
     measured.run(pin!(served), |code| *code).await;
 }

@@ -34,6 +34,7 @@ impl InlineCall {
     pub(super) async fn serve(self, request: Request<RecvStream>, mut respond: SendResponse<Chunk>) {
         let measured = MeasuredCall::begin(request.uri().path(), request.headers());
         let own = self.services.own_cluster(request.headers());
+        let trailers = respond::Trailers::of(request.uri().path());
         let served = async {
             let answered = tokio::select! {
                 biased;
@@ -49,7 +50,9 @@ impl InlineCall {
                 Chunk::whole(bytes, &self.call.account)
             });
             // The stream is the only place to report an error to.
-            respond::send_unary(chunk, own.as_ref(), is_forwarded, respond).await.unwrap_or_else(|ended| ended.0)
+            respond::send_unary(chunk, own.as_ref(), is_forwarded, trailers, respond)
+                .await
+                .unwrap_or_else(|ended| ended.0)
         };
         measured.run(pin!(served), |code| *code).await;
     }

@@ -32,8 +32,34 @@ impl From<h2::Error> for Ended {
     }
 }
 
+/// The constant trailers of a method.
+#[derive(Clone, Copy)]
+pub(super) struct Trailers(&'static [(&'static str, &'static str)]);
+
+impl Trailers {
+    /// SpiceDB's SQL proxy logs an error for a check or a lookup without these counts. Each is one local evaluation here.
+    pub(super) fn of(path: &str) -> Self {
+        const COUNTS: [(&str, &str); 2] = [
+            ("io.spicedb.respmeta.dispatchedoperationscount", "1"),
+            ("io.spicedb.respmeta.cachedoperationscount", "0"),
+        ];
+        let method = path.strip_prefix("/authzed.api.v1.PermissionsService/").unwrap_or_default();
+        Self(if method.starts_with("Check") || method.starts_with("Lookup") { &COUNTS } else { &[] })
+    }
+
+    fn add_to(self, trailers: &mut HeaderMap) {
+        for (name, value) in self.0 {
+            trailers.insert(*name, HeaderValue::from_static(value));
+        }
+    }
+}
+
 /// Sends a response, and returns its status code.
-pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Chunk>) -> Result<Code, Ended> {
+pub(super) async fn send(
+    response: Response<Answer>,
+    constant: Trailers,
+    mut respond: SendResponse<Chunk>,
+) -> Result<Code, Ended> {
     let (mut head, mut body) = response.into_parts();
     let early = code(&head.headers);
     override_status(&mut head.headers);
@@ -61,6 +87,7 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<C
                 let mut trailers = frame.into_trailers().unwrap_or_default();
                 let code = code(&trailers);
                 override_status(&mut trailers);
+                constant.add_to(&mut trailers);
                 stream.send_trailers(trailers)?;
                 return Ok(code);
             }
@@ -73,6 +100,7 @@ pub(super) async fn send_unary(
     message: Result<Chunk, Status>,
     own: Option<&HeaderValue>,
     is_forwarded: bool,
+    constant: Trailers,
     mut respond: SendResponse<Chunk>,
 ) -> Result<Code, Ended> {
     let (mut head, chunk) = match message {
@@ -96,6 +124,7 @@ pub(super) async fn send_unary(
     }
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(&STATUS, HeaderValue::from_static("0"));
+    constant.add_to(&mut trailers);
     stream.send_trailers(trailers)?;
     Ok(Code::Ok)
 }
