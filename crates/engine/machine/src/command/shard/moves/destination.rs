@@ -124,7 +124,12 @@ impl TakeOver {
             id: of.id,
             from: of.from,
             revision,
-            at: clock.reading,
+            // The source's clock may be ahead, and a reader from a time in between would miss its last changes.
+            at: if context.version >= crate::since::TRANSPARENT_MOVES {
+                clock.reading.max(self.fence.at)
+            } else {
+                clock.reading
+            },
             last_watched,
         })));
         if state.shard_progress()?.is_some() {
