@@ -205,7 +205,9 @@ impl CallContext {
             (Routed::Not, ..) if shards.has_moved_tenants() => {
                 Err(reason::NOT_FRESH.error("this node has just learnt of shards: retry".to_owned()))
             }
-            (Routed::ToTenant(tenant), Freshness::AtLeast(token), Some(_)) => Ok(shards.require_not_lost(tenant, token)?),
+            (Routed::ToTenant(tenant), Freshness::AtLeast(token), Some(_)) => {
+                Ok(shards.require_not_lost(tenant, token)?)
+            }
             (Routed::ToTenant(tenant), Freshness::Exactly(token), _) => {
                 Ok(shards.require_since_arrival(tenant, token, false)?)
             }

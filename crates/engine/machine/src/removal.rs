@@ -162,9 +162,10 @@ impl Removals {
         replaced: Option<&Role>,
     ) -> Read<Option<String>> {
         Ok(match effect {
-            Effect::DropTenant(tenant) => Some(format!("deleted tenant {tenant}")),
             // Moves and recoveries remove placements too, but they are left out.
-            Effect::Shard(crate::shard::Put::NoPlacement(tenant)) => Some(format!("deleted tenant {tenant}")),
+            Effect::DropTenant(tenant) | Effect::Shard(crate::shard::Put::NoPlacement(tenant)) => {
+                Some(format!("deleted tenant {tenant}"))
+            }
             Effect::PutRole { role, .. } => replaced.and_then(|before| narrowed_role(before, role)),
             Effect::DeleteRole { role, .. } => Some(format!("deleted role {role}")),
             Effect::PutGrant { tenant, grant } => reduced_grant(state, tenant, grant)?,

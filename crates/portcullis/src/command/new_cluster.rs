@@ -169,7 +169,9 @@ fn losses(rebuild: &mut Rebuild, place: &ShardPlace) -> anyhow::Result<Vec<Strin
     let own: BTreeSet<_> = rebuild.store().reader().present()?.report()?.claim.stays.into_keys().collect();
     let expected = place.expected_tenants().unwrap_or_else(|| own.clone());
     let describe = |tenant| match (own.contains(tenant), expected.contains(tenant)) {
-        (true, true) => format!("tenant `{tenant}` lacks any changes after {changed_at}"),
+        (true, true) => {
+            format!("tenant `{tenant}` lacks any changes after {changed_at}, or is empty if it was created again")
+        }
         (true, false) => format!("tenant `{tenant}` is dropped here, unless it has moved and no shard has newer data"),
         (false, _) => format!("tenant `{tenant}` starts empty, unless another shard has an older copy"),
     };

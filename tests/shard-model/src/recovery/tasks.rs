@@ -158,7 +158,7 @@ impl Cluster {
             None => group.state.root_recovery().unwrap().is_none_or(|recovery| recovery.running.is_empty()),
         };
         let step = StepMove { of: of.clone(), step };
-        if !is_serving && !(shard == ROOT && step.step == MoveStep::Discard) {
+        if !(is_serving || (shard == ROOT && step.step == MoveStep::Discard)) {
             return None;
         }
         if !step.is_due(group.state.transit(&of.tenant).unwrap().as_ref()) {

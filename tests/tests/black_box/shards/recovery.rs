@@ -433,3 +433,30 @@ async fn a_name_that_was_used_again_gives_no_access_to_the_old_tenant_or_shard()
     assert!(!drill.sharded.may_view(&second.key, drill.nodes["eu"], "alice").await??);
     drill.sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_that_was_not_named_brings_back_only_the_dropped_tenants() -> anyhow::Result<()> {
+    let mut drill = Drill::start("").await?;
+    drill.create("moved", "root").await?;
+    drill.must("shard delete us").await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.must("shard create us --nodes 3").await?;
+    drill.create("own", "us").await?;
+    drill.must("tenant move moved --to us").await?;
+    drill.must("--tenant system role create copied --permission tenant#read").await?;
+    for shard in ["eu", "us"] {
+        drill.must(&format!("backup create DIR/{shard}.pcb --shard {shard}")).await?;
+    }
+    for shard in ["root", "eu", "us"] {
+        drill.lose(shard)?;
+    }
+
+    drill.restore_root("DIR/root.pcb", "--lost-shards eu").await?;
+    drill.until_done("shard list").await?;
+    drill.restore("eu", "DIR/eu.pcb").await?;
+    drill.until_done("tenant delete moved").await?;
+    drill.restore("us", "DIR/us.pcb").await?;
+    assert!(drill.allows("own", "alice").await?);
+    drill.run("tenant get moved").await?.assert_refused(&["does not exist"]);
+    drill.sharded.cluster.finish()
+}

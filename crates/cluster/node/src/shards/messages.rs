@@ -213,7 +213,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::Directory => {
             return Ok(Reply::Directory(Some(Directory::clone(&node.process.directory()).into()), None));
         }
-        Request::Reclaim(shard) => shards.commit(shard, deadline).await?,
+        Request::Reclaim(shard) => shards.reclaim(shard, deadline).await?,
         Request::Claim { incarnation, .. } | Request::Report(incarnation)
             if node.incarnation() != Some(incarnation) =>
         {

@@ -13,7 +13,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use portcullis_fault::Fault;
 use portcullis_machine::shard::moves::{MoveStep, Stage};
-use portcullis_machine::shard::recovery::{Evidence, Owners, Plan, Reconcile, Report, RootRecovery, Round};
+use portcullis_machine::shard::recovery::{
+    Evidence, Owners, Plan, ReclaimShard, Reconcile, Report, RootRecovery, Round,
+};
 use portcullis_machine::shard::{Phase, Refusal, Shard};
 use portcullis_machine::{Operation, since};
 use portcullis_model::{GroupId, Revision, TenantId, Token};
@@ -138,6 +140,20 @@ impl Shards<'_> {
         let (reader, shard) = (self.node.reader.clone(), self.node.group_id);
         let (position, rows) = read(self.node, move || reader.present()?.rights(shard)).await?;
         Ok(Reply::Rights(position, rows))
+    }
+
+    /// Lists a restored shard. Under version 10, one that was not named would undo what the root has done since its recovery.
+    pub(super) async fn reclaim(self, shard: ReclaimShard, deadline: Instant) -> Result<(), ShardError> {
+        self.refresh(deadline).await?;
+        let is_late = !self.node.process.directory().has_listed(shard.id) && !self.root_recovery()?.is_pending();
+        if is_late && self.node.active_version().is_none_or(|version| version < since::GENERATIONS) {
+            return Err(ShardError::Failed(format!(
+                "the recovery of the root has ended without shard `{}`: activate cluster version {} first",
+                shard.name,
+                since::GENERATIONS
+            )));
+        }
+        self.commit(shard, deadline).await
     }
 
     /// Stops waiting for a lost shard that the root has never listed. Returns whether it was waiting for it.

@@ -76,7 +76,8 @@ impl ShardPlace {
     pub fn expected_tenants(&self) -> Option<BTreeSet<TenantId>> {
         let directory = &self.directory;
         let placed = directory.tenants.iter().filter(|(_, shard)| **shard == self.shard.id);
-        let is_known = directory.recovery.as_ref().is_none_or(|recovery| !recovery.is_pending());
+        let is_known = directory.has_listed(self.shard.id)
+            && directory.recovery.as_ref().is_none_or(|recovery| !recovery.is_pending());
         is_known.then(|| placed.map(|(tenant, _)| tenant.clone()).collect())
     }
 

@@ -57,7 +57,8 @@ pub enum Refusal {
     #[error("shard `{0}` is being recovered: restore it if that is still to do, and see `shard list`")]
     Recovering(String),
     #[error(
-        "the root was recovered, and has yet to hear from these shards: {}; start their nodes, or restore them",
+        "the root was recovered, and has yet to hear from these shards: {}; start their nodes, or restore them; a lost one must be \
+         in the `--lost-shards` of the root's restore",
         .0.join(", ")
     )]
     AwaitsShards(Vec<String>),

@@ -184,7 +184,7 @@ impl Round {
             // Any tenant may have passed through these shards, which can no longer tell.
             let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
             decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
-            decision.owners.reported = if running.is_empty() { lost } else { running }.clone();
+            decision.owners.reported.clone_from(if running.is_empty() { lost } else { running });
         }
         if let Some((_, position)) = newest {
             decision.adopted = position;
@@ -266,7 +266,11 @@ impl fmt::Display for Loss {
             }
             Self::Older => f.write_str("this tenant is older than its last move: repeat its later revocations"),
             Self::Right(right) => {
-                write!(f, "{right} has ended, because it may be over another tenant of this name: give it again")
+                write!(
+                    f,
+                    "{right} has ended, because it may be over another tenant of this name: if the tenant was deleted and created \
+                 again, this one has the earlier data, so delete it; otherwise give the right again"
+                )
             }
         }
     }

@@ -133,7 +133,9 @@ impl Reconcile {
                 }
                 // From version 11, only `shard delete` proposes this.
                 if context.version >= since::GENERATIONS {
-                    reported.iter().for_each(|name| recovery.give_up(name));
+                    for name in reported {
+                        recovery.give_up(name);
+                    }
                 } else {
                     recovery.note_reported(reported);
                 }

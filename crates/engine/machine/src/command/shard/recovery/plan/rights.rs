@@ -42,18 +42,17 @@ pub(super) fn merge(
     let mut ended = BTreeSet::new();
     let mut kept = Rows::default();
     for row in merged.iter().filter(|row| row.is_right()) {
-        match row {
-            Row::Terms(terms) if ended.contains(&terms.grant) => continue,
-            row if let Some(right) = Right::of(row)
-                && let Some(tenant) = right.uncertain_tenant(&witnesses, surviving) =>
-            {
-                if let Right::Grant { id, .. } = right {
-                    ended.insert(id);
-                }
-                losses.push((tenant, Loss::Right(right.text())));
-                continue;
+        if matches!(row, Row::Terms(terms) if ended.contains(&terms.grant)) {
+            continue;
+        }
+        if let Some(right) = Right::of(row)
+            && let Some(tenant) = right.uncertain_tenant(&witnesses, surviving)
+        {
+            if let Right::Grant { id, .. } = right {
+                ended.insert(id);
             }
-            _ => {}
+            losses.push((tenant, Loss::Right(right.text())));
+            continue;
         }
         kept.insert(row.clone());
     }

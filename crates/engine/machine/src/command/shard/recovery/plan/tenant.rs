@@ -93,15 +93,22 @@ impl<'a> Case<'a> {
         let listed = self.listing(owner, holder).or_else(|| self.before.listed.clone());
         if let Some((shard, generation)) = owner {
             let rollback = self.rollback((shard, generation), holder, expected, listed.as_ref());
+            // A copy that is being served stays, even if a shard that was not named has one from a later move.
+            let is_later =
+                |stay: &Stay| stay.generation == generation && holder.is_some_and(|it| it.arrival < stay.arrival);
             if holder.is_none() && !self.is_being_created(shard, generation) {
                 lose(Loss::Empty);
-            } else if rollback.as_ref().is_some_and(|it| !it.lost_upto.is_empty() || expected != Some(shard)) {
+            } else if self.stays.values().any(is_later)
+                || rollback.as_ref().is_some_and(|it| !it.lost_upto.is_empty() || expected != Some(shard))
+            {
                 lose(Loss::Older);
             }
             if holder.is_none() && shard == GroupId::FIRST {
                 decision.created.insert(self.tenant.clone());
             }
-            rollback.into_iter().for_each(|rollback| decision.recoveries.roll_back(self.tenant, rollback));
+            if let Some(rollback) = rollback {
+                decision.recoveries.roll_back(self.tenant, rollback);
+            }
         } else if let Some((shard, generation)) = expected.zip(generation) {
             // The shard was not named, and may yet be restored.
             let rollback = Rollback { generation, shard, at: Revision::default(), lost_upto: BTreeMap::new() };
@@ -131,8 +138,9 @@ impl<'a> Case<'a> {
             return directory.get(tenant).map(|(_, generation)| *generation).filter(exists);
         }
         // The root has seen the deletion of any other generation.
+        let given_up = round.recoveries.rollbacks.get(tenant).filter(|it| it.at == Revision::default());
         let was_given_up =
-            |generation| round.recoveries.rollbacks.get(tenant).is_some_and(|it| it.generation == generation);
+            |generation| given_up.is_some_and(|it| it.generation == generation && self.stays.contains_key(&it.shard));
         let moved = self.transits.values().map(|transit| transit.of.generation).filter(|_| !round.recovery.is_late());
         let seen = self.stays.values().map(|stay| stay.generation).chain(moved);
         let unknown = seen.filter(|it| round.recovery.may_lack(*it) || (round.recovery.is_late() && was_given_up(*it)));
@@ -259,7 +267,7 @@ impl<'a> Case<'a> {
         let moves_again = listed.is_some_and(|it| it.phase == MovePhase::Copying && self.stage(it.of.to).is_none());
         let undone = last.filter(|of| holder.is_none_or(|holder| holder.arrival < of.id));
         let has_arrived = listed.is_some_and(|it| it.phase == MovePhase::Releasing && expected == Some(it.of.from));
-        let is_expected = expected == Some(shard) || has_arrived;
+        let is_expected = expected.is_none_or(|it| it == shard) || has_arrived;
         // A recovered root cannot tell where a tenant has been.
         let is_emptied =
             holder.is_none() && self.round.recovery.is_pending() && !self.is_being_created(shard, generation);
