@@ -8,6 +8,8 @@ use ipnet::{IpNet, Ipv4Net};
 
 use crate::edition::Edition;
 
+const ZONED_BYTES_MAX: usize = 64;
+
 /// The length of the prefix that IPv4-mapped addresses share.
 const MAPPED_BITS: u8 = 96;
 
@@ -27,7 +29,8 @@ impl Address {
             return Some(Self::Plain(if unmaps { address.to_canonical() } else { address }));
         };
         // Other tenants reject a zone, because it would take an address past a list of blocked ranges.
-        if zone.is_empty() || !edition.is_openfga() || edition < Edition::V11 {
+        // The cost of an expression assumes that an address is small.
+        if zone.is_empty() || text.len() > ZONED_BYTES_MAX || !edition.is_openfga() || edition < Edition::V11 {
             return None;
         }
         let address: Ipv6Addr = address.parse().ok()?;

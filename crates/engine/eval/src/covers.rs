@@ -43,7 +43,7 @@ pub fn covers_by<'a, S: Snapshot>(
     let mut joined = Evaluator::new(snapshot, subject, scope, eval_context, budget);
     let mut by_role: Vec<(RoleKey, Value)> = Vec::new();
     let mut scratch = Scratch::default();
-    let free = Value::YES.without(joined.locked(&mut scratch)?).definite_bounds();
+    let free = Value::YES.without(joined.locked(&mut scratch)?);
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
         if !is_included(&snapshot.grant_id(row.handle)) {
             return false;
@@ -60,10 +60,7 @@ pub fn covers_by<'a, S: Snapshot>(
             PermissionPattern::One(one) => snapshot.holds(role, &one.object_type, &one.name),
             PermissionPattern::All(object_type) => snapshot.holds_all(role, object_type),
         };
-        by_role
-            .iter()
-            .fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into())))
-            .definite_bounds()
+        by_role.iter().fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into())))
     };
     let patterns = patterns(snapshot, role);
     let mut all = patterns.iter().fold(free, |all, pattern| all.and(covers(pattern)));
@@ -74,10 +71,10 @@ pub fn covers_by<'a, S: Snapshot>(
             PermissionPattern::All(object_type) => *object_type == scope.object_type,
         };
         if joined.names_granted(name) && patterns.iter().any(is_listed) {
-            all = all.and(joined.by_schema(name)?.definite_bounds());
+            all = all.and(joined.by_schema(name)?);
         }
     }
-    Ok(all)
+    Ok(all.within_depth()?.definite_bounds())
 }
 
 /// Returns the permission patterns of a role, including inherited ones.
