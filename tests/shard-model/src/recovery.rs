@@ -23,6 +23,8 @@ use properties::Violation;
 enum Mutant {
     /// V1: a restored shard serves before the root has decided.
     ServesAtOnce,
+    /// V2: a recovered root serves its tenants before the shards have reported.
+    RootServesAtOnce,
     /// V3: the root ignores newer copies of `system`.
     KeepsOwnRights,
     /// V3: the newest copy overwrites what the root has changed since.
@@ -199,6 +201,7 @@ fn long_histories_survive_several_accidents() {
 fn each_rule_of_recovery_is_needed() {
     for (mutant, property) in [
         (Mutant::ServesAtOnce, properties::ONE_OWNER),
+        (Mutant::RootServesAtOnce, properties::ONE_OWNER),
         (Mutant::KeepsOwnRights, properties::REMOVALS_HOLD),
         (Mutant::ForgetsOwnChanges, properties::REMOVALS_HOLD),
         (Mutant::MatchesByName, properties::OWN_GENERATION),

@@ -183,6 +183,7 @@ impl Cluster {
         let serves = |state: &Memory| {
             let is_serving = match state.shard_progress().unwrap() {
                 Some(progress) => progress.is_serving || self.has(Mutant::ServesAtOnce),
+                None if self.has(Mutant::RootServesAtOnce) => true,
                 None => state.root_recovery().unwrap().is_none_or(|recovery| !recovery.is_pending()),
             };
             is_serving
