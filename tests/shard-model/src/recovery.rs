@@ -201,7 +201,7 @@ fn long_histories_survive_several_accidents() {
 fn each_rule_of_recovery_is_needed() {
     for (mutant, property) in [
         (Mutant::ServesAtOnce, properties::ONE_OWNER),
-        (Mutant::RootServesAtOnce, properties::ONE_OWNER),
+        (Mutant::RootServesAtOnce, properties::LOST_TOKENS),
         (Mutant::KeepsOwnRights, properties::REMOVALS_HOLD),
         (Mutant::ForgetsOwnChanges, properties::REMOVALS_HOLD),
         (Mutant::MatchesByName, properties::OWN_GENERATION),
