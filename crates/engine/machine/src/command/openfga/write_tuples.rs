@@ -19,11 +19,7 @@ pub struct WriteTuples {
 
 impl WriteTuples {
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        // No tuple is replaced, so only a deletion removes one.
-        let deleted = self.write.updates.iter().filter(|update| update.qualifier_after().is_none());
-        let may_remove =
-            deleted.map(|update| crate::Touch::Relationship(tenant.clone(), update.relationship().clone()));
-        WriteSet { may_remove: may_remove.collect(), ..self.write.write_set(tenant) }
+        self.write.write_set(tenant)
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
