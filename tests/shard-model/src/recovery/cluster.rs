@@ -268,7 +268,7 @@ impl Cluster {
         self.back_up(ROOT);
     }
 
-    /// Gives somebody a right over each tenant, and makes the second tenant the parent of the first.
+    /// Grants a right over each tenant, and makes the second tenant the parent of the first.
     pub(super) fn grant_everywhere(&mut self) {
         let generations = TENANTS.map(|tenant| self.owner(&parsed(tenant)).map(|(_, generation)| generation));
         for (tenant, generation) in TENANTS.into_iter().zip(generations) {
