@@ -44,13 +44,11 @@ async fn a_shard_that_is_down_keeps_no_access_alive_in_the_others() -> anyhow::R
     let key = sharded.must(ROOT, "key create user:root --timeout 4s").await?;
     assert_eq!(sharded.refusal(key.trim(), HOST).await?, "");
     for _ in 0..2 {
-        sharded.run(HOST, "tenant delete gone --idempotency-key once --timeout 4s").await?.assert_refused(&["other"]);
+        let delete = async || sharded.run(HOST, "tenant delete gone --idempotency-key once --timeout 4s").await;
+        assert_refused_in_time(&["other"], delete).await?;
     }
-    sharded.run(HOST, "tenant delete gone --timeout 4s").await?.assert_refused(&[
-        "changed nothing",
-        "not exist",
-        "other",
-    ]);
+    let delete = async || sharded.run(HOST, "tenant delete gone --timeout 4s").await;
+    assert_refused_in_time(&["changed nothing", "not exist", "other"], delete).await?;
     sharded.run(ROOT, "--tenant system grant user:x absent tenant:acme").await?.assert_refused(&["`absent`"]);
 
     sharded.cluster.resume(OTHER)?;

@@ -20,7 +20,9 @@ async fn a_removed_node_is_replaced_in_all_its_shards_or_in_none() -> anyhow::Re
     assert_eq!(voters(&sharded).await?, before);
 
     sharded.cluster.add_node_without_root(6, "eu-west").await?;
-    sharded.must(ROOT, "cluster remove-node 2").await?;
+    // The shards that the node led must first elect another leader.
+    let is_removed = async || Ok(sharded.run(ROOT, "cluster remove-node 2").await?.status == Some(0));
+    portcullis_tests::wait::until_true("node 2 to be removed", WAIT_TIMEOUT, is_removed).await?;
     assert_eq!(voters(&sharded).await?, [[vec![3, 4, 6], vec![]], [vec![1, 3, 5], vec![]]]);
     sharded.cluster.kill(3)?;
     sharded.until_serves(6).await?;
