@@ -100,7 +100,8 @@ fn every_accident(cluster: &Cluster, thinning: usize) -> impl Iterator<Item = Ac
     all.into_iter()
         .skip(cluster.writes.len() % thinning)
         .step_by(thinning)
-        .map(|restores| Accident { restores, ..Accident::default() })
+        .zip([false, true].into_iter().cycle())
+        .map(|(restores, repeats)| Accident { restores, repeats, ..Accident::default() })
 }
 
 /// Checks every accident after each history of up to `length` operations on one tenant. Returns their number.
@@ -151,7 +152,7 @@ fn draw_accident(rng: &mut StdRng, cluster: &Cluster) -> Accident {
     restores.truncate(rng.random_range(1..=restores.len()));
     restores.sort_by_key(|(shard, _)| *shard != GroupId::FIRST);
     let reapplies = restores.len() == SHARDS.len() && rng.random_bool(0.3);
-    Accident { restores, reapplies, revokes_meanwhile: rng.random() }
+    Accident { restores, reapplies, revokes_meanwhile: rng.random(), repeats: rng.random() }
 }
 
 /// Runs one seeded history with up to three accidents.

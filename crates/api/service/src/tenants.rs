@@ -90,6 +90,9 @@ async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Re
     call.source(None).await?;
     let missing = || error::refused(&Refusal::TenantMissing(id.clone()));
     let generation = call.node.shards().placement(&id)?.ok_or_else(missing)?.generation;
+    if is_moving(call, &id).await {
+        return Err(error::refused(&portcullis_machine::shard::Refusal::MoveUnfinished(id).into()));
+    }
     let options = call.message.options.as_ref();
     // A repetition of an earlier tenant's deletion must spare this one, and gets its result from the root.
     if !is_repetition(call).await?
@@ -105,12 +108,21 @@ async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Re
     Ok(v1::DeleteTenantResponse { position: Some(position(&call.node, &written)) })
 }
 
+/// Returns whether the root confirms that the tenant's move has yet to end. This shard's part in it ends earlier.
+async fn is_moving(call: &CallContext, tenant: &TenantId) -> bool {
+    let is_listed = || call.node.process().directory().moves.contains_key(tenant);
+    is_listed() && call.node.shards().refresh(halfway(call)).await.is_ok() && is_listed()
+}
+
+fn halfway(call: &CallContext) -> Instant {
+    let now = Instant::now();
+    now + call.deadline.saturating_duration_since(now) / 2
+}
+
 /// Returns whether the root knows the call's idempotency key. An unreachable root does not prevent a deletion.
 async fn is_repetition(call: &Call<v1::DeleteTenantRequest>) -> Result<bool, Error> {
     let Some(key) = wire::idempotency_key(call.message.options.as_ref())? else { return Ok(false) };
-    let now = Instant::now();
-    let halfway = now + call.deadline.saturating_duration_since(now) / 2;
-    Ok(call.node.shards().is_recorded(call.admission.actor.caller.clone(), key, halfway).await.unwrap_or(false))
+    Ok(call.node.shards().is_recorded(call.admission.actor.caller.clone(), key, halfway(call)).await.unwrap_or(false))
 }
 
 impl CallContext {

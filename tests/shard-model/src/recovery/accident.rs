@@ -21,6 +21,8 @@ pub(super) struct Accident {
     pub(super) reapplies: bool,
     /// Whether a right is revoked between the restores.
     pub(super) revokes_meanwhile: bool,
+    /// Whether the root is restored a second time, while some shards run and it waits for others.
+    pub(super) repeats: bool,
 }
 
 impl Accident {
@@ -37,7 +39,9 @@ impl Accident {
         let mut expected = Expected::new(&before, &survivors, reapplies);
         cluster.groups.retain(|shard, _| self.restores.iter().all(|(lost, _)| lost != shard));
 
-        for (shard, backup) in &self.restores {
+        let waits = self.restores[0].0 == ROOT && self.restores.len() > 1 && !cluster.groups.is_empty();
+        for (shard, backup) in self.restores.iter().take(usize::from(self.repeats && waits)).chain(&self.restores) {
+            cluster.groups.remove(shard);
             // The later backups do not continue this history, and a restore does not choose them again.
             cluster.history.get_mut(shard).unwrap().truncate(backup + 1);
             let mut group = Group::clone(&survivors[shard]);

@@ -207,6 +207,9 @@ impl Cluster {
     pub(super) fn delete(&mut self, tenant: &str) {
         let id: TenantId = parsed(tenant);
         let Some((shard, generation)) = self.owner(&id) else { return };
+        if self.root().listed_move(&id).unwrap().is_some_and(|listed| !listed.phase.is_finished()) {
+            return;
+        }
         self.note(format!("delete {tenant}"));
         let live = self.live_rights();
         let deletion = Command::DeleteTenant(DeleteTenant { id: id.clone() });

@@ -318,6 +318,7 @@ async fn a_source_keeps_a_tenant_until_the_destination_has_backed_it_up() -> any
     // The location of `eu` is below a file, so the move cannot finish, and the source still has the tenant when `eu` is lost.
     drill.sharded.start_move("eu").await?;
     drill.sharded.until_move_says("do not have the tenant yet").await?;
+    drill.run("tenant delete acme").await?.assert_refused(&["move"]);
     drill.lose("eu")?;
     let node = drill.add_node("eu").await?;
     let flags = format!("--data-dir {} --shard eu --empty --confirm-others-stopped", drill.data_dir(node));
@@ -358,6 +359,27 @@ async fn a_recovered_root_neither_lifts_a_lock_nor_gives_old_data_to_a_new_owner
     let check = "--tenant reused check user:alice view document:plan";
     assert!(drill.sharded.run_by(&new.key, drill.nodes["root"], check).await?.stdout.contains("DENY"));
     assert!(drill.sharded.cluster.node(drill.nodes["root"]).log().contains("starts empty"));
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rights_from_after_the_backup_can_still_be_ended_in_a_recovered_root() -> anyhow::Result<()> {
+    let mut drill = Drill::start("").await?;
+    drill.must("--tenant system relationship create group:oncall#member@user:ann").await?;
+    let policy = "--role reader --scope tenant:acme --who group:oncall#member --max 1h --strict";
+    drill.must(&format!("--tenant system entitlement create read {policy}")).await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.must("--tenant system --as user:ann request create read --reason work").await?;
+    drill.must("--tenant system grant user:bob reader tenant:acme --session s").await?;
+    drill.lose("root")?;
+    drill.restore_root("DIR/root.pcb", "--running-shards eu,us").await?;
+    drill.until_done("--tenant system check user:bob read tenant:acme").await?;
+    drill.until_done("--tenant system revoke --session s").await?;
+    for user in ["ann", "bob"] {
+        let checked = drill.run(&format!("--tenant system check user:{user} read tenant:acme")).await?;
+        assert_eq!(checked.status, Some(1), "{user}: {checked:?}");
+    }
+    assert!(drill.sharded.cluster.node(drill.nodes["root"]).log().contains("its access request is lost"));
     drill.sharded.cluster.finish()
 }
 

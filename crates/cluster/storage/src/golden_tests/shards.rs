@@ -50,6 +50,7 @@ fn recoveries() -> Recoveries {
         disputes: [(tenant(), [ID].into())].into(),
         gaps: [Gap { shard: ID, after: Revision(7), before: Revision(300) }].into(),
         rollbacks: [(tenant(), Rollback { generation: Revision(7), shard: ID, at: Revision(300), lost_upto })].into(),
+        listed_upto: Revision(5),
     }
 }
 

@@ -342,7 +342,10 @@ impl LatestReader {
         effects.extend(rows.all(&ROLE, &system)?.into_iter().map(|role| Effect::PutRole { tenant: tenant(), role }));
         for grant in rows.all(&GRANT, &system)? {
             // The first grant of an API key names its default tenant, also after a rotation has ended it.
-            let terms = rows.get(&TERMS, &system, &grant.id)?.filter(|terms| !terms.tags.is_empty());
+            let terms = rows.get(&TERMS, &system, &grant.id)?;
+            let terms = terms.filter(|it| {
+                !it.tags.is_empty() || (grant.state.is_live() && portcullis_machine::shard::copy::is_copied(it))
+            });
             if grant.state.is_live() || terms.is_some() {
                 effects.push(Effect::PutGrant { tenant: tenant(), grant: grant.into() });
             }

@@ -26,7 +26,7 @@ pub enum Row {
     Tenant(TenantId, Option<Revision>),
     Role(RoleId, Option<Box<Role>>),
     Grant(GrantId, Option<Box<Grant>>),
-    /// The constraints of a grant that has tags, one of which may be the default tenant of an API key.
+    /// The constraints of a grant, if they [are copied](is_copied).
     Terms(Box<Terms>),
     Relationship(Relationship, bool),
     Lock(LockId, Option<Box<Lock>>),
@@ -86,7 +86,15 @@ pub(super) fn is_followed(effect: &Effect) -> bool {
         matches!(effect, Effect::Shard(_) | Effect::Trust(_) | Effect::RetireNode(_) | Effect::ActiveVersion(_));
     let is_of_callers =
         matches!(effect, Effect::PutNotBefore { .. } | Effect::RightsReduced(_) | Effect::EraseSubject { .. });
-    is_of_directory || is_of_callers || Row::of_system(effect).is_some()
+    // Terms that matter only to a recovery come with their grant.
+    let is_of_system = |row: Row| !matches!(row, Row::Terms(terms) if terms.tags.is_empty());
+    is_of_directory || is_of_callers || Row::of_system(effect).is_some_and(is_of_system)
+}
+
+/// Returns whether shards need the terms of a grant. A tag may name the default tenant of an API key, and a recovered root must know
+/// the session and the entitlement by which a grant can be revoked.
+pub fn is_copied(terms: &Terms) -> bool {
+    !terms.tags.is_empty() || terms.session.is_some() || terms.entitlement.is_some()
 }
 
 /// Returns the tenant whose [`Row::Owner`] an effect of the root may change.
@@ -134,7 +142,7 @@ impl Row {
         let description = effect.describe();
         description.tenant.filter(|tenant| tenant.as_str() == "system")?;
         if let Effect::Elevation { put: elevation::Put::Terms(terms), .. } = effect {
-            return (!terms.tags.is_empty()).then(|| Self::Terms(terms.clone()));
+            return is_copied(terms).then(|| Self::Terms(terms.clone()));
         }
         let none = Revision::default();
         match description.item? {

@@ -54,6 +54,12 @@ impl ReleaseTenant {
         if context.state.placement(&self.id)?.is_none_or(|placement| placement.generation != self.generation) {
             return Ok(((), Vec::new()));
         }
+        // The root may be the source, and its fenced copy would pass for the owner.
+        if context.version >= crate::since::GENERATIONS
+            && context.state.listed_move(&self.id)?.is_some_and(|listed| !listed.phase.is_finished())
+        {
+            return Err(super::Refusal::MoveUnfinished(self.id.clone()).into());
+        }
         let mut effects = self.deletion().remove_rights(context)?;
         effects.push(Effect::Shard(Put::NoPlacement(self.id.clone())));
         Ok(((), effects))

@@ -115,6 +115,8 @@ impl Follower {
         self.assert_decides_like(root);
         self.assert_tenants(theirs);
         assert!(!stores(&self.bench, MARKER), "the shard stores data of the root");
+        // A grant names its entitlement, which is not copied.
+        assert!(ours.entitlements(&TenantId::system()).unwrap().is_empty());
     }
 
     pub(super) fn reopen(&mut self) {

@@ -26,7 +26,7 @@ impl Root {
             "create-role owner tenant#*",
             "create-role requested tenant#read",
             "create-grant first user:root owner tenant:system",
-            &format!("create-entitlement {MARKER} requested tenant:system user:* usual 4s most 60s"),
+            "create-entitlement jit requested tenant:system user:* usual 4s most 60s",
             "admit-node 2",
             "shard create eu 1 2",
             "shard create us 2",
@@ -91,7 +91,7 @@ impl Root {
                     ..7 => {
                         let caller = rng.one_of(&CALLERS);
                         self.requested = Some(format!("{id} {caller} requested tenant:system"));
-                        format!("as {caller}\nrequest {id} {MARKER} {caller} requested tenant:system")
+                        format!("as {caller}\nrequest {id} jit {caller} requested tenant:system")
                     }
                     7..9 => format!("grant-labelled - tag {id} {subject} {role} {scope} {window}"),
                     _ => format!("as {}\ncreate-grant {id} {subject} {role} {scope} {window}", rng.one_of(&CALLERS)),

@@ -94,7 +94,15 @@ pub(crate) fn keep_versions_rising<S: State>(
     for effect in effects {
         let (old, is_outcome) = match (&*effect, &*outcome) {
             (Effect::PutRole { tenant, role }, outcome) if state.transit(tenant)?.is_some() => (
-                state.role(tenant, &role.id)?.map(|old| old.modified),
+                match state.role(tenant, &role.id)? {
+                    Some(old) => Some(old.modified),
+                    // A deleted role of this name may have had any revision of the source.
+                    None => state
+                        .arrival(tenant)?
+                        .map(|it| it.last_watched)
+                        .filter(|last| *last >= revision)
+                        .map(|last| Revision(last.0 + revision.0)),
+                },
                 matches!(outcome, Outcome::Role(it) | Outcome::ElevatedRole { role: it, .. } if it.id == role.id),
             ),
             (Effect::PutGrant { tenant, grant }, outcome) if state.transit(tenant)?.is_some() => (

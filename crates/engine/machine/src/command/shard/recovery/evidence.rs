@@ -51,6 +51,8 @@ pub struct Recoveries {
     pub gaps: BTreeSet<Gap>,
     /// At most one for each tenant.
     pub rollbacks: BTreeMap<TenantId, Rollback>,
+    /// While a recovered root waits for lost shards, it lists every surviving generation up to this one.
+    pub listed_upto: Revision,
 }
 
 /// The revisions of a shard, strictly between two, that its recovery has lost.

@@ -71,6 +71,14 @@ pub enum Loss {
     Dropped,
     Older,
     Right(String),
+    Request(String),
+}
+
+/// The tenants that a copy of `system` lists.
+struct CopiedDirectory {
+    owners: Directory,
+    /// If the copy is from a root that was still recovering, or from before cluster version 11, it may lack the generations after this.
+    complete_upto: Option<Revision>,
 }
 
 impl Round {
@@ -151,7 +159,7 @@ impl Round {
     pub fn plan(&self, evidence: &Evidence) -> Plan {
         let newest = self.newest(evidence);
         let copy = newest.and_then(|(shard, _)| evidence.copies.get(&shard));
-        let directory = copy.and_then(|rows| complete_directory(rows));
+        let directory = copy.map(|rows| CopiedDirectory::read(rows));
         let mut decision = self.unchanged();
         decision.recoveries.disputes.clear();
         for report in evidence.reports.values() {
@@ -188,10 +196,13 @@ impl Round {
         }
         if let Some((_, position)) = newest {
             decision.adopted = position;
-            if directory.is_some() {
-                decision.known = position;
+            if let Some(directory) = directory {
+                decision.known = directory.complete_upto.map_or(position, |upto| upto.max(decision.known));
             }
         }
+        // The shards now replace the directory that told of deletions, which a repeated recovery needs again.
+        let stays_pending = !running.is_empty() && !lost.is_empty();
+        decision.recoveries.listed_upto = if stays_pending { decision.known } else { Revision::default() };
         // A shard that has yet to report may know of a revoked caller.
         if running.is_empty() || lost.is_empty() {
             let restored = self.shards.iter().filter(|it| is_restored(it) && evidence.reports.contains_key(&it.id));
@@ -210,10 +221,10 @@ impl Round {
     }
 
     /// Returns every tenant that can move and that anybody knows.
-    fn tenants<'a>(&'a self, evidence: &'a Evidence, directory: Option<&'a Directory>) -> BTreeSet<&'a TenantId> {
+    fn tenants<'a>(&'a self, evidence: &'a Evidence, directory: Option<&'a CopiedDirectory>) -> BTreeSet<&'a TenantId> {
         let claims = evidence.reports.values().map(|report| &report.claim);
         let reported = claims.flat_map(|claim| claim.stays.keys().chain(claim.transits.keys()));
-        let all = self.listed.keys().chain(reported).chain(directory.into_iter().flat_map(Directory::keys));
+        let all = self.listed.keys().chain(reported).chain(directory.into_iter().flat_map(|it| it.owners.keys()));
         all.filter(|tenant| !is_built_in(tenant)).collect()
     }
 }
@@ -265,6 +276,9 @@ impl fmt::Display for Loss {
                 f.write_str("this tenant is dropped: it was deleted since the backup, or its shard is gone")
             }
             Self::Older => f.write_str("this tenant is older than its last move: repeat its later revocations"),
+            Self::Request(right) => {
+                write!(f, "{right} has ended, because its access request is lost: request it again")
+            }
             Self::Right(right) => {
                 write!(
                     f,
@@ -285,9 +299,15 @@ fn is_built_in(tenant: &TenantId) -> bool {
     matches!(tenant.as_str(), "system" | "default")
 }
 
-/// Returns the tenants in a copy, unless it is from before cluster version 11 or from a root that was still recovering.
-fn complete_directory(copy: &[Row]) -> Option<Directory> {
-    let owner =
-        |row: &Row| if let Row::Owner(tenant, Some(owner)) = row { Some((tenant.clone(), *owner)) } else { None };
-    Some(copy.iter().filter_map(owner).collect::<Directory>()).filter(|all| all.contains_key(&TenantId::system()))
+impl CopiedDirectory {
+    fn read(copy: &[Row]) -> Self {
+        let owner =
+            |row: &Row| if let Row::Owner(tenant, Some(owner)) = row { Some((tenant.clone(), *owner)) } else { None };
+        let owners: Directory = copy.iter().filter_map(owner).collect();
+        let upto = copy.iter().find_map(|row| if let Row::Recoveries(it) = row { Some(it.listed_upto) } else { None });
+        // A copy without `default` lists no tenants at all, so it tells of no deletion.
+        let upto = upto.filter(|_| owners.contains_key(&TenantId::default_tenant()));
+        let complete_upto = (!owners.contains_key(&TenantId::system())).then(|| upto.unwrap_or_default());
+        Self { owners, complete_upto }
+    }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Recoveries, RootRecovery, register};
 use crate::command::{Context, Decided, DeleteTenant, Stop};
+use crate::elevation::DeleteEntitlement;
 use crate::shard::copy::Row;
 use crate::shard::moves::ListedMove;
 use crate::shard::{Phase, Placement, Put, Records, Refusal, Registration, Shard, live};
@@ -192,6 +193,14 @@ impl Decision {
         effects.extend(self.dropped.iter().cloned().map(Effect::DropTenant));
         for assignment in &self.owners.assignments {
             self.assign(context, assignment, &mut effects)?;
+        }
+        // No copy has entitlements. One whose role is gone was deleted first, and a new role of that name would revive it.
+        for entitlement in state.entitlements(&TenantId::system())? {
+            if self.rows.contains(&Row::Role(entitlement.policy.role, None)) {
+                let ((), mut deleted) = DeleteEntitlement { id: entitlement.id }.decide(context)?;
+                deleted.retain(|effect| matches!(effect, Effect::Elevation { .. }) && !effects.contains(effect));
+                effects.extend(deleted);
+            }
         }
         if self.recoveries != state.recoveries()? {
             effects.push(Effect::Shard(Put::Recoveries(Box::new(self.recoveries.clone()))));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
-use super::{Evidence, Loss, Round, complete_directory, is_built_in};
+use super::{CopiedDirectory, Evidence, Loss, Round, is_built_in};
 use crate::shard::copy::{Row, Rows};
 use crate::shard::relayed_tenant;
 
@@ -39,10 +39,19 @@ pub(super) fn merge(
     let merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, evidence));
     let witnesses: BTreeMap<GroupId, Witness<'_>> =
         evidence.copies.iter().map(|(shard, rows)| (*shard, Witness::new(round, evidence, *shard, rows))).collect();
-    let mut ended = BTreeSet::new();
+    // No copy has the request of such a grant, or the entitlement as it was then, so nothing would end it with its eligibility.
+    let known: BTreeSet<&GrantId> = own.iter().filter_map(requested).chain(own.iter().filter_map(live)).collect();
+    let lost: BTreeSet<&GrantId> = merged.iter().filter_map(requested).filter(|id| !known.contains(id)).collect();
+    let mut ended = lost.clone();
     let mut kept = Rows::default();
     for row in merged.iter().filter(|row| row.is_right()) {
         if matches!(row, Row::Terms(terms) if ended.contains(&terms.grant)) {
+            continue;
+        }
+        if let Some(right @ Right::Grant { id, .. }) = Right::of(row)
+            && lost.contains(id)
+        {
+            losses.push((TenantId::system(), Loss::Request(right.text())));
             continue;
         }
         if let Some(right) = Right::of(row)
@@ -59,8 +68,16 @@ pub(super) fn merge(
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
 }
 
+/// Returns the grant whose terms a row has, if it came from an access request.
+fn requested(row: &Row) -> Option<&GrantId> {
+    if let Row::Terms(terms) = row { terms.entitlement.is_some().then_some(&terms.grant) } else { None }
+}
+
+fn live(row: &Row) -> Option<&GrantId> {
+    if let Some(Right::Grant { id, .. }) = Right::of(row) { Some(id) } else { None }
+}
+
 fn with_own_changes(newest: &[Row], evidence: &Evidence) -> Vec<Row> {
-    let live = |row| if let Some(Right::Grant { id, .. }) = Right::of(row) { Some(id) } else { None };
     let is_revoked = |row| live(row).is_some_and(|id| evidence.revoked.contains(id));
     let copied: BTreeSet<&GrantId> = newest.iter().filter_map(live).collect();
     // Starting or extending a grant must not undo its revocation.
@@ -72,18 +89,21 @@ fn with_own_changes(newest: &[Row], evidence: &Evidence) -> Vec<Row> {
 
 impl<'a> Witness<'a> {
     fn new(round: &Round, evidence: &Evidence, shard: GroupId, copy: &'a [Row]) -> Self {
-        let directory = if shard == GroupId::FIRST {
-            Some(round.listed.iter().filter_map(|(tenant, listed)| Some((tenant.clone(), listed.owner?))).collect())
+        let copied = if shard == GroupId::FIRST {
+            let owners = round.listed.iter().filter_map(|(tenant, listed)| Some((tenant.clone(), listed.owner?)));
+            CopiedDirectory { owners: owners.collect(), complete_upto: None }
         } else {
-            complete_directory(copy)
+            CopiedDirectory::read(copy)
         };
-        let is_complete = directory.is_some();
-        let generations = if let Some(directory) = directory {
-            directory.into_iter().map(|(tenant, (_, generation))| (tenant, generation)).collect()
-        } else {
+        let is_complete = copied.complete_upto.is_none();
+        let mut generations: Generations =
+            copied.owners.into_iter().map(|(tenant, (_, generation))| (tenant, generation)).collect();
+        if !is_complete {
             let stays = evidence.reports.get(&shard).into_iter().flat_map(|report| &report.claim.stays);
-            stays.map(|(tenant, stay)| (tenant.clone(), stay.generation)).collect()
-        };
+            for (tenant, stay) in stays {
+                generations.entry(tenant.clone()).or_insert(stay.generation);
+            }
+        }
         Self { rights: copy.iter().filter_map(Right::of).collect(), generations, is_complete }
     }
 

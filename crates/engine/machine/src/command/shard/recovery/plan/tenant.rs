@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GroupId, Revision, TenantId};
 
-use super::{Evidence, Loss, Round, is_restored};
+use super::{CopiedDirectory, Evidence, Loss, Round, is_restored};
 use crate::shard::Phase;
 use crate::shard::copy::Row;
 use crate::shard::moves::{ListedMove, Move, MovePhase, Stage, Transit};
-use crate::shard::recovery::{Decision, Directory, Ownership, Rollback, Stay};
+use crate::shard::recovery::{Decision, Ownership, Rollback, Stay};
 
 /// The evidence about one name.
 pub(super) struct Case<'a> {
@@ -58,7 +58,7 @@ impl<'a> Case<'a> {
     /// Returns what the root should list, and adds the rest to `decision`.
     pub(super) fn decide(
         &self,
-        directory: Option<&Directory>,
+        directory: Option<&CopiedDirectory>,
         decision: &mut Decision,
         losses: &mut Vec<(TenantId, Loss)>,
     ) -> Ownership {
@@ -118,7 +118,7 @@ impl<'a> Case<'a> {
     }
 
     /// Returns the generation that was not deleted, as far as anybody knows.
-    fn generation(&self, directory: Option<&Directory>) -> Option<Revision> {
+    fn generation(&self, directory: Option<&CopiedDirectory>) -> Option<Revision> {
         let Self { round, tenant, .. } = *self;
         let listed = self.before.owner.map(|(_, generation)| generation);
         let is_released = |row: &Row| matches!(row, Row::Tenant(released, None) if released == tenant);
@@ -134,17 +134,23 @@ impl<'a> Case<'a> {
         // The root had yet to hear of a shard's deletion of the tenant.
         let exists =
             |generation: &Revision| self.holder(*generation).is_none_or(|holder| holder.arrival != Stay::DELETED);
-        if let Some(directory) = directory {
-            return directory.get(tenant).map(|(_, generation)| *generation).filter(exists);
-        }
+        let copied = directory.and_then(|it| it.owners.get(tenant)).map(|(_, generation)| *generation);
+        let Some(upto) = directory.map_or(Some(Revision::default()), |it| it.complete_upto) else {
+            return copied.filter(exists);
+        };
         // The root has seen the deletion of any other generation.
         let given_up = round.recoveries.rollbacks.get(tenant).filter(|it| it.at == Revision::default());
         let was_given_up =
             |generation| given_up.is_some_and(|it| it.generation == generation && self.stays.contains_key(&it.shard));
         let moved = self.transits.values().map(|transit| transit.of.generation).filter(|_| !round.recovery.is_late());
-        let seen = self.stays.values().map(|stay| stay.generation).chain(moved);
+        let seen = self.stays.values().map(|stay| stay.generation).chain(moved).chain(copied);
         let unknown = seen.filter(|it| round.recovery.may_lack(*it) || (round.recovery.is_late() && was_given_up(*it)));
-        unknown.chain(listed).max().filter(|generation| exists(generation) && !self.is_deleted(*generation))
+        let survives = |generation: &Revision| *generation > upto || Some(*generation) == copied;
+        unknown
+            .chain(listed)
+            .filter(survives)
+            .max()
+            .filter(|generation| exists(generation) && !self.is_deleted(*generation))
     }
 
     /// Returns whether the last owner lacks the tenant at a position that the root has not seen, although it has not moved on.
@@ -174,10 +180,10 @@ impl<'a> Case<'a> {
     }
 
     /// Returns the shard that should have the tenant, by the latest knowledge.
-    fn expected_owner(&self, generation: Revision, directory: Option<&Directory>) -> Option<GroupId> {
+    fn expected_owner(&self, generation: Revision, directory: Option<&CopiedDirectory>) -> Option<GroupId> {
         let last = self.last_move_of(generation);
         let of_generation = |(shard, it): (GroupId, Revision)| (it == generation).then_some(shard);
-        let copied = directory.and_then(|directory| directory.get(self.tenant).copied()).and_then(of_generation);
+        let copied = directory.and_then(|directory| directory.owners.get(self.tenant).copied()).and_then(of_generation);
         let listed = self.before.owner.and_then(of_generation);
         let is_news =
             |of: &&Move| self.before.listed.as_ref().is_none_or(|it| it.of.id < of.id || !it.phase.is_finished());
