@@ -6,7 +6,7 @@
 //!    [undecided](Value::too_deep), and step 1 carries that to its readers.
 //! 3. The excluded side of an exclusion is solved to its end in a table of its own, before it is used.
 //!
-//! INVARIANT: values within a table only rise. So a yes is final at once, and any other value only when the table is complete.
+//! INVARIANT: values within a table only rise, apart from undecided ones. So a yes is final at once, and any other value only when the table is complete.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -49,6 +49,8 @@ struct Entry {
     value: Value,
     readers: BTreeSet<usize>,
     is_queued: bool,
+    /// Whether its value was set to undecided, because no path to it was short enough.
+    is_cut: bool,
 }
 
 impl Table {
@@ -57,7 +59,14 @@ impl Table {
         let position = *self.positions.entry(question).or_insert(self.entries.len());
         if position == self.entries.len() {
             let readers = BTreeSet::new();
-            self.entries.push(Entry { question, depth: u32::MAX, value: Value::NO, readers, is_queued: false });
+            self.entries.push(Entry {
+                question,
+                depth: u32::MAX,
+                value: Value::NO,
+                readers,
+                is_queued: false,
+                is_cut: false,
+            });
         }
         if depth < self.entries[position].depth {
             self.entries[position].depth = depth;
@@ -88,12 +97,24 @@ impl Table {
         }
     }
 
+    /// Lowers all that rests on a cut, after an undecided operand has led to a shorter path. Depths stay, so this ends.
+    fn forget_cuts(&mut self) {
+        for position in 0..self.entries.len() {
+            let entry = &mut self.entries[position];
+            if std::mem::take(&mut entry.is_cut) || entry.value.depth_failure().is_some() {
+                entry.value = Value::NO;
+                self.enqueue(position);
+            }
+        }
+    }
+
     /// Makes the next entry the current one and returns it, or returns `None` if the first entry is final.
     fn next(&mut self, depth_max: u32) -> Option<(Subproblem, u32)> {
         while !self.entries[0].value.is_yes() {
             let Some(position) = self.queue.pop_front() else {
                 for position in std::mem::take(&mut self.postponed) {
                     if self.entries[position].depth > depth_max {
+                        self.entries[position].is_cut = true;
                         self.raise(position, Value::too_deep(depth_max));
                     }
                 }
@@ -104,6 +125,10 @@ impl Table {
             };
             let entry = &mut self.entries[position];
             entry.is_queued = false;
+            if entry.depth <= depth_max && entry.is_cut {
+                self.forget_cuts();
+                continue;
+            }
             if entry.depth <= depth_max {
                 self.current = position;
                 return Some((entry.question, entry.depth));
