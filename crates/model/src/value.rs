@@ -37,7 +37,8 @@ pub struct Double(u64);
 
 /// Named values for caveat parameters, supplied with a check or stored on a relationship.
 ///
-/// Prints as a compact JSON object with sorted keys, which is at most [`limit::CONTEXT_BYTES_MAX`] bytes long.
+/// Prints as a compact JSON object with sorted keys, which is at most [`limit::CONTEXT_BYTES_MAX`] bytes long, unless
+/// it was made by [`Context::within`].
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Context(
     /// INVARIANT: `None` if there are no values. Most checks have none, and then allocate nothing.
@@ -128,9 +129,13 @@ impl fmt::Debug for Double {
 impl Context {
     /// Creates a context from named values. Fails if it exceeds the size limit.
     pub fn new(fields: BTreeMap<Arc<str>, Value>) -> Result<Self, ContextError> {
+        Self::within(fields, limit::CONTEXT_BYTES_MAX)
+    }
+
+    /// Like [`Context::new`], with a limit of `most` bytes of JSON. A context above the usual limit cannot be stored.
+    pub fn within(fields: BTreeMap<Arc<str>, Value>, most: usize) -> Result<Self, ContextError> {
         let context = Self::of(fields);
         let length = context.to_string().len();
-        let most = limit::CONTEXT_BYTES_MAX;
         if length > most { Err(ContextError::TooLong { length, most }) } else { Ok(context) }
     }
 

@@ -10,6 +10,9 @@ use portcullis_wire::openfga::{Struct, v1};
 
 use crate::{Code, Error, name};
 
+/// The limit on the context of a call, as JSON. OpenFGA limits only the message, to about 600 KB.
+const CONTEXT_BYTES_MAX: usize = 1_024 * 1_024;
+
 /// Parses `type:id`.
 pub fn object(text: &str) -> Result<Object, Error> {
     let malformed = || Code::Validation.error(format!("`{text:.300}` is not an object: give `type:id`"));
@@ -111,7 +114,13 @@ pub fn qualifier(key: &v1::TupleKey) -> Result<Qualifier, Error> {
 
 /// Parses the context of a request.
 pub fn context(given: Option<&Struct>) -> Result<Context, Error> {
-    authzed::context("context", given).map_err(|problem| Code::Validation.error(problem.to_string()))
+    authzed::context_within("context", given, CONTEXT_BYTES_MAX)
+        .map_err(|problem| Code::Validation.error(problem.to_string()))
+}
+
+/// Refuses a context that is too long to be stored.
+pub fn check_stored(context: &Context) -> Result<(), Error> {
+    Context::new(context.fields().clone()).map(drop).map_err(|problem| Code::Validation.error(problem.to_string()))
 }
 
 /// Like [`context`], where OpenFGA refuses control characters.

@@ -244,7 +244,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         let mut value = Value::NO;
         for subject in self.checked.nodes() {
             self.meter.visit()?;
-            for edge in self.snapshot.between(node, subject) {
+            for edge in self.snapshot.direct(node, subject) {
                 value = value.or(self.conditions.evaluate(self.snapshot, &edge));
             }
         }
@@ -427,9 +427,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             let max = meter.groups_max();
             let all = match self.program.groups() {
                 // Most schemas have one kind of group.
-                [one] => reached.walk(starts, max, meter, |node| snapshot.usersets_of(node, *one), evaluate),
+                [one] => reached.walk(starts, max, meter, |node| snapshot.direct_usersets(node, *one), evaluate),
                 all => {
-                    let next = |node| all.iter().flat_map(move |one| snapshot.usersets_of(node, *one));
+                    let next = |node| all.iter().flat_map(move |one| snapshot.direct_usersets(node, *one));
                     reached.walk(starts, max, meter, next, evaluate)
                 }
             }?;

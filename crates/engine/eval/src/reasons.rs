@@ -187,7 +187,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let snapshot = self.members.snapshot;
         let (usersets, _) = self.members.shown(List::Usersets(node), self.max)?;
         let objects = self.members.checked.nodes().filter(|subject| subject.relation == RelationKey::NONE);
-        let edges = objects.flat_map(|subject| snapshot.between(node, subject)).chain(usersets);
+        let edges = objects.flat_map(|subject| snapshot.direct(node, subject)).chain(usersets);
         for edge in Order::ByName.apply(snapshot, edges) {
             if self.is_full() || self.members.is_in(edge.node)?.is_no() {
                 continue;

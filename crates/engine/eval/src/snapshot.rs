@@ -143,13 +143,13 @@ pub trait Snapshot {
     fn type_of(&self, object: ObjectKey) -> TypeKey;
     /// Returns the compiled schema, if there is one.
     fn program(&self) -> Option<&Program>;
-    /// Returns the next view in which locks apply too, if a call has chosen an OpenFGA model or supplied tuples. Neither may
-    /// take a subject out of a lock.
-    fn for_locks(&self) -> Option<Self>
+    /// Returns the other views in which locks apply too: those of a store's other models, with and without the call's tuples. No model
+    /// and no such tuple may take a subject out of a lock.
+    fn for_locks(&self) -> impl Iterator<Item = Self>
     where
         Self: Sized,
     {
-        None
+        std::iter::empty()
     }
     /// Returns the key of a subject, or `None` if no stored data mentions it.
     fn subject(&self, subject: &Subject) -> Option<NodeKey> {
@@ -161,16 +161,26 @@ pub trait Snapshot {
             Subject::Wildcard(object_type) => self.wildcard(object_type).map(NodeKey::object),
         }
     }
-    /// Returns the usersets with `relation` that directly contain `subject`, without duplicates.
+    /// Returns the usersets with `relation` that directly contain `subject`.
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge>;
-    /// Returns the direct subjects of a userset, without duplicates.
+    /// Returns the direct subjects of a userset.
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge>;
     /// Returns the direct subjects of a userset that are themselves usersets.
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         self.subjects_of(userset).filter(|edge| edge.node.relation != RelationKey::NONE)
     }
-    /// Returns the relationship between a userset and a subject, if any. One that is being replaced appears twice.
+    /// Returns the relationship between a userset and a subject, if any. Here and in the lists, one appears twice if a pending
+    /// write or a contextual tuple gives it another qualifier.
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge>;
+    /// Like [`Snapshot::between`], for the subject of a check. A contextual tuple of an object then hides the stored one, even in a
+    /// relation whose arrows follow both.
+    fn direct(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
+        self.between(userset, subject)
+    }
+    /// Like [`Snapshot::usersets_of`], with the rule of [`Snapshot::direct`].
+    fn direct_usersets(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
+        self.usersets_of(subject, relation)
+    }
     /// Returns whether an adapter derived a relationship that the schema does not allow. Such an edge is uncertain, so it
     /// counts for exclusions and locks but never towards an allow. A `parent` still places its object in a scope.
     fn is_disallowed(&self, _userset: NodeKey, _subject: NodeKey) -> bool {

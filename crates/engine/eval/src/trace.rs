@@ -408,7 +408,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         let snapshot = self.members.snapshot;
         let mut value = Value::NO;
         for subject in self.members.checked.nodes() {
-            for edge in snapshot.between(node, subject) {
+            for edge in snapshot.direct(node, subject) {
                 let validity = self.visit_edge(&edge)?;
                 self.note(&edge, &validity, so_far);
                 value = value.or(validity.value());

@@ -3,23 +3,25 @@
 //! The leader asks this before it proposes a write, so nothing here is replicated. In doubt a command is taken to narrow access:
 //! exceeding a quota slightly is harmless, and refusing a restriction is not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Clock, Lock, PARENT, Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
-use portcullis_schema::{Edition, Shared, diff};
+use portcullis_model::{
+    Clock, Lock, PARENT, Qualifier, Relationship, RequestState, Revision, Subject, TenantId, TypeName,
+};
+use portcullis_schema::{Change, ChangeKind, Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::configuration::ApplyConfiguration;
 use crate::idp::{Expected, Provision};
 use crate::membership::{Bound, Graph};
-use crate::openfga::Exclusions;
+use crate::openfga::{Exclusions, older_models};
 use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 
 /// What a command would add to the data that quotas measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     pub adds_grant: bool,
-    /// How many more relationships it adds than it deletes, not counting those that only take access away.
+    /// How many more relationships it adds than it deletes, not counting those that may take access away.
     pub relationships: u64,
     pub adds_bytes: bool,
     /// Whether it may do nothing but narrow access. It then adds nothing that counts.
@@ -70,11 +72,15 @@ impl Demand {
         let tenant = &envelope.tenant;
         let exclusions = Exclusions::of(state, tenant)?;
         let locks = state.locks(tenant)?;
+        let locked = if exclusions.is_store() { locked_relations(state, tenant, &locks)? } else { BTreeSet::new() };
         let mut known = BTreeMap::new();
-        let mut only_restricts = |relationship: &Relationship| {
+        let mut may_restrict = |relationship: &Relationship| {
             let Relationship { resource, relation, .. } = relationship;
             let members = Subject::Userset { object: resource.clone(), relation: relation.clone() };
-            let is_exclusion = || exclusions.only_takes_away(relationship);
+            let is_exclusion = || {
+                exclusions.contains(relationship)
+                    || locked.contains(&(resource.object_type.clone(), relation.to_string()))
+            };
             locks.iter().any(|lock| *lock.target.as_subject() == members)
                 || *known.entry((resource.object_type.clone(), relation.clone())).or_insert_with(is_exclusion)
         };
@@ -83,15 +89,20 @@ impl Demand {
         let mut new = 0_u64;
         let mut gone = 0;
         let mut narrows = true;
+        let mut takes = false;
         for (relationship, update) in last {
             match (state.qualifier(tenant, relationship)?, update) {
                 (old, Update::Delete(_)) => gone += u64::from(old.is_some()),
-                _ if only_restricts(relationship) => {}
-                (None, _) if extends_lock(state, envelope, &locks, relationship)? => {}
+                (old, _) if may_restrict(relationship) => takes |= old != update.qualifier_after(),
+                (None, _) if extends_lock(state, envelope, &locks, relationship)? => takes = true,
                 (None, _) => (new, narrows) = (new + 1, false),
                 (Some(old), Update::TouchQualified(tuple)) => narrows &= may_be_narrower(&tuple.qualifier, &old),
                 (Some(_), _) => narrows = false,
             }
+        }
+        // OpenFGA has no quotas, so its clients would not know to send the removals alone.
+        if exclusions.is_store() && (takes || gone > 0) {
+            return Ok(Self::NARROWS);
         }
         Ok(Self { adds_grant: false, relationships: new.saturating_sub(gone), adds_bytes: new > gone, narrows })
     }
@@ -100,15 +111,19 @@ impl Demand {
         let Some(old) = state.schema(tenant)? else { return Ok(Self::BYTES) };
         // An invalid schema is refused with its own error.
         let Ok(new) = Shared::compile(Edition::LATEST, &write.text).schema() else { return Ok(Self::default()) };
-        // A store keeps every model, so none frees anything.
-        if new.is_model() {
-            return Ok(Self::BYTES);
-        }
         let changes = diff(&old, &new);
-        Ok(match (changes.iter().any(|change| change.takes_access), changes.is_empty()) {
+        // A store may have bans that the last model ignored.
+        let activates_ban = |change: &Change| {
+            let (ChangeKind::SubjectAdded(on, name, _) | ChangeKind::RelationAdded(on, name)) = &change.kind else {
+                return false;
+            };
+            new.is_model() && new.takes_away(on, new.stored_name(name.as_str()))
+        };
+        Ok(match (changes.iter().any(|change| change.takes_access || activates_ban(change)), changes.is_empty()) {
             (true, _) => Self::NARROWS,
-            (false, true) => Self::default(),
-            (false, false) => Self::BYTES,
+            // A store also keeps a model that equals the last one.
+            (false, true) if !new.is_model() => Self::default(),
+            (false, _) => Self::BYTES,
         })
     }
 
@@ -142,6 +157,20 @@ impl Demand {
         let adds_entry = change.expected == Expected::Absent || (change.profile.is_some() && !narrows);
         Ok(Self { adds_bytes: members.adds_bytes || adds_entry, narrows: narrows && !adds_entry, ..members })
     }
+}
+
+/// Returns the relations of a store from which some model takes the members of a locked userset. A probe would not do, because a
+/// model ignores a tuple of the wrong form.
+fn locked_relations<S: State>(state: &S, tenant: &TenantId, locks: &[Lock]) -> Read<BTreeSet<(TypeName, String)>> {
+    let mut relations = BTreeSet::new();
+    for lock in locks {
+        let Subject::Userset { object, relation } = lock.target.as_subject() else { continue };
+        for model in state.schema(tenant)?.into_iter().chain(older_models(state, tenant)?) {
+            let read = model.dependencies(&object.object_type, relation.as_str()).into_iter().flatten();
+            relations.extend(read.map(|it| (it.object_type, model.stored_name(it.name.as_str()).to_owned())));
+        }
+    }
+    Ok(relations)
 }
 
 /// Returns whether a new relationship may bring its subject under a lock, or its resource under that of a parent.

@@ -19,6 +19,7 @@ use portcullis_model::{
 use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
+use crate::openfga::older_models;
 use crate::{Effect, Read, State, since};
 use relationships::{Changes, Relationships};
 use search::Search;
@@ -69,6 +70,10 @@ pub trait GraphSource {
     fn edition_of_contexts(&self) -> Read<Edition> {
         Ok(Edition::LATEST)
     }
+    /// The models that a store's newest one has replaced, under which its locks apply too.
+    fn older_models_of(&self, _tenant: &TenantId) -> Read<Vec<Schema>> {
+        Ok(Vec::new())
+    }
 }
 
 impl<S: State> GraphSource for S {
@@ -87,6 +92,10 @@ impl<S: State> GraphSource for S {
     fn edition_of_contexts(&self) -> Read<Edition> {
         self.active_version().map(Edition::of)
     }
+
+    fn older_models_of(&self, tenant: &TenantId) -> Read<Vec<Schema>> {
+        older_models(self, tenant)
+    }
 }
 
 /// The relationships and the schema of one tenant.
@@ -95,6 +104,8 @@ pub struct Graph<'a, S> {
     schema: Option<Schema>,
     /// Whether the schema is not the stored one.
     has_new_schema: bool,
+    /// Whether the schema is an older model of a store, which no command replaces.
+    is_older: bool,
     /// The groups in the token of the subject that is asked about.
     token_groups: &'a [Object],
 }
@@ -115,7 +126,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let model = schema.clone().filter(Schema::is_model);
         let edition = state.edition_of_contexts()?;
         let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model, edition };
-        Ok(Self { relationships, schema, has_new_schema: false, token_groups: &[] })
+        Ok(Self { relationships, schema, has_new_schema: false, is_older: false, token_groups: &[] })
     }
 
     /// Makes the subject of each question a `member` of the groups, even where the schema would not allow that relationship.
@@ -130,6 +141,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         for effect in effects {
             if let Effect::PutSchema { tenant: of, schema } = effect
                 && of == tenant
+                && !self.is_older
             {
                 self.schema = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
                 self.relationships.model = self.schema.clone().filter(Schema::is_model);
@@ -201,8 +213,33 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         Ok(found.into_inner())
     }
 
+    /// Returns the first lock that `find` gives in this graph, or else under an older model of a store.
+    fn under_any_model<'l>(&self, find: &dyn Fn(&Self) -> Read<Option<&'l Lock>>) -> Read<Option<&'l Lock>> {
+        let found = find(self)?;
+        if found.is_some() || self.relationships.model.is_none() {
+            return Ok(found);
+        }
+        let Relationships { state, tenant, clock, .. } = self.relationships;
+        for model in state.older_models_of(tenant)? {
+            let mut older = Self::under(Some(model), state, tenant, clock)?.with_token_groups(self.token_groups);
+            older.is_older = true;
+            older.relationships.changes = self.relationships.changes.clone();
+            if let Some(lock) = find(&older)? {
+                return Ok(Some(lock));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the first lock that may cover `who` as a subject.
     pub(crate) fn lock_on_subject<'l>(&self, locks: &'l [Lock], who: &Object) -> Read<Option<&'l Lock>> {
+        if !locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. })) {
+            return self.lock_on_subject_here(locks, who);
+        }
+        self.under_any_model(&|graph| graph.lock_on_subject_here(locks, who))
+    }
+
+    fn lock_on_subject_here<'l>(&self, locks: &'l [Lock], who: &Object) -> Read<Option<&'l Lock>> {
         let mut search = Search::new(self, who, Bound::Upper);
         for lock in locks {
             if search.is_in(lock.target.as_subject())?.at(Bound::Upper) {
@@ -214,6 +251,10 @@ impl<'a, S: GraphSource> Graph<'a, S> {
 
     /// Returns a lock that may cover `resource` as a resource.
     pub(crate) fn lock_on_resource<'l>(&self, locks: &'l [Lock], resource: &Object) -> Read<Option<&'l Lock>> {
+        self.under_any_model(&|graph| graph.lock_on_resource_here(locks, resource))
+    }
+
+    fn lock_on_resource_here<'l>(&self, locks: &'l [Lock], resource: &Object) -> Read<Option<&'l Lock>> {
         let on_objects = || {
             locks.iter().filter_map(|lock| match lock.target.as_subject() {
                 Subject::Object(object) => Some((object, lock)),
@@ -237,11 +278,22 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         who: &Object,
         effects: &'a [Effect],
     ) -> Read<Option<&'l Lock>> {
+        self.under_any_model(&|graph| graph.lock_left_here(locks, who, effects))
+    }
+
+    fn lock_left_here<'l>(&self, locks: &'l [Lock], who: &Object, effects: &'a [Effect]) -> Read<Option<&'l Lock>> {
         let Relationships { state, tenant, .. } = self.relationships;
         // At this time every expiration is uncertain. Otherwise a subject could keep only a membership that expires, and wait.
         let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
-        let earlier = Self::new(state, tenant, clock)?.with_token_groups(self.token_groups);
-        let later = Self::new(state, tenant, clock)?.with_token_groups(self.token_groups).after(effects);
+        let graph = || -> Read<Self> {
+            let schema = if self.is_older { self.schema.clone() } else { state.schema_of(tenant)? };
+            Ok(Self {
+                is_older: self.is_older,
+                token_groups: self.token_groups,
+                ..Self::under(schema, state, tenant, clock)?
+            })
+        };
+        let (earlier, later) = (graph()?, graph()?.after(effects));
         let mut before = Search::new(&earlier, who, Bound::Upper);
         let mut after = Search::new(&later, who, Bound::Upper);
         for lock in locks {

@@ -5,6 +5,8 @@
 //! remove. Declaring too much makes readers wait. Declaring too little would make them wrong, so `apply` refuses a
 //! command whose effects do not lie within the declared set.
 
+use std::sync::Arc;
+
 use portcullis_model::{
     Grant, GrantFilter, GrantId, LockId, LockTarget, Object, Relationship, RoleId, Subject, TenantId, TupleFilter,
 };
@@ -40,10 +42,14 @@ pub enum Touch {
     /// Every grant that matches.
     Grants(TenantId, GrantFilter),
     Relationship(TenantId, Relationship),
+    /// A relationship that the command may create, but never replaces.
+    NewRelationship(TenantId, Relationship),
     /// Every relationship that matches.
     Relationships(TenantId, TupleFilter),
     /// The schema: every check of the tenant.
     Schema(TenantId),
+    /// A store's next model, with the text of its schema.
+    Model(TenantId, Arc<str>),
     /// A lock by its id alone.
     Lock(TenantId, LockId),
     /// A lock with all the fields that checks read.
@@ -85,7 +91,9 @@ impl Touch {
             | Self::Grants(tenant, _)
             | Self::Relationship(tenant, _)
             | Self::Relationships(tenant, _)
+            | Self::NewRelationship(tenant, _)
             | Self::Schema(tenant)
+            | Self::Model(tenant, _)
             | Self::Routes(tenant)
             | Self::StrictGrants(tenant)
             | Self::ExpiringGrants(tenant)
@@ -111,7 +119,9 @@ impl Touch {
             | Self::Grants(..)
             | Self::UsersetGrants(..)
             | Self::ExpiringGrants(_)
+            | Self::NewRelationship(..)
             | Self::Schema(_)
+            | Self::Model(..)
             | Self::Lock(..)
             | Self::WholeLock { .. }
             | Self::Risk(..)
@@ -139,7 +149,9 @@ impl Touch {
             Self::Role(..)
             | Self::Relationship(..)
             | Self::Relationships(..)
+            | Self::NewRelationship(..)
             | Self::Schema(_)
+            | Self::Model(..)
             | Self::Lock(..)
             | Self::Deactivation(..)
             | Self::Routes(_)
@@ -150,7 +162,7 @@ impl Touch {
 
     fn covers_relationship(&self, owner: &TenantId, changed: &Relationship) -> bool {
         self.covers_tenant(owner)
-            || matches!(self, Self::Relationship(tenant, relationship) if tenant == owner && relationship == changed)
+            || matches!(self, Self::Relationship(tenant, relationship) | Self::NewRelationship(tenant, relationship) if tenant == owner && relationship == changed)
             || matches!(self, Self::Relationships(tenant, filter) if tenant == owner && filter.matches(changed))
     }
 
@@ -173,7 +185,7 @@ impl Touch {
     }
 
     fn covers_schema(&self, owner: &TenantId) -> bool {
-        matches!(self, Self::Schema(tenant) | Self::Tenant(tenant) if tenant == owner)
+        matches!(self, Self::Schema(tenant) | Self::Model(tenant, _) | Self::Tenant(tenant) if tenant == owner)
     }
 
     fn covers_tenant(&self, target: &TenantId) -> bool {

@@ -53,22 +53,6 @@ impl Schema {
         self.node_storing(object_type, name).is_some_and(|id| self.subtracted().contains(&id))
     }
 
-    /// Returns whether a relation [takes away](Self::takes_away), and gives nothing to any permission that is not itself
-    /// subtracted.
-    pub fn only_takes_away(&self, object_type: &TypeName, name: &str) -> bool {
-        let graph = self.graph();
-        let subtracted = self.subtracted();
-        let Some(id) = self.node_storing(object_type, name).filter(|id| subtracted.contains(id)) else { return false };
-        let reversed = graph.reversed();
-        let mut reached = BTreeSet::from([id]);
-        let mut waiting = vec![id];
-        while let Some(next) = waiting.pop() {
-            let giving = reversed[next].iter().filter(|edge| !edge.takes);
-            waiting.extend(giving.map(|edge| edge.to).filter(|from| reached.insert(*from)));
-        }
-        reached.iter().all(|id| subtracted.contains(id) || !graph.nodes[*id].is_permission)
-    }
-
     /// Returns whether a relation or permission can depend on its own negation if the data has a cycle, as with `view =
     /// viewer - parent->view` when an object is its own grandparent. False if there is no such member.
     pub fn wavers(&self, object_type: &TypeName, name: &str) -> bool {

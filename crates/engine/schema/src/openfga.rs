@@ -7,6 +7,7 @@
 use portcullis_model::{PermissionName, RelationName, TypeName};
 
 use crate::expression::Expression;
+use crate::graph::EdgeKind;
 use crate::schema::{Definition, Directive, Member, Relation, Schema};
 
 /// The end of the name of a relation that stands for the tuples of a permission.
@@ -17,6 +18,13 @@ impl Schema {
     /// every reader must ignore those.
     pub fn is_model(&self) -> bool {
         self.directives().contains(&Directive::OpenFga)
+    }
+
+    /// Returns whether an arrow follows the relationships that are stored under a name.
+    pub fn is_followed(&self, object_type: &TypeName, name: &str) -> bool {
+        let mut edges = self.graph().nodes.iter().flat_map(|node| &node.edges);
+        self.node_storing(object_type, name)
+            .is_some_and(|id| edges.any(|edge| edge.to == id && edge.way == EdgeKind::Followed))
     }
 
     /// Returns the name that a relation's relationships are stored under.

@@ -20,7 +20,7 @@ use crate::shared::Shared;
 /// Two schemas are equal if they have the same declarations and comments in the same order, regardless of layout.
 /// Partials are already expanded: a definition includes the members of those that it spreads.
 #[derive(Clone, Debug)]
-pub struct Schema(Arc<Inner>, #[expect(dead_code, reason = "it is held for its lifetime")] Option<Shared>);
+pub struct Schema(Arc<Inner>, Option<Shared>);
 
 #[derive(Debug)]
 struct Inner {
@@ -141,6 +141,11 @@ pub struct Permission {
 }
 
 impl Schema {
+    /// Returns whether the schema is known to be the [shared](Shared) result of compiling this text.
+    pub fn is_compiled_from(&self, text: &str) -> bool {
+        self.1.as_ref().is_some_and(|shared| shared.text() == text)
+    }
+
     /// INVARIANT: the items have been checked, and their names are unique.
     pub(crate) fn new(directives: Vec<Directive>, items: Vec<Item>, graph: Graph) -> Self {
         let mut definitions = BTreeMap::new();

@@ -58,6 +58,10 @@ impl Shared {
         Self(first.unwrap_or(entry))
     }
 
+    pub(crate) fn text(&self) -> &str {
+        &self.0.text
+    }
+
     /// Returns the schema, or the problems of the text.
     pub fn schema(&self) -> Result<Schema, &Problems> {
         self.0.result.as_ref().map(|schema| schema.holding(self.clone()))

@@ -14,6 +14,7 @@ use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
 use portcullis_decisions::replay::{Compared, ReplayPoint, Replayed};
 use portcullis_decisions::{Answer, Kind, Recorded, Verifier};
+use portcullis_model::limit::CONTEXT_BYTES_MAX as STORED_BYTES_MAX;
 use portcullis_model::{Contextual, GroupId, Revision, Token};
 use portcullis_node::ROOT_GROUP;
 use portcullis_wire::{timestamp, wire_timestamp};
@@ -163,6 +164,8 @@ impl Replay {
     ) -> anyhow::Result<Vec<(LoggedDecision, ReplayResult)>> {
         let items: Vec<v1::CheckItem> = made.iter().map(|made| question(&made.recorded)).collect();
         let needs_openfga = point.model.is_some() || point.relationships.iter().any(|tuple| tuple.ends_with(']'));
+        // A long context has a batch of its own.
+        let needs_openfga = needs_openfga || items.iter().any(|item| item.context.len() > STORED_BYTES_MAX);
         if needs_openfga || point.relationships.len() > Contextual::MAX {
             return Ok(made.into_iter().map(|made| (made, ReplayResult::Unasked(SkipReason::Contextual))).collect());
         }
@@ -283,6 +286,7 @@ fn batches(mut buffered: Vec<LoggedDecision>) -> Vec<(ReplayPoint, Vec<LoggedDec
     for made in buffered {
         let point = made.recorded.replay_point();
         let size = question(&made.recorded).context.len();
+        let size = if size > STORED_BYTES_MAX { CONTEXT_BYTES_MAX + 1 } else { size };
         bytes += size;
         match batches.last_mut() {
             Some((of, batch)) if *of == point && batch.len() < QUESTIONS_MAX && bytes <= CONTEXT_BYTES_MAX => {
@@ -417,7 +421,7 @@ impl SkipReason {
             Self::Erased => "cannot be compared: their subjects have been erased",
             Self::Contextual => {
                 "were not replayed: their contextual relationships need the right `contextualize`, exceed 100, are not allowed \
-                 by the schema, or are those of an anonymous Kubernetes request; or they used an OpenFGA model or condition"
+                 by the schema, or are those of an anonymous Kubernetes request; or they used an OpenFGA model, condition or long context"
             }
         }
     }

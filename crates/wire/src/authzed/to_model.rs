@@ -50,8 +50,13 @@ pub fn subject_relation(name: &str, given: &str) -> Result<Option<RelationName>,
 
 /// Parses a caveat context, or the metadata that a write passes to watchers.
 pub fn context(name: &str, given: Option<&Struct>) -> Result<Context, FieldError> {
+    context_within(name, given, portcullis_model::limit::CONTEXT_BYTES_MAX)
+}
+
+/// Like [`context`], with a limit of `most` bytes of JSON.
+pub fn context_within(name: &str, given: Option<&Struct>, most: usize) -> Result<Context, FieldError> {
     let fields = given.map(|given| fields(&given.fields)).transpose();
-    let context = fields.and_then(|fields| Context::new(fields.unwrap_or_default()));
+    let context = fields.and_then(|fields| Context::within(fields.unwrap_or_default(), most));
     context.map_err(|error| FieldError::new(name, error.to_string()))
 }
 

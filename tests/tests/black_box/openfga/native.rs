@@ -41,6 +41,9 @@ async fn the_native_api_uses_the_newest_model() -> anyhow::Result<()> {
         let ran = run(&cluster, &in_store(&format!("relationship|{line}"))).await;
         assert_eq!(ran.status, Some(2), "a deletion that leaves the access must fail: {line}: {ran:?}");
     }
+    let exported = write_file(folder.path(), "export.txt", &printed("relationship|export").await)?;
+    printed("relationship|delete|doc:a#banned@user:eve").await;
+    assert!(printed(&format!("relationship|import|{exported}")).await.contains("8 read, 1 created"));
     let (_, token) = store.changes("").await?;
     printed("relationship|delete|doc:a#banned@user:eve").await;
     printed("relationship|delete-by|doc:a#viewer@group:eng#member").await;

@@ -4,7 +4,7 @@ use portcullis_client::v1;
 use portcullis_tests::{Cluster, requests};
 
 use super::api::Api;
-use super::{Sample, USERS, must};
+use super::{NEWEST, OLDER, Sample, USERS, must};
 
 /// Returns a model in which `included` is the only other relation that makes a user a member of a group.
 fn with_members(included: &str) -> String {
@@ -19,7 +19,7 @@ fn with_members(included: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_covers_the_members_under_the_chosen_and_the_newest_model() -> anyhow::Result<()> {
+async fn a_lock_covers_the_members_under_every_model() -> anyhow::Result<()> {
     let cluster = Cluster::start_with_spilling_node(2).await?;
     let store = Api::of(&cluster, 1).create_store("locked").await?;
     let older = store.add_model(&with_members("former")).await?;
@@ -37,7 +37,7 @@ async fn a_lock_covers_the_members_under_the_chosen_and_the_newest_model() -> an
     client.create_lock(requests::lock("group", "group:g#member")).await?;
     let nodes = [1, 2].map(|node| Api::of(&cluster, node));
     for (api, contextual) in nodes.iter().flat_map(|api| [(api, ""), (api, hiding)]) {
-        assert_eq!(store.at(api).viewers_with(users, contextual).await?, "former free");
+        assert_eq!(store.at(api).viewers_with(users, contextual).await?, "free");
         assert_eq!(older.at(api).viewers_with(users, contextual).await?, "free");
     }
     store.write_model("doc#can_view: [user]").await?.assert_refused(400, "invalid_authorization_model");
@@ -49,6 +49,61 @@ async fn a_lock_covers_the_members_under_the_chosen_and_the_newest_model() -> an
         assert_eq!(store.at(api).viewers_with("free", contextual).await?, "");
         assert_eq!(older.at(api).viewers_with("free", contextual).await?, "");
     }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_can_rest_on_an_older_model_and_no_new_one_frees_it() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let store = Api::of(&cluster, 1).create_store("locked").await?;
+    let older = store.add_model("team#member: [user]\n doc#parent: [doc]\n doc#can_view: [user]").await?;
+    store
+        .write("team:t#member@user:ann doc:a#can_view@user:ann doc:a#can_view@user:bob doc:a#parent@doc:top")
+        .await?
+        .ok();
+    store.add_model("doc#can_view: [user]").await?;
+    let client = cluster.client(1).for_tenant(&store.id);
+    assert!(client.create_lock(requests::lock("typo", "team:t#membre")).await.is_err());
+    for (id, target, left) in [("team", "team:t#member", "bob"), ("top", "doc:top", "")] {
+        client.create_lock(requests::lock(id, target)).await?;
+        store.add_model("doc#owner: [user]\n doc#can_view: [user] or owner").await?;
+        for caller in [&store, &older] {
+            assert_eq!(caller.viewers("ann bob").await?, left);
+        }
+    }
+    for line in [
+        "role|create|viewer|--permission|doc#can_view",
+        "entitlement|create|see|--role|viewer|--scope|doc:b|--who|user:ann|--max|1h",
+    ] {
+        must(&cluster, &format!("--tenant|{}|{line}", store.id)).await;
+    }
+    let request = format!("--tenant|{}|--as|user:ann|request|create|see|--reason|work", store.id);
+    crate::tenant_export::assert_fails(&cluster, &request, "lock").await;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_contextual_tuple_overrides_only_a_direct_one() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let store = Api::of(&cluster, 1).create_store("bans").await?;
+    let model = "group#member: [user]
+        doc#parent: [doc with gate]
+        doc#banned: [user with gate, group#member with gate] or banned from parent
+        doc#can_view: [user] but not banned";
+    store.add_model(model).await?;
+    store.write("doc:a#can_view@user:ann doc:a#can_view@user:bob doc:a#can_view@user:cat").await?.ok();
+    store.write("group:g#member@user:bob doc:top#banned@user:cat[true]").await?.ok();
+    let bans = "doc:a#banned@user:ann[true] doc:a#banned@group:g#member[true] doc:a#parent@doc:top[true]";
+    store.write(bans).await?.ok();
+    let lifted = bans.replace("true", "false");
+    assert_eq!(store.viewers_with("ann bob cat", &lifted).await?, "ann");
+    assert!(!store.allows("doc:a#parent@doc:top", &lifted).await?);
+
+    // An arrow also follows the members of this group.
+    store.add_model("user#boss: [user]\n group#member: [user with gate]\n group#boss: boss from member\n doc#can_view: [group#member]").await?;
+    store.write("group:h#member@user:dan[true] doc:a#can_view@group:h#member").await?.ok();
+    assert_eq!(store.viewers("dan").await?, "dan");
+    assert_eq!(store.viewers_with("dan", "group:h#member@user:dan[false]").await?, "");
     cluster.finish()
 }
 
@@ -109,8 +164,13 @@ async fn no_quota_refuses_a_removal_under_any_model() -> anyhow::Result<()> {
     // Each quota is added to the earlier ones.
     limit(v1::Quotas { storage_bytes: Some(1), ..<_>::default() }).await?;
     older.write("doc:b#viewer@user:ann").await?.assert_refused(429, "storage");
-    // A store keeps every model, so even one that narrows access adds to its size.
-    store.write_model("doc#owner: [user]").await?.assert_refused(429, "storage");
+    // A store keeps every model, so an equal one adds to its size.
+    store.write_model(NEWEST).await?.assert_refused(429, "storage");
+    store.add_model(&NEWEST.replace(" or owner", "")).await?;
+    // Only the older model subtracts the members of groups, and it also gives them access.
+    let subtracting = store.add_model(&OLDER.replace("banned: [user]", "banned: [user, group#member]")).await?;
+    subtracting.write("group:ops#member@user:zoe doc:b#viewer@user:zoe").await?.ok();
+    store.add_model(NEWEST).await?;
 
     limit(v1::Quotas { relationships: Some(1), ..<_>::default() }).await?;
     store.write("doc:b#viewer@user:ann").await?.assert_refused(429, "quota of 1 relationship");

@@ -29,6 +29,8 @@ fn rewrite(text: &str) -> Value {
         json!({"union": {"child": text.split(" or ").map(rewrite).collect::<Value>()}})
     } else if text.starts_with('[') {
         json!({"this": {}})
+    } else if let Some((relation, tupleset)) = text.split_once(" from ") {
+        json!({"tupleToUserset": {"tupleset": {"relation": tupleset}, "computedUserset": {"relation": relation}}})
     } else {
         json!({"computedUserset": {"relation": text}})
     }

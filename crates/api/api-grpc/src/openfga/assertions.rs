@@ -52,12 +52,15 @@ pub(super) async fn read(
 fn parsed(model: &Schema, assertion: &v1::Assertion) -> Result<Assertion, Error> {
     let key = field::required_key(assertion.tuple_key.as_ref())?;
     let contextual = assertion.contextual_tuples.iter().map(|key| tuple::allowed(model, key));
-    Ok(Assertion {
+    let parsed = Assertion {
         check: tuple::known(model, &key.user, &key.relation, &key.object)?,
         is_allowed: assertion.expectation,
         contextual: contextual.collect::<Result<_, _>>().map_err(|error| error.coded(Code::Validation))?,
         context: assertion.context.as_ref().map(|context| tuple::context(Some(context))).transpose()?,
-    })
+    };
+    let conditions = parsed.contextual.iter().flat_map(|tuple| &tuple.qualifier.caveat);
+    conditions.map(|caveat| &caveat.context).chain(&parsed.context).try_for_each(tuple::check_stored)?;
+    Ok(parsed)
 }
 
 fn message(assertion: Assertion) -> v1::Assertion {

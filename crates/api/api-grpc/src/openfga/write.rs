@@ -79,6 +79,7 @@ fn writable(model: &Model, key: &v1::TupleKey) -> Result<Tuple, Error> {
             tuple::text(own)
         )));
     }
+    tuple.qualifier.caveat.iter().try_for_each(|caveat| tuple::check_stored(&caveat.context))?;
     Ok(tuple)
 }
 

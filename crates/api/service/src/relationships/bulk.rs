@@ -190,12 +190,13 @@ pub(crate) async fn load(
             ));
         }
     };
+    let skips = matches!(first.on_conflict(), OnConflict::Unspecified | OnConflict::Skip);
     let validate_only = first.validate_only;
     let opening = std::mem::take(&mut first.relationships);
     let later = messages.map(move |message| relationships_of(&first, message?).map_err(Error::from));
     let batches = stream::iter([Ok(opening)]).chain(later).map(|texts| tuples(&texts?).map_err(Error::from));
     if validate_only {
-        return validate(call, import.tenant, batches.boxed()).await;
+        return validate(call, import.tenant, batches.boxed(), skips).await;
     }
     let node = Arc::clone(&call.node);
     let writes = batches.map_ok(move |tuples| split_updates(&tuples.into_iter().map(update).collect::<Vec<_>>()));
@@ -220,17 +221,24 @@ async fn validate(
     call: CallContext,
     tenant: TenantId,
     batches: Stream<Vec<Tuple>>,
+    takes_older_models: bool,
 ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
     let source = call.source(None).await?;
     call.require_tenant(&source, &tenant).await?;
     let schema = call.node.published_schema(&tenant);
+    let mut models = call.node.published_schemas(&tenant);
+    let is_active =
+        call.node.active_version().is_some_and(|version| version >= portcullis_machine::since::OLDER_MODELS);
+    models.retain(|schema| takes_older_models && is_active && schema.is_model());
+    let check = move |tuple: &Tuple| {
+        let is_allowed = || models.iter().any(|model| check_storable(Some(model), tuple).is_ok());
+        check_storable(schema.as_ref(), tuple).or_else(|refusal| if is_allowed() { Ok(()) } else { Err(refusal) })
+    };
     let revision = source.revision();
     let position = Some(wire::position(call.node.group_id(), revision));
     let mut progress = v1::ImportRelationshipsResponse { position, ..Default::default() };
     let results = batches.map_ok(move |tuples| {
-        let checked = tuples
-            .iter()
-            .try_for_each(|tuple| check_storable(schema.as_ref(), tuple).inspect(|()| progress.written += 1));
+        let checked = tuples.iter().try_for_each(|tuple| check(tuple).inspect(|()| progress.written += 1));
         let refused = checked.err().map(|refusal| error::write(&WriteError::Refused { revision, refusal }));
         stream::iter(std::iter::once(Ok(progress.clone())).chain(refused.map(Err)))
     });

@@ -78,7 +78,7 @@ impl View {
     /// it.
     fn adds_against(&self, write_set: &WriteSet, tenant: &TenantId) -> bool {
         let mut added = write_set.may_add.iter().filter_map(|touch| {
-            if let Touch::Relationship(of, relationship) = touch
+            if let Touch::Relationship(of, relationship) | Touch::NewRelationship(of, relationship) = touch
                 && of == tenant
             {
                 Some(relationship)

@@ -495,7 +495,12 @@ impl Checks<'_> {
     ) -> Result<Answer, CheckError> {
         let is_late = || Instant::now() >= deadline;
         let budget = Budget { visited: visited_max, ..Budget::new(&is_late) };
-        evaluate_rows(read_context, read_context.tenant(tenant)?, question, (read_context.now(self.node), &budget))
+        evaluate_rows(
+            read_context,
+            read_context.tenant_for(tenant, &question.contextual)?,
+            question,
+            (read_context.now(self.node), &budget),
+        )
     }
 }
 

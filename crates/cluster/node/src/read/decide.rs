@@ -118,6 +118,22 @@ impl<'a> ReadContext<'a> {
         self.pending_overlay.is_none()
     }
 
+    /// Like [`Self::tenant`], for a call that may be pinned to a model, which a new one does not replace.
+    pub(crate) fn tenant_for<'s>(
+        &'s self,
+        tenant: &'s TenantId,
+        contextual: &portcullis_model::Contextual,
+    ) -> Result<(Stored<'s>, Option<&'s TenantOverlay>), CheckError> {
+        if contextual.model().is_some()
+            && let Some(pending) = self.pending_overlay.as_ref().filter(|pending| !pending.is_everything())
+            && let (Some(stored), Some(overlay)) = (self.state.tenant(tenant), pending.in_tenant())
+            && !overlay.is_unknown_when_pinned(stored.index())
+        {
+            return Ok((stored, Some(overlay)));
+        }
+        self.tenant(tenant)
+    }
+
     /// Returns the tenant's data and its pending-write overlay.
     pub(crate) fn tenant<'s>(
         &'s self,

@@ -30,6 +30,7 @@ impl Checks<'_> {
         let find = |read_context: &ReadContext<'_>| {
             let value = match read_context.tenant(tenant) {
                 Err(CheckError::TenantMissing(_)) => None,
+                Ok((_, Some(overlay))) if overlay.adds_model() => return Err(CheckError::Undecided),
                 found => found?.0.index().model(id).map(|(id, model)| (id.clone(), model.schema().clone())),
             };
             Ok(Evaluated { value, allows: false })

@@ -86,7 +86,16 @@ impl Watches<'_> {
         let mut affected = Affected::default();
         let mut links = Vec::new();
         let schema = self.node.published_schema(tenant);
+        // A lock applies under every model of a store, and only the newest is followed here.
+        let is_opaque = self
+            .node
+            .reader
+            .view()
+            .resident
+            .tenant(tenant)
+            .is_some_and(|index| index.has_locks() && index.schemas().nth(2).is_some());
         for (_, item) in effects.filter_map(Effect::item).filter(|(of, _)| *of == tenant) {
+            affected.is_all |= is_opaque;
             affected.add(item, schema.as_ref(), &mut links);
         }
         if !links.is_empty() && !affected.is_all {

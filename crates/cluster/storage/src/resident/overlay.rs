@@ -47,6 +47,10 @@ pub struct TenantOverlay {
     whole: bool,
     /// Whether the schema may change or unspecified rows may be added, in which case no decision can be bounded.
     unknown: bool,
+    /// Whether a store may get a model.
+    adds_model: bool,
+    /// Whether that model may differ from the newest one.
+    changes_model: bool,
     /// Whether the route rules may change.
     routes: bool,
     roles: BTreeSet<RoleId>,
@@ -77,6 +81,8 @@ struct Given {
 struct GivenEdge {
     certainty: Bounds,
     qualifier: Option<QualifierKey>,
+    /// Whether it hides a stored or pending edge with the same ends. Otherwise both apply.
+    replaces: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -119,6 +125,8 @@ pub(crate) struct Added {
     /// Relationships, indexed from subject to userset and from userset to subject.
     up: BTreeSet<(NodeKey, NodeKey)>,
     down: BTreeSet<(NodeKey, NodeKey)>,
+    /// Those of `up` that may replace a stored relationship.
+    replacing: BTreeSet<(NodeKey, NodeKey)>,
     grants: Vec<GrantRow>,
     locks: Vec<LockRow>,
 }
@@ -180,7 +188,15 @@ impl TenantOverlay {
         let certainty = if is_allowed { Bounds::YES } else { Bounds::MAYBE };
         let key = NonZeroU32::new(u32::MAX - number(self.given.qualifiers.len())).filter(|_| !qualifier.is_none());
         self.given.qualifiers.extend(key.map(|_| qualifier.clone()));
-        let edge = GivenEdge { certainty, qualifier: key.map(QualifierKey) };
+        // As in OpenFGA, a condition overrides only that of a direct tuple. Hiding a stored userset or parent could lift a ban.
+        let is_direct = || {
+            let Relationship { resource, relation, subject } = relationship;
+            let is_followed =
+                |program: &Program| program.schema().is_followed(&resource.object_type, relation.as_str());
+            matches!(subject, Subject::Object(_)) && !self.model.as_deref().or(index.program()).is_some_and(is_followed)
+        };
+        let replaces = is_allowed && (qualifier.is_none() || is_direct());
+        let edge = GivenEdge { certainty, qualifier: key.map(QualifierKey), replaces };
         self.given.up.insert((subject, userset), edge);
         self.given.down.insert((userset, subject), edge);
         self.given.has_disallowed |= !is_allowed;
@@ -215,7 +231,16 @@ impl TenantOverlay {
     /// Whether pending writes may affect every answer, including one that reads no row. Nothing may be evaluated on such an
     /// overlay.
     pub fn is_unknown(&self) -> bool {
-        self.unknown || self.whole
+        self.unknown || self.whole || self.changes_model
+    }
+
+    /// Like [`Self::is_unknown`], for a call that is pinned to a model. Another model can then only widen a lock.
+    pub fn is_unknown_when_pinned(&self, index: &TenantIndex) -> bool {
+        self.unknown || self.whole || self.changes_model && (index.has_locks() || !self.added.locks.is_empty())
+    }
+
+    pub fn adds_model(&self) -> bool {
+        self.adds_model
     }
 
     pub fn touches_routes(&self) -> bool {
@@ -255,7 +280,8 @@ impl TenantOverlay {
             Touch::ExpiringGrants(_) => self.removed.expiring_grants = true,
             // A lock that is declared only by its ID has an unknown target, so it may cover any check.
             Touch::Tenant(_) | Touch::Lock(..) => self.whole = true,
-            Touch::Schema(_) => self.unknown = true,
+            Touch::Schema(_) | Touch::NewRelationship(..) => self.unknown = true,
+            Touch::Model(_, text) => self.may_add_model(index, text),
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
             Touch::Routes(_) => self.routes = true,
             // A grant without a handle gives no access in this version. If a pending entry adds it, that row is already
@@ -317,12 +343,22 @@ impl TenantOverlay {
                 };
                 self.added.grants.push(row);
             }
-            Touch::Relationship(_, relationship) => {
+            Touch::Model(_, text) => self.may_add_model(index, text),
+            Touch::Relationship(_, relationship) | Touch::NewRelationship(_, relationship) => {
                 let (subject, userset) = self.added.ends(index, relationship);
                 self.added.up.insert((subject, userset));
                 self.added.down.insert((userset, subject));
+                if matches!(touch, Touch::Relationship(..)) {
+                    self.added.replacing.insert((subject, userset));
+                }
             }
         }
+    }
+
+    /// Many applications write the same model at every start, which changes no decision.
+    fn may_add_model(&mut self, index: &TenantIndex, text: &str) {
+        self.adds_model = true;
+        self.changes_model |= !index.program().is_some_and(|newest| newest.schema().is_compiled_from(text));
     }
 }
 

@@ -101,19 +101,42 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
 
     /// Returns whether a lock covers either in a [further view](Snapshot::for_locks), which a list of this view's locks misses.
     pub(crate) fn locked_in_other_views(&self, scratch: &mut Scratch) -> Result<Value, Error> {
-        self.snapshot.for_locks().map_or(Ok(Value::NO), |other| self.over(&other).locked(scratch))
+        if !self.snapshot.has_locks() {
+            return Ok(Value::NO);
+        }
+        let locked = self.or_in_other_views(Value::NO, |other| other.subject_locked_here(scratch))?;
+        self.or_in_other_views(locked, |other| other.resource_locked_here(scratch))
+    }
+
+    fn or_in_other_views(
+        &self,
+        mut locked: Value,
+        mut covers: impl FnMut(&mut Evaluator<'_, '_, S>) -> Result<Value, Error>,
+    ) -> Result<Value, Error> {
+        for other in self.snapshot.for_locks() {
+            if locked.is_yes() {
+                break;
+            }
+            locked = locked.or(covers(&mut self.over(&other))?);
+        }
+        Ok(locked)
     }
 
     fn resource_locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
+        if self.snapshot.locks(NodeKey::all_of(RelationKey::NONE)).next().is_none() {
+            return Ok(Value::NO);
+        }
+        let locked = self.resource_locked_here(scratch)?;
+        self.or_in_other_views(locked, |other| other.resource_locked_here(scratch))
+    }
+
+    fn resource_locked_here(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
         let mut locked = Value::NO;
         self.resource_locks(scratch, Order::AsStored, |_, covers| {
             locked = std::mem::take(&mut locked).or(covers);
             locked.is_yes()
         })?;
-        match self.snapshot.for_locks() {
-            Some(other) if !locked.is_yes() => Ok(locked.or(self.over(&other).resource_locked(scratch)?)),
-            Some(_) | None => Ok(locked),
-        }
+        Ok(locked)
     }
 
     /// Returns an evaluator of the same question in another view.
@@ -130,15 +153,22 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         if let Some(known) = &self.locked_subject {
             locked = known.clone();
         } else if !locked.is_yes() {
-            self.subject_locks(scratch, Order::AsStored, |_, covers| {
-                locked = std::mem::take(&mut locked).or(covers);
-                locked.is_yes()
-            })?;
-            if let Some(other) = self.snapshot.for_locks().filter(|_| !locked.is_yes()) {
-                locked = locked.or(self.over(&other).subject_locked(scratch)?);
+            locked = locked.or(self.subject_locked_here(scratch)?);
+            // Only memberships differ between views.
+            if self.snapshot.locks(NodeKey::USERSETS).next().is_some() {
+                locked = self.or_in_other_views(locked, |other| other.subject_locked_here(scratch))?;
             }
             self.locked_subject = Some(locked.clone());
         }
+        Ok(locked)
+    }
+
+    fn subject_locked_here(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
+        let mut locked = Value::NO;
+        self.subject_locks(scratch, Order::AsStored, |_, covers| {
+            locked = std::mem::take(&mut locked).or(covers);
+            locked.is_yes()
+        })?;
         Ok(locked)
     }
 

@@ -33,6 +33,11 @@ impl DependencySet {
         // The resource may have no stored data yet.
         basis.add(&resource.to_string());
         basis.below(snapshot, snapshot.object(resource), budget)?;
+        if snapshot.has_locks() {
+            for other in snapshot.for_locks() {
+                basis.below(&other, snapshot.object(resource), budget)?;
+            }
+        }
         Ok(basis)
     }
 

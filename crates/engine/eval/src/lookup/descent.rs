@@ -336,13 +336,25 @@ impl<'a, S: Snapshot> Descent<'a, S> {
     fn with_locked(mut self, mut others: IdList, meter: &mut Meter<'_>) -> Result<IdList, Error> {
         let snapshot = self.snapshot;
         self.follow = Follow::Everything;
-        snapshot.locks([NodeKey::FIRST, NodeKey::LAST]).for_each(|row| self.arrive(row.target));
-        self.all(&mut Choices::default(), meter)?;
+        self.descend_locks(meter)?;
+        if snapshot.locks(NodeKey::USERSETS).next().is_some() {
+            for other in snapshot.for_locks() {
+                let mut descent = Descent::new(&other, self.query, Follow::Everything);
+                descent.descend_locks(meter)?;
+                self.reached.extend(descent.reached);
+            }
+        }
         for subject in snapshot.deactivations().filter(|subject| subject.object_type == *self.query.subject_type) {
             meter.visit()?;
             others.push(subject.key.as_str());
         }
         Ok(self.ids(others))
+    }
+
+    fn descend_locks(&mut self, meter: &mut Meter<'_>) -> Result<(), Error> {
+        let snapshot = self.snapshot;
+        snapshot.locks([NodeKey::FIRST, NodeKey::LAST]).for_each(|row| self.arrive(row.target));
+        self.all(&mut Choices::default(), meter)
     }
 
     fn with_sought_relation(&self) -> impl Iterator<Item = &NodeKey> {

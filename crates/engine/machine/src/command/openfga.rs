@@ -27,7 +27,10 @@ pub(crate) use write_model::compile;
 pub use write_tuples::WriteTuples;
 
 use crate::command::{Context, Stop};
-use crate::{Effect, Read, State};
+use crate::{Effect, Read, State, since};
+
+/// How many replaced models one command reads.
+const OLDER_MODELS_MAX: usize = 1_000;
 
 /// What a store has beyond its tenant, whose ID is the store's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,6 +132,10 @@ impl Exclusions {
         Ok(Self { schema, store })
     }
 
+    pub(crate) fn is_store(&self) -> bool {
+        self.store.is_some()
+    }
+
     pub(crate) fn has_schema(&self) -> bool {
         self.schema.is_some()
     }
@@ -144,18 +151,25 @@ impl Exclusions {
     pub(crate) fn takes_away(&self, relationship: &Relationship) -> bool {
         self.contains(relationship) || self.store.as_ref().is_some_and(|store| store.takes_away(relationship))
     }
+}
 
-    /// Returns whether the relationship is written only to remove access. If only older models subtract it, it is taken to be.
-    pub(crate) fn only_takes_away(&self, relationship: &Relationship) -> bool {
-        let Relationship { resource, relation, .. } = relationship;
-        self.schema.as_ref().is_some_and(|schema| {
-            if schema.takes_away(&resource.object_type, relation.as_str()) {
-                schema.only_takes_away(&resource.object_type, relation.as_str())
-            } else {
-                self.contains(relationship)
-            }
-        })
+/// Returns the distinct models among those that the newest one of a store has replaced. Other tenants have none.
+pub(crate) fn older_models<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<Schema>> {
+    if state.active_version()? < since::OLDER_MODELS {
+        return Ok(Vec::new());
     }
+    let mut next = state.store(tenant)?.and_then(|store| store.newest);
+    let mut seen = BTreeSet::new();
+    let mut models = Vec::new();
+    for age in 0..=OLDER_MODELS_MAX {
+        let Some(model) = next.map_or(Ok(None), |id| state.model(tenant, &id))? else { break };
+        if age > 0 && !seen.contains(&model.schema) {
+            models.push(model.compiled());
+        }
+        seen.insert(model.schema);
+        next = model.previous;
+    }
+    Ok(models)
 }
 
 pub(crate) fn require_store<S: State>(context: &Context<'_, S>) -> Result<Store, Stop> {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::admission;
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
-use crate::membership::{Bound, Graph, v9};
+use crate::membership::{Graph, v9};
 use crate::{Effect, Refusal, State, inert_effect, since};
 
 /// Something that limits a subject's access.
@@ -141,7 +141,7 @@ fn is_covered<S: State>(context: &Context<'_, S>, lock: &Lock, who: &Object, gro
     if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
         return Ok(v9::groups(context.state, context.tenant, who, &[])?.contains(lock.target.as_subject()));
     }
-    Ok(Graph::of(context)?.with_token_groups(groups).is_member(who, lock.target.as_subject(), Bound::Upper)?)
+    Ok(Graph::of(context)?.with_token_groups(groups).lock_on_subject(std::slice::from_ref(lock), who)?.is_some())
 }
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.

@@ -20,7 +20,7 @@ pub(super) struct Relationships<'a, S> {
 }
 
 /// The relationships that a command writes and deletes.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Changes<'a> {
     all: BTreeMap<&'a Relationship, Change<'a>>,
     /// The keys of `all` that are not deleted. A command may delete many more than it writes.

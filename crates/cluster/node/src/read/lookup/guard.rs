@@ -145,7 +145,7 @@ impl Checks<'_> {
             }
             let read_context = ReadContext::with_pending(&last, tenant, false);
             let holds = || {
-                let rows = read_context.tenant(tenant)?;
+                let rows = read_context.tenant_for(tenant, sought.contextual())?;
                 let budget = Budget::new(&is_late);
                 sought
                     .narrow(rows, found, read_context.now(self.node), &budget, limit::VISITED_MAX)
@@ -237,7 +237,9 @@ fn may_affect(view: &View, counted: ReadWatermark, request: &Request, dependenci
 /// Returns whether adding or removing an item may change data in the dependency set, or extend the set.
 pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &DependencySet) -> bool {
     match touch {
-        Touch::Relationship(_, relationship) => dependencies.holds(&relationship.resource),
+        Touch::Relationship(_, relationship) | Touch::NewRelationship(_, relationship) => {
+            dependencies.holds(&relationship.resource)
+        }
         Touch::Relationships(_, TupleFilter { resource_type: Some(object_type), resource_key, .. }) => {
             match resource_key {
                 Some(key) => dependencies.holds(&Object { object_type: object_type.clone(), key: key.clone() }),
@@ -253,6 +255,7 @@ pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &Depende
         | Touch::Role(..)
         | Touch::Relationships(..)
         | Touch::Schema(_)
+        | Touch::Model(..)
         | Touch::Lock(..)
         | Touch::WholeLock { .. }
         | Touch::UsersetGrants(..)

@@ -225,10 +225,6 @@ impl LookupQuery {
     pub(super) fn dependencies(&self, rows: Rows<'_>, budget: &Budget<'_>) -> Option<DependencySet> {
         let Query::Subjects(query) = self.query() else { return None };
         let extended = contextual::overlay(rows, self.contextual()).ok()?;
-        // Locks may follow other relations under the newest model than under the chosen one.
-        if self.contextual().model().is_some() {
-            return None;
-        }
         let rows = (rows.0, extended.as_ref().or(rows.1));
         over!(rows.0, rows.1, |snapshot| DependencySet::of(snapshot, query.resource, budget)).ok()
     }

@@ -60,7 +60,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let removed = &self.overlay.removed;
         // Writing a relationship again replaces its caveat. Under `.all`, one that fails is not outweighed by the added edge.
         let may_lose_caveat = qualifier.is_some_and(|key| {
-            self.overlay.added.up.contains(&(subject, userset)) && self.rows.qualifier(key).caveat.is_some()
+            self.overlay.added.replacing.contains(&(subject, userset)) && self.rows.qualifier(key).caveat.is_some()
         });
         // Filters are tested last: they match on names, which costs formatting and parsing for each edge.
         let is_uncertain = may_lose_caveat
@@ -72,9 +72,24 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         if is_uncertain { Bounds::MAYBE } else { Bounds::YES }
     }
 
-    /// Whether the relationship already holds unconditionally, so that adding it changes nothing.
+    /// Whether adding the relationship changes nothing, because it holds unconditionally, or stays as it is stored.
     fn is_known(&self, userset: NodeKey, subject: NodeKey) -> bool {
-        self.rows.between(userset, subject).any(|edge| edge.qualifier.is_none())
+        let stays = || {
+            !self.overlay.added.replacing.contains(&(subject, userset))
+                && self.certainty(subject, userset, None) == Bounds::YES
+        };
+        self.rows.between(userset, subject).any(|edge| edge.qualifier.is_none() || stays())
+    }
+
+    /// Whether a contextual tuple makes an object a member in place of this edge.
+    fn is_overridden(&self, userset: NodeKey, subject: NodeKey, edge: &Edge) -> bool {
+        let given = &self.overlay.given;
+        let overrides = |own: &GivenEdge| own.certainty == Bounds::YES && own.qualifier != edge.qualifier;
+        !given.qualifiers.is_empty()
+            && !self.hides_given
+            && subject.relation == RelationKey::NONE
+            && given.down.get(&(self.stored(userset), subject)).is_some_and(overrides)
+            && !self.is_wildcard(subject)
     }
 
     fn added_object(&self, name: std::fmt::Arguments<'_>) -> Option<ObjectKey> {
@@ -119,8 +134,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         others.map(|(_, other)| Edge { node: *other, certainty: Bounds::MAYBE, qualifier: None })
     }
 
-    /// Adds the contextual relationships from `node` to the nodes between `first` and `last`. A certain one replaces a
-    /// stored or pending edge with the same ends.
+    /// Adds the contextual relationships from `node` to the nodes between `first` and `last`.
     fn with_given(
         &self,
         edges: impl Iterator<Item = Edge>,
@@ -130,8 +144,8 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     ) -> impl Iterator<Item = Edge> {
         let applies = !self.hides_given;
         let own = given.range((node, first)..=(node, last)).filter(move |_| applies);
-        let own = own.map(|(&(_, node), &GivenEdge { certainty, qualifier })| Edge { node, certainty, qualifier });
-        let replaces = move |edge: &GivenEdge| applies && edge.certainty == Bounds::YES;
+        let own = own.map(|(&(_, node), &GivenEdge { certainty, qualifier, .. })| Edge { node, certainty, qualifier });
+        let replaces = move |edge: &GivenEdge| applies && edge.replaces;
         own.chain(edges.filter(move |edge| !given.get(&(node, edge.node)).is_some_and(replaces)))
     }
 
@@ -225,16 +239,14 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
         self.program
     }
 
-    fn for_locks(&self) -> Option<Self> {
-        let Self { rows, overlay, program, hides_given } = *self;
-        program?.model_filter()?;
-        // The views are the chosen model and then the newest, each with and then without the caller's tuples.
-        if !hides_given && !overlay.given.is_derived && !overlay.given.down.is_empty() {
-            return Some(Self { rows, overlay, program, hides_given: true });
-        }
-        let newest = rows.program();
-        let is_older = program.map(std::ptr::from_ref) != newest.map(std::ptr::from_ref);
-        is_older.then_some(Self { rows, overlay, program: newest, hides_given: false })
+    fn for_locks(&self) -> impl Iterator<Item = Self> {
+        let Self { rows, overlay, program: chosen, .. } = *self;
+        let has_given = !overlay.given.is_derived && !overlay.given.down.is_empty();
+        rows.index().distinct_models().flat_map(move |model| {
+            let view = |hides_given| Self { rows, overlay, program: Some(model), hides_given };
+            let is_chosen = chosen.is_some_and(|chosen| std::ptr::eq(chosen, model));
+            (!is_chosen).then(|| view(false)).into_iter().chain(has_given.then(|| view(true)))
+        })
     }
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
@@ -268,6 +280,14 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
         let stored = self.stored(userset);
         self.allowed_subjects(userset, self.subjects(self.rows.between(stored, subject), stored, [subject, subject]))
+    }
+
+    fn direct(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
+        self.between(userset, subject).filter(move |edge| !self.is_overridden(userset, subject, edge))
+    }
+
+    fn direct_usersets(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
+        self.usersets_of(subject, relation).filter(move |edge| !self.is_overridden(edge.node, subject, edge))
     }
 
     fn is_disallowed(&self, userset: NodeKey, subject: NodeKey) -> bool {

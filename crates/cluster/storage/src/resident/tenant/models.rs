@@ -33,8 +33,11 @@ impl TenantIndex {
 
     /// Returns the schema, and then a store's models.
     pub fn schemas(&self) -> impl Iterator<Item = &Schema> {
-        let models = self.models.iter().flat_map(|models| &models.distinct);
-        self.program.iter().chain(models).map(|program| program.schema())
+        self.program.as_deref().into_iter().chain(self.distinct_models()).map(Program::schema)
+    }
+
+    pub(crate) fn distinct_models(&self) -> impl Iterator<Item = &Program> {
+        self.models.iter().flat_map(|models| &models.distinct).map(AsRef::as_ref)
     }
 
     /// Returns whether the schema is a model, so that the relationships may be evaluated only through an overlay, which filters them.

@@ -144,6 +144,8 @@ impl Provision {
                 return Err(Refusal::Outdated.into());
             }
         }
-        Ok(WriteRelationships { updates: self.updates() }.decide(context)?.1)
+        Ok(WriteRelationships { updates: self.updates() }
+            .decide_under(context, context.state.schema(context.tenant)?.as_ref())?
+            .1)
     }
 }

@@ -166,7 +166,12 @@ impl<'a, S: State> Importer<'a, S> {
 
     fn lock(&mut self, lock: &Lock) -> Result<(), Stop> {
         let Context { state, tenant, revision, .. } = *self.context;
-        check_subject(self.context, lock.target.as_subject())?;
+        // An older model of a store may define the target.
+        if self.context.version < crate::since::OLDER_MODELS
+            || !self.schema.as_ref().is_some_and(portcullis_schema::Schema::is_model)
+        {
+            check_subject(self.context, lock.target.as_subject())?;
+        }
         if let Some(schema) = &self.schema {
             typed::check_lock_ignores_grants(schema, &lock.target)?;
         }

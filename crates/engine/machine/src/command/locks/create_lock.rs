@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::relationships::{schemaless, typed};
 use crate::command::{Context, Decided, End, Stop};
 use crate::idp::is_signal_lock;
+use crate::openfga::older_models;
 use crate::shard::BLOCK_ID_PREFIX;
 use crate::{Effect, Refusal, State, Touch, WriteSet, since};
 
@@ -28,7 +29,13 @@ impl CreateLock {
         let Context { state, tenant, clock, .. } = context;
         match state.schema(tenant)? {
             Some(schema) => {
-                typed::check_subject(&schema, self.target.as_subject())?;
+                if let Err(refusal) = typed::check_subject(&schema, self.target.as_subject())
+                    && !older_models(*state, tenant)?
+                        .iter()
+                        .any(|model| typed::check_subject(model, self.target.as_subject()).is_ok())
+                {
+                    return Err(refusal.into());
+                }
                 typed::check_lock_ignores_grants(&schema, &self.target)?;
             }
             None => schemaless::check_subject(self.target.as_subject())?,

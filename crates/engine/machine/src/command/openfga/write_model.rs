@@ -17,10 +17,9 @@ pub struct WriteModel {
 
 impl WriteModel {
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        let mut write_set = self.schema.write_set(tenant);
+        let model = Touch::Model(tenant.clone(), self.schema.text.as_str().into());
         // The model may ignore the membership that a strict entitlement requires.
-        write_set.may_remove.push(Touch::StrictGrants(tenant.clone()));
-        write_set
+        WriteSet { may_add: vec![model.clone()], may_remove: vec![model, Touch::StrictGrants(tenant.clone())] }
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

@@ -2,9 +2,9 @@ use portcullis_model::{TenantId, Ulid};
 use serde::{Deserialize, Serialize};
 
 use super::{Refusal, require_store};
-use crate::command::{Context, Decided, Stop, WriteRelationships};
+use crate::command::{Context, Decided, Stop, Update, WriteRelationships};
 use crate::outcome::Counts;
-use crate::{State, WriteSet};
+use crate::{State, Touch, WriteSet};
 
 /// Atomically writes and deletes tuples by OpenFGA's rules. No tuple is ever replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,16 @@ pub struct WriteTuples {
 
 impl WriteTuples {
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        self.write.write_set(tenant)
+        let mut write_set = WriteSet::default();
+        for update in &self.write.updates {
+            let (tenant, relationship) = (tenant.clone(), update.relationship().clone());
+            if matches!(update, Update::Delete(_)) {
+                write_set.may_remove.push(Touch::Relationship(tenant, relationship));
+            } else {
+                write_set.may_add.push(Touch::NewRelationship(tenant, relationship));
+            }
+        }
+        write_set
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {

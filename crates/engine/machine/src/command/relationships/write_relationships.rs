@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{schemaless, typed};
 use crate::command::{Adds, Context, Decided, Stop};
-use crate::openfga::Exclusions;
+use crate::openfga::{Exclusions, older_models};
 use crate::outcome::Counts;
 use crate::{Effect, Refusal, State, Touch, WriteSet, since};
 
@@ -116,8 +116,18 @@ impl WriteRelationships {
         write_set
     }
 
+    /// Decides a caller's write. That of an import may also bring what only an older model of a store allows, as an export has it.
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
-        self.decide_under(context, context.state.schema(context.tenant)?.as_ref())
+        let schema = context.state.schema(context.tenant)?;
+        let is_old = |update: &Update| {
+            let Update::CreateIfAbsent(tuple) = update else { return false };
+            schema
+                .as_ref()
+                .is_some_and(|it| it.is_model() && typed::check_tuple_in(context.edition(), it, tuple).is_err())
+        };
+        let older =
+            if self.updates.iter().any(is_old) { older_models(context.state, context.tenant)? } else { Vec::new() };
+        self.decide_among(context, schema.as_ref(), &older)
     }
 
     /// Decides the write with the schema that must allow what it adds.
@@ -125,6 +135,15 @@ impl WriteRelationships {
         &self,
         context: &Context<'_, S>,
         schema: Option<&Schema>,
+    ) -> Result<Decided<Counts>, Stop> {
+        self.decide_among(context, schema, &[])
+    }
+
+    fn decide_among<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        schema: Option<&Schema>,
+        older: &[Schema],
     ) -> Result<Decided<Counts>, Stop> {
         if self.updates.len() > limit::UPDATES_MAX {
             let given = self.updates.len() as u64;
@@ -152,8 +171,11 @@ impl WriteRelationships {
             let tenant = context.tenant.clone();
             if let Some(qualifier) = &after {
                 let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
+                let check = |schema| typed::check_tuple_in(context.edition(), schema, &tuple);
                 match schema {
-                    Some(schema) => typed::check_tuple_in(context.edition(), schema, &tuple)?,
+                    Some(_)
+                        if matches!(update, Update::CreateIfAbsent(_)) && older.iter().any(|it| check(it).is_ok()) => {}
+                    Some(schema) => check(schema)?,
                     None => schemaless::check_tuple(&tuple)?,
                 }
                 // Storing it would show it to reads until the scheduler deletes it.

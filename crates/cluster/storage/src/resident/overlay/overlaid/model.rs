@@ -77,7 +77,7 @@ impl<'a, S: IndexedSnapshot> Overlaid<'a, S> {
         given.is_derived && given.down.contains_key(&(self.stored(userset), subject))
     }
 
-    fn is_wildcard(&self, node: NodeKey) -> bool {
+    pub(super) fn is_wildcard(&self, node: NodeKey) -> bool {
         self.added_name(node.object).map_or_else(|| self.rows.is_wildcard(node.object), |name| name.ends_with(":*"))
     }
 }
