@@ -184,6 +184,7 @@ impl Cluster {
         }
         for shard in round.copies_needed(&evidence) {
             let mut rows = dump(&self.groups[&shard].state, shard).into_vec();
+            rows.retain(Row::is_evidence);
             if self.has_old_copies || self.has(Mutant::IgnoresGenerations) {
                 rows.retain(|row| !matches!(row, Row::Owner(..)));
             }

@@ -384,6 +384,40 @@ async fn rights_from_after_the_backup_can_still_be_ended_in_a_recovered_root() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_recovery_of_the_root_keeps_deletions_and_revocations() -> anyhow::Result<()> {
+    let mut drill = Drill::start("").await?;
+    drill.create("gone", "root").await?;
+    drill.must("--tenant system grant user:bob reader tenant:acme --id bob").await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.must("tenant delete gone").await?;
+    // Only the shard that is then lost copies this revocation.
+    let lagging = drill.lose("eu")?;
+    drill.run("--tenant system revoke bob --timeout 3s").await?;
+    drill.until_done("backup create DIR/us.pcb --shard us").await?;
+    for shard in ["root", "us"] {
+        drill.lose(shard)?;
+    }
+    drill.sharded.cluster.restart_unready(lagging)?;
+    for is_last in [false, true] {
+        drill.restore_root("DIR/root.pcb", "--running-shards eu --lost-shards us").await?;
+        // A shard has copied from this root once a write to `system` no longer waits for it.
+        let has_copied = async || {
+            let written = drill.run("--tenant system grant user:x reader tenant:system --timeout 3s").await?;
+            Ok(written.status == Some(0) || (written.stderr.contains("`us`") && !written.stderr.contains("`eu`")))
+        };
+        wait::until_true("`eu` to copy from the root", WAIT_TIMEOUT, has_copied).await?;
+        if !is_last {
+            drill.lose("root")?;
+        }
+    }
+    drill.restore("us", "DIR/us.pcb").await?;
+    assert!(drill.allows("acme", "alice").await?);
+    drill.run("tenant get gone").await?.assert_refused(&["does not exist"]);
+    assert_eq!(drill.run("--tenant system check user:bob read tenant:acme").await?.status, Some(1));
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_point_before_a_tenant_arrived_is_refused() -> anyhow::Result<()> {
     let mut drill = Drill::start(ARCHIVED).await?;
     drill.create("beta", "us").await?;

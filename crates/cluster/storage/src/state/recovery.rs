@@ -1,8 +1,8 @@
 //! Reads the evidence of a recovery, each part from one snapshot.
 
+use portcullis_machine::shard::Records;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::recovery::{Evidence, Gap, Ownership, Report, RootRecovery, Round};
-use portcullis_machine::shard::{Records, is_block};
 use portcullis_machine::{Read, Unreadable};
 use portcullis_model::{GroupId, Revision, TenantId};
 
@@ -54,10 +54,7 @@ impl LatestReader {
     /// Returns a shard's copy of `system` without its blocks, and its position.
     pub fn rights(&self, shard: GroupId) -> Result<(Revision, Vec<Row>), StoreError> {
         let mut rows = self.dump(shard)?.into_vec();
-        rows.retain(|row| {
-            let is_block = matches!(row, Row::Lock(_, Some(lock)) if is_block(lock));
-            (row.is_right() && !is_block) || matches!(row, Row::Owner(..))
-        });
+        rows.retain(Row::is_evidence);
         Ok((self.rows.get(&PROGRESS, Global, ())?.map(|it| it.position).unwrap_or_default(), rows))
     }
 }

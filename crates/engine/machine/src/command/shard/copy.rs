@@ -273,6 +273,12 @@ impl Row {
         !matches!(self, Self::Version(_) | Self::Serving | Self::Tenant(..) | Self::Owner(..) | Self::Recoveries(_))
     }
 
+    /// Returns whether a recovered root needs this row of a shard's copy. Blocks are the shard's own.
+    pub fn is_evidence(&self) -> bool {
+        let is_block = matches!(self, Self::Lock(_, Some(lock)) if is_block(lock));
+        (self.is_right() && !is_block) || matches!(self, Self::Owner(..) | Self::Recoveries(_))
+    }
+
     /// Like [`Self::write`], for the rows of `system` only.
     pub(super) fn write_right<S: State>(&self, context: &Context<'_, S>, effects: &mut Vec<Effect>) -> Read<()> {
         let Context { state, revision, .. } = *context;

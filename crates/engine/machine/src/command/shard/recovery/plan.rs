@@ -72,6 +72,7 @@ pub enum Loss {
     Older,
     Right(String),
     Request(String),
+    Uncertain(String),
 }
 
 /// The tenants that a copy of `system` lists.
@@ -186,19 +187,20 @@ impl Round {
         let is_gone = |tenant: &TenantId| !generations.contains_key(tenant) && self.listed.contains_key(tenant);
         decision.recoveries.rollbacks.retain(|tenant, _| !is_gone(tenant));
 
-        let RootRecovery { running, lost, .. } = &self.recovery;
-        if self.recovery.is_pending() {
-            decision.rows = rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, &mut losses);
-            // Any tenant may have passed through these shards, which can no longer tell.
-            let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
-            decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
-            decision.owners.reported.clone_from(if running.is_empty() { lost } else { running });
-        }
         if let Some((_, position)) = newest {
             decision.adopted = position;
             if let Some(directory) = directory {
                 decision.known = directory.complete_upto.map_or(position, |upto| upto.max(decision.known));
             }
+        }
+        let RootRecovery { running, lost, .. } = &self.recovery;
+        if self.recovery.is_pending() {
+            decision.rows =
+                rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, decision.known, &mut losses);
+            // Any tenant may have passed through these shards, which can no longer tell.
+            let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
+            decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
+            decision.owners.reported.clone_from(if running.is_empty() { lost } else { running });
         }
         // The shards now replace the directory that told of deletions, which a repeated recovery needs again.
         let stays_pending = !running.is_empty() && !lost.is_empty();
@@ -278,6 +280,9 @@ impl fmt::Display for Loss {
             Self::Older => f.write_str("this tenant is older than its last move: repeat its later revocations"),
             Self::Request(right) => {
                 write!(f, "{right} has ended, because its access request is lost: request it again")
+            }
+            Self::Uncertain(right) => {
+                write!(f, "{right} has ended, because one shard's copy lacks it: give it again, unless it was revoked")
             }
             Self::Right(right) => {
                 write!(

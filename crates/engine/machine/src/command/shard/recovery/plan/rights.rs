@@ -33,15 +33,25 @@ pub(super) fn merge(
     evidence: &Evidence,
     newest: Option<&[Row]>,
     surviving: &Generations,
+    known: Revision,
     losses: &mut Vec<(TenantId, Loss)>,
 ) -> Vec<Row> {
     let own = evidence.copies.get(&GroupId::FIRST).map_or(&[][..], Vec::as_slice);
-    let merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, evidence));
+    let mut merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, evidence));
+    for (shard, copy) in &evidence.copies {
+        // A shard that has copied from an earlier attempt at this recovery is ahead by position, but may lack another's last changes.
+        let is_skipped = evidence.reports.get(shard).is_some_and(|report| report.claim.position > known)
+            && CopiedDirectory::read(copy).complete_upto.is_none();
+        if is_skipped && *shard != GroupId::FIRST && !round.recovery.is_late() {
+            merged = restricted_by(merged, copy, losses);
+        }
+    }
+    keep_uses_consumed(&mut merged, own);
     let witnesses: BTreeMap<GroupId, Witness<'_>> =
         evidence.copies.iter().map(|(shard, rows)| (*shard, Witness::new(round, evidence, *shard, rows))).collect();
     // No copy has the request of such a grant, or the entitlement as it was then, so nothing would end it with its eligibility.
-    let known: BTreeSet<&GrantId> = own.iter().filter_map(requested).chain(own.iter().filter_map(live)).collect();
-    let lost: BTreeSet<&GrantId> = merged.iter().filter_map(requested).filter(|id| !known.contains(id)).collect();
+    let held: BTreeSet<&GrantId> = own.iter().filter_map(requested).chain(own.iter().filter_map(live)).collect();
+    let lost: BTreeSet<&GrantId> = merged.iter().filter_map(requested).filter(|id| !held.contains(id)).collect();
     let mut ended = lost.clone();
     let mut kept = Rows::default();
     for row in merged.iter().filter(|row| row.is_right()) {
@@ -66,6 +76,50 @@ pub(super) fn merge(
         kept.insert(row.clone());
     }
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
+}
+
+/// Returns the rows with only the rights that `other` has too, and with its restrictions. Neither is known to be newer.
+fn restricted_by(rows: Vec<Row>, other: &[Row], losses: &mut Vec<(TenantId, Loss)>) -> Vec<Row> {
+    let rights: BTreeSet<Right<'_>> = other.iter().filter_map(Right::of).collect();
+    let is_restriction =
+        |row: &&Row| matches!(row, Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::NotBefore(..));
+    let mut kept: Rows = other.iter().filter(is_restriction).cloned().collect();
+    let mut ended = BTreeSet::new();
+    for mut row in rows {
+        if let Some(right) = Right::of(&row).filter(|right| !rights.contains(right)) {
+            losses.push((TenantId::system(), Loss::Uncertain(right.text())));
+            ended.extend(live(&row).cloned());
+            continue;
+        }
+        if let Row::Role(id, Some(role)) = &mut row
+            && let Some(Row::Role(_, Some(theirs))) =
+                other.iter().find(|it| matches!(it, Row::Role(own, _) if own == id))
+        {
+            role.permissions.retain(|permission| theirs.permissions.contains(permission));
+            role.inherits.retain(|inherited| theirs.inherits.contains(inherited));
+        } else if let Row::NotBefore(subject, time) = &mut row
+            && let Some(Row::NotBefore(_, theirs)) =
+                other.iter().find(|it| matches!(it, Row::NotBefore(own, _) if own == subject))
+        {
+            *time = (*time).max(*theirs);
+        }
+        if !matches!(&row, Row::Terms(terms) if ended.contains(&terms.grant)) {
+            kept.insert(row);
+        }
+    }
+    kept.into_vec()
+}
+
+/// Shards do not follow the uses of a grant, so their count may be older than the root's.
+fn keep_uses_consumed(rows: &mut [Row], own: &[Row]) {
+    let uses =
+        own.iter().filter_map(|row| if let Row::Terms(it) = row { Some((&it.grant, it.uses_left?)) } else { None });
+    let uses: BTreeMap<&GrantId, u32> = uses.collect();
+    for row in rows {
+        if let Row::Terms(terms) = row {
+            terms.uses_left = terms.uses_left.into_iter().chain(uses.get(&terms.grant).copied()).min();
+        }
+    }
 }
 
 /// Returns the grant whose terms a row has, if it came from an access request.
