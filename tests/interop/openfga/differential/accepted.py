@@ -4,15 +4,15 @@ The values of tokens and the texts of errors need no entry, because they are not
 """
 
 import re
-from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
-from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
-from .api import Answer, Call, dumps
+from .api import Answer, Call, dumps, key_of
+from .graph import Graph, contextual_keys
 
 OPENFGA_RESULTS_MAX = 1000
+DEPTH_MAX = 24
 EVALUATIONS = {"Check", "BatchCheck", "ListObjects", "StreamedListObjects", "ListUsers"}
 
 
@@ -65,6 +65,12 @@ def foreign_token_is_refused(case: Case) -> bool:
     return case.theirs.status == 500 and ours.status == 400 and ours.body["code"] == "invalid_continuation_token"
 
 
+def token_passes_other_types(case: Case) -> bool:
+    if case.call.method != "ReadChanges" or not case.theirs.ok or not case.call.body.get("type"):
+        return False
+    return not case.theirs.body["changes"] and case.ours.body == case.theirs.body | {"continuation_token": "<token>"}
+
+
 def name_is_too_long(case: Case) -> bool:
     pattern = "bytes long: the maximum is 1024|too long once escaped|needs a CEL identifier"
     return case.we_say(pattern) and case.differs_only_in_errors()
@@ -87,7 +93,18 @@ def condition_is_on_the_way(case: Case) -> bool:
 
 
 def nested_groups_stop_at_the_same_depth(case: Case) -> bool:
-    return '"group:25"' in str(case.call) and case.we_say("maximum depth") and case.differs_only_in_errors()
+    """OpenFGA has shortcuts for recursive relations, which count fewer levels."""
+    return case.we_say("maximum depth") and case.differs_only_in_errors() and has_long_chain(case)
+
+
+def long_chain_does_not_decide(case: Case) -> bool:
+    is_answered = case.ours.ok and case.differs_only_in_errors()
+    return is_answered and case.they_say("too many rewrite rules|resolution depth") and has_long_chain(case)
+
+
+def has_long_chain(case: Case) -> bool:
+    graph = Graph(case.history, case.call)
+    return any(graph.width(start) >= DEPTH_MAX for start in graph.starts())
 
 
 def openfga_fails_internally(case: Case) -> bool:
@@ -127,32 +144,27 @@ def wildcard_covers_the_user(case: Case) -> bool:
     return bool(only_ours) and not only_theirs and any("wildcard" in user for user in case.theirs.body["users"])
 
 
-def contextual_tuple_replaces_a_stored_one(case: Case) -> bool:
-    if case.call.method not in EVALUATIONS or not case.theirs.ok or not case.ours.ok:
-        return False
-    stored = [key for call in case.history if call.method == "Write" for key in tuple_keys(call.body)]
-    return any(
-        given != key and all(given.get(part) == key.get(part) for part in ("object", "relation", "user"))
-        for given in tuple_keys(case.call.body)
-        for key in stored
-    )
+def conflicting_contextual_tuples_are_refused(case: Case) -> bool:
+    body = case.call.body
+    items = body.get("checks", [body]) if isinstance(body, dict) and case.we_say("given twice with different") else []
+    for item in items:
+        keys = contextual_keys(item)
+        if len({dumps(key) for key in keys}) > len(set(map(key_of, keys))):
+            return case.differs_only_in_errors()
+    return False
+
+
+def list_with_an_overridden_ban_is_refused(case: Case) -> bool:
+    return case.call.method not in ("Check", "BatchCheck") and case.we_say("would override a stored ban")
 
 
 def excluded_side_has_a_cycle(case: Case) -> bool:
-    """This accepts more than the manual says: any further access in a store with both an exclusion and cyclic tuples."""
+    """OpenFGA denies if it meets a cycle there, which depends on the strategy that it happens to choose."""
     if case.call.method not in EVALUATIONS or not case.theirs.ok or not case.ours.ok:
         return False
-    if not granted(case.theirs.body) < granted(case.ours.body):
-        return False
-    leads_to = defaultdict(set)
-    for call in (*case.history, case.call):
-        for key in tuple_keys(call.body):
-            leads_to[key["object"]].add(key["user"].partition("#")[0])
-    try:
-        TopologicalSorter(leads_to).prepare()
-    except CycleError:
-        return any('"difference"' in str(call) for call in case.history)
-    return False
+    theirs, ours = granted(case.theirs.body), granted(case.ours.body)
+    graph = Graph(case.history, case.call)
+    return theirs < ours and all(any(map(graph.subtracts_a_cycle, graph.starts(item))) for item in ours - theirs)
 
 
 def granted(body: dict[str, Any]) -> set[str]:
@@ -161,20 +173,11 @@ def granted(body: dict[str, Any]) -> set[str]:
     return {key for key, result in checks.items() if result.get("allowed")} | set(map(dumps, lists))
 
 
-def tuple_keys(value: Any) -> list[dict[str, str]]:
-    if isinstance(value, list):
-        return [key for item in value for key in tuple_keys(item)]
-    if not isinstance(value, dict):
-        return []
-    if isinstance(value.get("object"), str) and isinstance(value.get("user"), str):
-        return [value]
-    return tuple_keys([item for name, item in value.items() if name != "tuple_key"])
-
-
 ACCEPTED: list[tuple[Callable[[Case], bool], str]] = [
     (list_is_not_truncated, "a unary list is never truncated silently"),
     (inline_expression_is_refused, "the experimental inline expressions are refused"),
     (foreign_token_is_refused, "continuation tokens are our own"),
+    (token_passes_other_types, "the token of ReadChanges advances past the changes of other types"),
     (name_is_too_long, "names and IDs have limits once they are escaped"),
     (malformed_name_is_refused, "a malformed name in a deletion or in ListUsers is refused"),
     (inexact_double_is_accepted, "a double takes any decimal string"),
@@ -186,6 +189,8 @@ ACCEPTED: list[tuple[Callable[[Case], bool], str]] = [
     (empty_context_is_absent, "an empty context equals an absent one"),
     (only_the_filtered_kind_is_listed, "ListUsers lists only the kind of user that the filter names"),
     (wildcard_covers_the_user, "ListUsers may list users that a wildcard covers"),
-    (contextual_tuple_replaces_a_stored_one, "a contextual tuple replaces the stored one in every method"),
+    (conflicting_contextual_tuples_are_refused, "contextual tuples with one key and different conditions are refused"),
+    (list_with_an_overridden_ban_is_refused, "a list fails if a contextual tuple would override a ban"),
+    (long_chain_does_not_decide, "a long chain that does not decide the answer is no error"),
     (excluded_side_has_a_cycle, "a cycle on the right of an exclusion is evaluated like any other"),
 ]

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from random import Random
 
 from . import faults, odd_models
 from .api import MUTATIONS, Call
@@ -154,6 +155,7 @@ def limits(send: Send) -> None:
     for text in ("x" * 507, "x" * 508, "é" * 253, "é" * 254, "%" * 507):
         send_all(send, write(ANN | {"user": f"user:{text}"}), *queries(f"folder:1#viewer@user:{text}"))
     send(write(CAT | {"condition": {"name": "small", "context": {"x": "0" * 33000}}}))
+    send_all(send, *queries("folder:1#viewer@user:ann", context={"x": 1, "unused": "x" * 500_000}))
     send_all(send, Call("Read"), Call("ReadChanges"))
 
 
@@ -163,6 +165,29 @@ def depth(send: Send) -> None:
     send(write(*(key(f"folder:{n + 1}#parent@folder:{n}") for n in range(60))))
     for steps in (20, 23, 24, 25, 26, 60):
         send_all(send, *queries(f"group:{steps}#member@user:ann"), *queries(f"folder:{steps}#viewer@user:ann"))
+
+
+def detours(seed: int) -> Callable[[Send], None]:
+    """Long chains and rings beside short paths. OpenFGA needs exponential time for them in most random models."""
+
+    def script(send: Send) -> None:
+        random = Random(seed)
+        send(MODEL)
+        for kind, link, suffix in (("folder", "parent", ""), ("group", "member", "#member")):
+            length = random.randint(20, 30)
+            links = {(n, n + 1) for n in range(length)} | {(random.randrange(length), random.randrange(length))}
+            links |= {(length, 0)} if random.random() < 0.5 else set()
+            send(write(*(key(f"{kind}:{a}#{link}@{kind}:{b}{suffix}") for a, b in sorted(links) if a != b)))
+        for user in ("ann", "bob"):
+            send(write(key(f"group:{random.randrange(30)}#member@user:{user}")))
+            send(write(key(f"folder:{random.randrange(30)}#viewer@user:{user}")))
+        send(write(key(f"folder:{random.randrange(30)}#viewer@group:{random.randrange(30)}#member")))
+        for user in ("ann", "bob", "cat"):
+            start = random.randrange(8)
+            for userset in (f"folder:{start}#viewer", f"group:{start}#member"):
+                send_all(send, *queries(f"{userset}@user:{user}"))
+
+    return script
 
 
 def long_lists(send: Send) -> None:
@@ -198,5 +223,5 @@ def every_value(expression: str) -> Callable[[Send], None]:
 
 
 # Each script starts with a new store.
-SCRIPTS = [stores, no_model, bodies, writes, limits, depth, long_lists]
+SCRIPTS = [stores, no_model, bodies, writes, limits, depth, long_lists, *map(detours, range(6))]
 SCRIPTS += [*map(every_fault, EVERY_METHOD), *map(odd_model, odd_models.variants(BODY)), *map(every_value, EXPRESSIONS)]

@@ -156,7 +156,14 @@ class Scenario:
         item = {"tuple_key": key}
         if model.expressions and self.chance(0.95):
             item["context"] = context(random, model.parameters(), odd=self.chance(0.15))
-        return item | self.maybe(0.25, contextual_tuples={"tuple_keys": self.tuples(random.randint(1, 4))})
+        contextual = self.tuples(random.randint(1, 4))
+        # The same keys again, with other values for their conditions.
+        for repeated in self.some_stored(3) * self.chance(0.5) + contextual[:1] * self.chance(0.1):
+            if "condition" in repeated and repeated["condition"]["name"] in model.expressions:
+                name = repeated["condition"]["name"]
+                values = context(random, model.parameters(name), odd=False)
+                contextual.append(repeated | {"condition": {"name": name, "context": values}})
+        return item | self.maybe(0.3, contextual_tuples={"tuple_keys": contextual})
 
     def tuples(self, count: int) -> list[dict]:
         """Returns tuples that the model allows, apart from a few that only another model does."""
