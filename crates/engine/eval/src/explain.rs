@@ -190,8 +190,25 @@ fn flat(statements: impl IntoIterator<Item = Statement>) -> Vec<ExplainedStep> {
 /// Returns whether locks cover the subject or the resource, and the steps that describe each lock and its path, in
 /// order of lock ID.
 fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<Statement>), Error> {
+    let mut reasons = lock_reasons(joined, snapshot)?;
+    for other in snapshot.has_locks().then(|| snapshot.for_locks()).into_iter().flatten() {
+        let mut further = lock_reasons(&mut joined.over(&other), &other)?;
+        further.retain(|(row, covers, _)| {
+            !reasons.iter().any(|known| known.0 == *row && (known.1.is_yes() || known.1 == *covers))
+        });
+        reasons.extend(further);
+    }
+    reasons.sort_by_cached_key(|(row, ..)| snapshot.lock(row.handle).map(|lock| lock.id.clone()));
+    let locked = reasons.iter().fold(joined.deactivated(), |locked, (_, covers, _)| locked.or(covers.clone()));
+    Ok((locked, reasons.into_iter().flat_map(|(_, _, steps)| steps).collect()))
+}
+
+/// Returns the locks that cover the subject or the resource in one view, each with its certainty and its steps.
+fn lock_reasons<S: Snapshot>(
+    joined: &mut Evaluator<'_, '_, S>,
+    snapshot: &S,
+) -> Result<Vec<(LockRow, Value, Vec<Statement>)>, Error> {
     let mut scratch = Scratch::default();
-    let mut locked = joined.deactivated();
     let mut reasons = Vec::new();
     let mut found = Vec::new();
     joined.subject_locks(&mut scratch, Order::ByName, |row, covers| {
@@ -216,12 +233,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
         let steps = iter::once(describe_lock(snapshot, &row, &covers)).chain(way).collect();
         reasons.push((row, covers, steps));
     }
-    reasons.sort_by_cached_key(|(row, ..)| snapshot.lock(row.handle).map(|lock| lock.id.clone()));
-    for (_, covers, _) in &reasons {
-        locked = locked.or(covers.clone());
-    }
-    let locked = locked.or(joined.locked_in_other_views(&mut scratch)?);
-    Ok((locked, reasons.into_iter().flat_map(|(_, _, steps)| steps).collect()))
+    Ok(reasons)
 }
 
 fn describe_deactivation(subject: &Subject, deactivated: &Value) -> Option<Statement> {

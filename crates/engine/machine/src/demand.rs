@@ -112,19 +112,28 @@ impl Demand {
         // An invalid schema is refused with its own error.
         let Ok(new) = Shared::compile(Edition::LATEST, &write.text).schema() else { return Ok(Self::default()) };
         let changes = diff(&old, &new);
-        // A store may have bans that the last model ignored.
+        // A store may have bans that the last model ignored, and any change may widen a lock.
+        let has_locks = new.is_model() && !state.locks(tenant)?.is_empty();
         let activates_ban = |change: &Change| {
+            if let ChangeKind::PermissionAdded(on, name) = &change.kind {
+                return new.is_model() && new.takes_away(on, name.as_str());
+            }
             let (ChangeKind::SubjectAdded(on, name, _) | ChangeKind::RelationAdded(on, name)) = &change.kind else {
                 return false;
             };
             new.is_model() && new.takes_away(on, new.stored_name(name.as_str()))
         };
-        Ok(match (changes.iter().any(|change| change.takes_access || activates_ban(change)), changes.is_empty()) {
-            (true, _) => Self::NARROWS,
-            // A store also keeps a model that equals the last one.
-            (false, true) if !new.is_model() => Self::default(),
-            (false, _) => Self::BYTES,
-        })
+        Ok(
+            match (
+                changes.iter().any(|change| has_locks || change.takes_access || activates_ban(change)),
+                changes.is_empty(),
+            ) {
+                (true, _) => Self::NARROWS,
+                // A store also keeps a model that equals the last one.
+                (false, true) if !new.is_model() => Self::default(),
+                (false, _) => Self::BYTES,
+            },
+        )
     }
 
     /// Counts what the single commands would, on balance: new roles, the first route rules, and a schema that only adds.

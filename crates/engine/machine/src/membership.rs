@@ -220,15 +220,14 @@ impl<'a, S: GraphSource> Graph<'a, S> {
             return Ok(found);
         }
         let Relationships { state, tenant, clock, .. } = self.relationships;
+        let mut found = Vec::new();
         for model in state.older_models_of(tenant)? {
             let mut older = Self::under(Some(model), state, tenant, clock)?.with_token_groups(self.token_groups);
             older.is_older = true;
             older.relationships.changes = self.relationships.changes.clone();
-            if let Some(lock) = find(&older)? {
-                return Ok(Some(lock));
-            }
+            found.extend(find(&older)?);
         }
-        Ok(None)
+        Ok(found.into_iter().min_by_key(|lock| &lock.id))
     }
 
     /// Returns the first lock that may cover `who` as a subject.

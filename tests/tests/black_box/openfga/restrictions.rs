@@ -79,6 +79,9 @@ async fn a_lock_can_rest_on_an_older_model_and_no_new_one_frees_it() -> anyhow::
     }
     let request = format!("--tenant|{}|--as|user:ann|request|create|see|--reason|work", store.id);
     crate::tenant_export::assert_fails(&cluster, &request, "lock").await;
+    let explain = format!("--tenant|{}|check|user:ann|can_view|doc:a|--explain", store.id);
+    let explained = crate::tenant_export::run(&cluster, &explain).await;
+    assert!(explained.stdout.contains("team:t#member"), "{explained:?}");
     cluster.finish()
 }
 
@@ -96,7 +99,10 @@ async fn a_contextual_tuple_overrides_only_a_direct_one() -> anyhow::Result<()> 
     let bans = "doc:a#banned@user:ann[true] doc:a#banned@group:g#member[true] doc:a#parent@doc:top[true]";
     store.write(bans).await?.ok();
     let lifted = bans.replace("true", "false");
-    assert_eq!(store.viewers_with("ann bob cat", &lifted).await?, "ann");
+    let (direct, others) = lifted.split_once(' ').unwrap();
+    assert_eq!(store.viewers_with("ann bob cat", others).await?, "");
+    assert!(store.allows("doc:a#can_view@user:ann", direct).await?);
+    store.post("/list-objects", super::api::documents_of("ann", direct)).await?.assert_refused(400, "stored ban");
     assert!(!store.allows("doc:a#parent@doc:top", &lifted).await?);
 
     // An arrow also follows the members of this group.

@@ -1,8 +1,9 @@
 //! `ListObjects`, `StreamedListObjects` and `ListUsers`.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use portcullis_model::{PermissionName, RelationName, TypeName};
+use portcullis_model::{Contextual, PermissionName, RelationName, Relationship, Subject, Tuple, TupleFilter, TypeName};
 use portcullis_openfga::{Code, field, tuple};
+use portcullis_schema::Schema;
 use portcullis_service::{
     self as service, ActiveLookup, Call, Found, Guarded, LookupQuery, Request, Service, Stream, Who,
 };
@@ -81,6 +82,7 @@ async fn begin_objects(
     let (call, message) = Call::streamed(service, request).await?.split();
     let model = target.model(&call).await?;
     let contextual = target.contextual(&model, keys(message.contextual_tuples.as_ref()))?;
+    refuse_overridden_bans(&call, &target, &model.schema, &contextual).await?;
     let (object_type, permission) = defined(&model.schema, &message.r#type, &message.relation)?;
     let subject = tuple::user(&message.user)?;
     tuple::check_user(&model.schema, &subject)?;
@@ -115,6 +117,7 @@ pub(super) async fn users(
     let (call, message) = Call::streamed(service, request).await?.split();
     let model = target.model(&call).await?;
     let contextual = target.contextual(&model, &message.contextual_tuples)?;
+    refuse_overridden_bans(&call, &target, &model.schema, &contextual).await?;
     let (subject_type, subject_relation) = tuple::defined(&model.schema, &filter.r#type, &filter.relation)?;
     let (_, permission) = defined(&model.schema, &object.r#type, &message.relation)?;
     let resource = tuple::object(&format!("{}:{}", object.r#type, object.id))?;
@@ -139,6 +142,41 @@ pub(super) async fn users(
     ))
 }
 
+/// OpenFGA's checks let a contextual tuple override a user's stored ban, and its lists do not. No list could agree with both.
+async fn refuse_overridden_bans(
+    call: &service::CallContext,
+    target: &Target,
+    model: &Schema,
+    contextual: &Contextual,
+) -> Result<(), Failure> {
+    for Tuple { relationship, qualifier } in contextual.tuples() {
+        let Relationship { resource, relation, subject } = &relationship;
+        if qualifier.is_none()
+            || !matches!(subject, Subject::Object(_))
+            || !model.takes_away(&resource.object_type, relation.as_str())
+        {
+            continue;
+        }
+        let filter = TupleFilter {
+            resource_type: Some(resource.object_type.clone()),
+            resource_key: Some(resource.key.clone()),
+            relation: Some(relation.clone()),
+            subject: Some(subject.into()),
+            ..TupleFilter::default()
+        };
+        let stored = call.all_tuples(&target.store, &[filter], 1).await?.concat();
+        if !model.is_followed(&resource.object_type, relation.as_str())
+            && stored.iter().any(|stored| stored.qualifier != qualifier)
+        {
+            let text = tuple::text(&relationship);
+            let problem =
+                format!("the contextual tuple `{text:.600}` would override a stored ban: leave it out, or use `Check`");
+            return Err(Code::InvalidTuple.error(problem).into());
+        }
+    }
+    Ok(())
+}
+
 impl Respond<Messages<v1::StreamedListObjectsResponse>> for Objects {
     fn respond(self) -> Response<Messages<v1::StreamedListObjectsResponse>> {
         grpc_stream(self.0.map_err(|error| Failure::from(error).into()))
@@ -150,11 +188,7 @@ pub(super) fn permission(relation: &RelationName) -> PermissionName {
     relation.as_str().parse().expect("INVARIANT: permissions and relations have the same grammar")
 }
 
-fn defined(
-    model: &portcullis_schema::Schema,
-    object_type: &str,
-    relation: &str,
-) -> Result<(TypeName, PermissionName), Failure> {
+fn defined(model: &Schema, object_type: &str, relation: &str) -> Result<(TypeName, PermissionName), Failure> {
     let (object_type, relation) = tuple::defined(model, object_type, relation)?;
     Ok((object_type, permission(&relation.expect("INVARIANT: the relation was checked not to be empty"))))
 }

@@ -140,7 +140,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
     }
 
     /// Returns an evaluator of the same question in another view.
-    fn over<'s>(&'s self, snapshot: &'s S) -> Evaluator<'s, 's, S> {
+    pub(crate) fn over<'s>(&'s self, snapshot: &'s S) -> Evaluator<'s, 's, S> {
         let budget = match &self.side {
             Side::Plain(meter) => meter.budget,
             Side::BySchema(members) => members.meter.budget,

@@ -29,9 +29,6 @@ pub use write_tuples::WriteTuples;
 use crate::command::{Context, Stop};
 use crate::{Effect, Read, State, since};
 
-/// How many replaced models one command reads.
-const OLDER_MODELS_MAX: usize = 1_000;
-
 /// What a store has beyond its tenant, whose ID is the store's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
@@ -71,6 +68,10 @@ pub enum Put {
 pub trait Records {
     fn store(&self, tenant: &TenantId) -> Read<Option<Store>>;
     fn model(&self, tenant: &TenantId, id: &Ulid) -> Read<Option<Model>>;
+    /// Returns the distinct schemas of a store's models in any order, if they are known without reading every model.
+    fn known_models(&self, _tenant: &TenantId) -> Option<Vec<Schema>> {
+        None
+    }
 }
 
 /// The relations in which a tenant's schema, or any of its models, lets a relationship remove access.
@@ -153,22 +154,26 @@ impl Exclusions {
     }
 }
 
-/// Returns the distinct models among those that the newest one of a store has replaced. Other tenants have none.
+/// Returns the distinct models of a store that differ from its newest one. Other tenants have none.
+///
+/// INVARIANT: no result depends on their order, which differs between nodes.
 pub(crate) fn older_models<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<Schema>> {
     if state.active_version()? < since::OLDER_MODELS {
         return Ok(Vec::new());
     }
-    let mut next = state.store(tenant)?.and_then(|store| store.newest);
-    let mut seen = BTreeSet::new();
-    let mut models = Vec::new();
-    for age in 0..=OLDER_MODELS_MAX {
-        let Some(model) = next.map_or(Ok(None), |id| state.model(tenant, &id))? else { break };
-        if age > 0 && !seen.contains(&model.schema) {
-            models.push(model.compiled());
+    let mut models = state.known_models(tenant).unwrap_or_default();
+    if models.is_empty() {
+        let mut next = state.store(tenant)?.and_then(|store| store.newest);
+        let mut seen = BTreeSet::new();
+        while let Some(model) = next.map_or(Ok(None), |id| state.model(tenant, &id))? {
+            if seen.insert(model.schema.clone()) {
+                models.push(model.compiled());
+            }
+            next = model.previous;
         }
-        seen.insert(model.schema);
-        next = model.previous;
     }
+    let newest = state.schema(tenant)?;
+    models.retain(|model| Some(model) != newest.as_ref());
     Ok(models)
 }
 

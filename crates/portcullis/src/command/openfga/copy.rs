@@ -60,7 +60,7 @@ impl Skipped {
                 self.name(&error);
                 Ok(None)
             }
-            Err(error) => bail!("{error:#}; or leave such tuples out with `--skip-tuples`"),
+            Err(error) => bail!("{error:#}; or leave such tuples out with `--overwrite --skip-tuples`"),
             Ok(copied) => Ok(Some(copied)),
         }
     }
@@ -221,11 +221,14 @@ impl<'a> Copy<'a> {
                 let store_id = self.source.store.id.clone();
                 let request =
                     v1::WriteAssertionsRequest { store_id, authorization_model_id: id.to_string(), assertions };
-                self.client
-                    .openfga()
-                    .write_assertions(request)
-                    .await
-                    .context(format!("cannot copy the assertions of {id}"))?;
+                let Err(error) = self.client.openfga().write_assertions(request).await else { continue };
+                let is_replaced = self.models.last().is_some_and(|(newest, _)| newest != id);
+                let is_skipped = is_replaced && error.kind() == portcullis_client::Kind::Invalid;
+                let error = anyhow::Error::new(error).context(format!("cannot copy the assertions of {id}"));
+                if !is_skipped {
+                    return Err(error);
+                }
+                self.skipped.name(&error);
             }
         }
         Ok(())
@@ -234,6 +237,10 @@ impl<'a> Copy<'a> {
     /// Gives each tuple a condition, or deletes it.
     async fn apply(&mut self, mut changes: BTreeMap<Relationship, Option<Qualifier>>) -> anyhow::Result<()> {
         changes.retain(|relationship, wanted| self.tuples.get(relationship) != wanted.as_ref());
+        // A userset always contains itself, and `Write` refuses to say so.
+        changes.retain(|it, _| {
+            !matches!(&it.subject, portcullis_model::Subject::Userset { object, relation } if (object, relation) == (&it.resource, &it.relation))
+        });
         let (mut by_model, mut left_out): (BTreeMap<Ulid, Vec<Tuple>>, _) = (BTreeMap::new(), 0);
         for (relationship, qualifier) in changes.iter().filter_map(|(key, wanted)| Some((key, wanted.clone()?))) {
             let wanted = Tuple { relationship: relationship.clone(), qualifier };

@@ -99,6 +99,11 @@ impl Records for Reads {
     fn model(&self, tenant: &TenantId, id: &Ulid) -> Read<Option<Model>> {
         Ok(self.get(&MODEL, tenant, id)?)
     }
+
+    fn known_models(&self, tenant: &TenantId) -> Option<Vec<portcullis_schema::Schema>> {
+        let index = self.ahead.as_ref()?.resident.as_ref()?.tenant(tenant)?;
+        Some(index.distinct_models().map(|model| model.schema().clone()).collect())
+    }
 }
 
 impl Batch<'_> {
