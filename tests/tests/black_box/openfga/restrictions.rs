@@ -100,7 +100,8 @@ async fn a_contextual_tuple_overrides_only_a_direct_one() -> anyhow::Result<()> 
     store.write(bans).await?.ok();
     let lifted = bans.replace("true", "false");
     let (direct, others) = lifted.split_once(' ').unwrap();
-    assert_eq!(store.viewers_with("ann bob cat", others).await?, "");
+    assert_eq!(store.viewers_with("ann bob cat", "doc:a#banned@group:g#member[false]").await?, "");
+    assert!(!store.allows("doc:a#can_view@user:cat", others).await?);
     assert!(store.allows("doc:a#can_view@user:ann", direct).await?);
     store.post("/list-objects", super::api::documents_of("ann", direct)).await?.assert_refused(400, "stored ban");
     assert!(!store.allows("doc:a#parent@doc:top", &lifted).await?);

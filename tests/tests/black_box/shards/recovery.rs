@@ -403,7 +403,7 @@ async fn a_repeated_recovery_of_the_root_keeps_deletions_and_revocations() -> an
         // A shard has copied from this root once a write to `system` no longer waits for it.
         let has_copied = async || {
             let written = drill.run("--tenant system grant user:x reader tenant:system --timeout 3s").await?;
-            Ok(written.status == Some(0) || (written.stderr.contains("`us`") && !written.stderr.contains("`eu`")))
+            Ok(written.stderr.contains("cannot be reached: us;"))
         };
         wait::until_true("`eu` to copy from the root", WAIT_TIMEOUT, has_copied).await?;
         if !is_last {
@@ -414,6 +414,7 @@ async fn a_repeated_recovery_of_the_root_keeps_deletions_and_revocations() -> an
     assert!(drill.allows("acme", "alice").await?);
     drill.run("tenant get gone").await?.assert_refused(&["does not exist"]);
     assert_eq!(drill.run("--tenant system check user:bob read tenant:acme").await?.status, Some(1));
+    drill.must("--tenant system check user:x read tenant:system").await?;
     drill.sharded.cluster.finish()
 }
 

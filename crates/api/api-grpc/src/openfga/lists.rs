@@ -165,9 +165,7 @@ async fn refuse_overridden_bans(
             ..TupleFilter::default()
         };
         let stored = call.all_tuples(&target.store, &[filter], 1).await?.concat();
-        if !model.is_followed(&resource.object_type, relation.as_str())
-            && stored.iter().any(|stored| stored.qualifier != qualifier)
-        {
+        if stored.iter().any(|stored| stored.qualifier != qualifier) {
             let text = tuple::text(&relationship);
             let problem =
                 format!("the contextual tuple `{text:.600}` would override a stored ban: leave it out, or use `Check`");

@@ -269,9 +269,15 @@ impl Shards<'_> {
             }
             evidence.copies.insert(shard, copy);
         }
-        let Some((_, position)) = round.newest(&evidence) else { return Ok(evidence) };
-        let reader = self.node.reader.clone();
-        read(self.node, move || reader.add_own(&mut evidence, position).map(|()| evidence)).await
+        if !round.recovery().is_pending() {
+            return Ok(evidence);
+        }
+        let (reader, newest, first) = (self.node.reader.clone(), round.newest(&evidence), round.recovery().first);
+        read(self.node, move || {
+            reader.add_fresh(&mut evidence, first)?;
+            newest.map_or(Ok(()), |(_, position)| reader.add_own(&mut evidence, position)).map(|()| evidence)
+        })
+        .await
     }
 
     /// Applies a command in the root, and reads the directory.

@@ -30,6 +30,13 @@ impl Reader {
         Ok(tenant.map_or(!disputes.is_empty(), |tenant| disputes.contains_key(tenant)))
     }
 
+    /// Adds the grants that were created after `first`, the revision at which the root was restored.
+    pub fn add_fresh(&self, evidence: &mut Evidence, first: Revision) -> Result<(), StoreError> {
+        let reads = self.reads();
+        let changes = reads.changes_after(first).map(|change| change.map_err(Unreadable::from));
+        evidence.add_fresh(changes).map_err(unreadable)
+    }
+
     /// Adds the root's changes after `position`, that of the newest copy. Records are not pruned during a recovery.
     pub fn add_own(&self, evidence: &mut Evidence, position: Revision) -> Result<(), StoreError> {
         let reads = self.reads();

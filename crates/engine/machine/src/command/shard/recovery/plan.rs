@@ -53,6 +53,8 @@ pub struct Evidence {
     /// The grants in those copies that the root has revoked, and those of `later` that are older than the newest copy.
     pub revoked: BTreeSet<GrantId>,
     pub older: BTreeSet<GrantId>,
+    /// The grants that callers have created since the root was restored.
+    pub fresh: BTreeSet<GrantId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -232,6 +234,25 @@ impl Round {
 }
 
 impl Evidence {
+    /// Notes the grants that the root's changes since its restore have created.
+    pub fn add_fresh(&mut self, changes: impl Iterator<Item = Read<Change>>) -> Read<()> {
+        for change in changes {
+            let Change { revision, command, effects, .. } = change?;
+            if matches!(&command, Command::Shard(step) if matches!(**step, Step::Reconcile(_))) {
+                continue;
+            }
+            for effect in effects {
+                if let Effect::PutGrant { tenant, grant } = effect
+                    && tenant == TenantId::system()
+                    && grant.created == revision
+                {
+                    self.fresh.insert(grant.id);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Adds what the root knows beyond the copies. `changes` are its own after `position`, that of the newest copy.
     pub fn add_own(
         &mut self,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
+use portcullis_model::{GrantId, GrantState, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
 use super::{CopiedDirectory, Evidence, Loss, Round, is_built_in};
 use crate::shard::copy::{Row, Rows};
@@ -43,7 +43,7 @@ pub(super) fn merge(
         let is_skipped = evidence.reports.get(shard).is_some_and(|report| report.claim.position > known)
             && CopiedDirectory::read(copy).complete_upto.is_none();
         if is_skipped && *shard != GroupId::FIRST && !round.recovery.is_late() {
-            merged = restricted_by(merged, copy, losses);
+            merged = restricted_by(merged, copy, &evidence.fresh, losses);
         }
     }
     keep_uses_consumed(&mut merged, own);
@@ -78,20 +78,37 @@ pub(super) fn merge(
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
 }
 
-/// Returns the rows with only the rights that `other` has too, and with its restrictions. Neither is known to be newer.
-fn restricted_by(rows: Vec<Row>, other: &[Row], losses: &mut Vec<(TenantId, Loss)>) -> Vec<Row> {
+/// Returns the rows with only the rights that `other` has too or that are `fresh`, and with its restrictions. Neither is known to
+/// be newer.
+fn restricted_by(
+    rows: Vec<Row>,
+    other: &[Row],
+    fresh: &BTreeSet<GrantId>,
+    losses: &mut Vec<(TenantId, Loss)>,
+) -> Vec<Row> {
     let rights: BTreeSet<Right<'_>> = other.iter().filter_map(Right::of).collect();
     let is_restriction =
         |row: &&Row| matches!(row, Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::NotBefore(..));
     let mut kept: Rows = other.iter().filter(is_restriction).cloned().collect();
     let mut ended = BTreeSet::new();
     for mut row in rows {
-        if let Some(right) = Right::of(&row).filter(|right| !rights.contains(right)) {
+        if let Some(right) = Right::of(&row).filter(|right| !rights.contains(right))
+            && !live(&row).is_some_and(|id| fresh.contains(id))
+        {
             losses.push((TenantId::system(), Loss::Uncertain(right.text())));
             ended.extend(live(&row).cloned());
             continue;
         }
-        if let Row::Role(id, Some(role)) = &mut row
+        if let Row::Grant(id, Some(grant)) = &mut row
+            && grant.state.is_live()
+            && let Some(Row::Grant(_, Some(theirs))) =
+                other.iter().find(|it| matches!(it, Row::Grant(own, _) if own == id))
+        {
+            grant.window.end = grant.window.end.into_iter().chain(theirs.window.end).min();
+            if theirs.state == GrantState::Dormant {
+                grant.state = GrantState::Dormant;
+            }
+        } else if let Row::Role(id, Some(role)) = &mut row
             && let Some(Row::Role(_, Some(theirs))) =
                 other.iter().find(|it| matches!(it, Row::Role(own, _) if own == id))
         {
