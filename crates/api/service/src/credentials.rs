@@ -151,6 +151,10 @@ impl Service {
 
 async fn rotate(call: CallContext, message: &v1::RotateApiKeyRequest) -> Result<v1::RotateApiKeyResponse, Error> {
     let (id, secrets) = authorize(&call, &message.id).await?;
+    // A shard that has yet to report may know that the key was revoked, and a new secret would outlast that.
+    if call.node.shards().root_recovery()?.is_pending() {
+        call.require(OVER_OTHERS, &TenantId::system()).await?;
+    }
     let Some(last) = secrets.live.last() else {
         let message = format!("API key `{id}` was revoked or has expired: create another with `key create`");
         return Err(reason::API_KEY_NOT_FOUND.error(message));

@@ -388,11 +388,15 @@ async fn a_repeated_recovery_of_the_root_keeps_deletions_and_revocations() -> an
     let mut drill = Drill::start("").await?;
     drill.create("gone", "root").await?;
     drill.must("--tenant system grant user:bob reader tenant:acme --id bob").await?;
+    drill.must("--tenant system grant user:eve reader tenant:acme").await?;
+    drill.must("--tenant system lock add group:out#member --reason r").await?;
+    let holder = drill.sharded.holder("service:app", "reader").await?;
     drill.must("backup create DIR/root.pcb").await?;
     drill.must("tenant delete gone").await?;
     // Only the shard that is then lost copies this revocation.
     let lagging = drill.lose("eu")?;
     drill.run("--tenant system revoke bob --timeout 3s").await?;
+    drill.run("--tenant system relationship create group:out#member@user:eve --timeout 3s").await?;
     drill.until_done("backup create DIR/us.pcb --shard us").await?;
     for shard in ["root", "us"] {
         drill.lose(shard)?;
@@ -410,8 +414,11 @@ async fn a_repeated_recovery_of_the_root_keeps_deletions_and_revocations() -> an
             drill.lose("root")?;
         }
     }
+    let rotate = format!("key rotate {}", holder.key.split('_').nth(1).context("the key has no id")?);
+    drill.sharded.run_by(&holder.key, drill.nodes["root"], &rotate).await?.assert_refused(&["administer"]);
     drill.restore("us", "DIR/us.pcb").await?;
-    assert!(drill.allows("acme", "alice").await?);
+    drill.until_done("tenant create recovered").await?;
+    assert_eq!(drill.run("--tenant system check user:eve read tenant:acme").await?.status, Some(1));
     drill.run("tenant get gone").await?.assert_refused(&["does not exist"]);
     assert_eq!(drill.run("--tenant system check user:bob read tenant:acme").await?.status, Some(1));
     drill.must("--tenant system check user:x read tenant:system").await?;

@@ -102,7 +102,7 @@ impl Shards<'_> {
         self.require_serving(None).is_ok()
     }
 
-    pub(crate) fn root_recovery(self) -> Result<RootRecovery, ShardError> {
+    pub fn root_recovery(self) -> Result<RootRecovery, ShardError> {
         Ok(self.node.reader.root_recovery().map_err(|error| ShardError::failed(&error))?.unwrap_or_default())
     }
 

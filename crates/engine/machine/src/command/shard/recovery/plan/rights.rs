@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{GrantId, GrantState, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
+use portcullis_model::{
+    GrantId, GrantState, GroupId, Object, PARENT, Relationship, Revision, RoleId, Subject, TenantId,
+};
 
 use super::{CopiedDirectory, Evidence, Loss, Round, is_built_in};
 use crate::shard::copy::{Row, Rows};
@@ -45,6 +47,11 @@ pub(super) fn merge(
         if is_skipped && *shard != GroupId::FIRST && !round.recovery.is_late() {
             merged = restricted_by(merged, copy, &evidence.fresh, losses);
         }
+    }
+    // Likewise if that shard is the newest, and the root has already adopted another's last changes.
+    let upto = newest.and_then(|copy| CopiedDirectory::read(copy).complete_upto);
+    if !round.recovery.is_late() && upto.is_some_and(|upto| Revision::default() < upto && upto < round.recovery.known) {
+        merged = restricted_by(merged, own, &evidence.fresh, losses);
     }
     keep_uses_consumed(&mut merged, own);
     let witnesses: BTreeMap<GroupId, Witness<'_>> =
@@ -86,10 +93,11 @@ fn restricted_by(
     fresh: &BTreeSet<GrantId>,
     losses: &mut Vec<(TenantId, Loss)>,
 ) -> Vec<Row> {
-    let rights: BTreeSet<Right<'_>> = other.iter().filter_map(Right::of).collect();
+    let locked = under_locks(&rows.iter().chain(other).collect::<Vec<_>>());
+    let rights: BTreeSet<Right<'_>> = other.iter().chain(&locked).filter_map(Right::of).collect();
     let is_restriction =
         |row: &&Row| matches!(row, Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::NotBefore(..));
-    let mut kept: Rows = other.iter().filter(is_restriction).cloned().collect();
+    let mut kept: Rows = other.iter().filter(is_restriction).chain(&locked).cloned().collect();
     let mut ended = BTreeSet::new();
     for mut row in rows {
         if let Some(right) = Right::of(&row).filter(|right| !rights.contains(right))
@@ -125,6 +133,31 @@ fn restricted_by(
         }
     }
     kept.into_vec()
+}
+
+/// Returns the relationships that put a member or a descendant under a lock.
+fn under_locks(rows: &[&Row]) -> Vec<Row> {
+    let target =
+        |row: &&Row| if let Row::Lock(_, Some(it)) = row { Some(it.target.as_subject().clone()) } else { None };
+    let mut waiting: Vec<(Subject, bool)> = rows.iter().filter_map(target).map(|target| (target, true)).collect();
+    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    while let Some((locked, is_resource)) = waiting.pop() {
+        if !seen.insert((locked.clone(), is_resource)) {
+            continue;
+        }
+        for row in rows {
+            let Row::Relationship(Relationship { resource, relation, subject }, true) = row else { continue };
+            if locked == (Subject::Userset { object: resource.clone(), relation: relation.clone() }) {
+                waiting.push((subject.clone(), false));
+            } else if is_resource && relation.as_str() == PARENT && *subject == locked {
+                waiting.push((Subject::Object(resource.clone()), true));
+            } else {
+                continue;
+            }
+            found.push((*row).clone());
+        }
+    }
+    found
 }
 
 /// Shards do not follow the uses of a grant, so their count may be older than the root's.
