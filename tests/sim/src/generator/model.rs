@@ -144,14 +144,7 @@ impl Moment<'_> {
         let by_schema = if declared.is_some() { walk.has(resource, permission) } else { Decision::Deny };
         let names_grants = declared.is_some_and(|expression| expression.contains("granted"));
         let by_grant = if names_grants { Decision::Deny } else { walk.granted(resource, permission) };
-        let mut locked = walk.locked();
-        // In a store, neither an older model nor a contextual relationship takes a subject out of a lock.
-        for schema in [walk.schema, newest.schema].into_iter().filter(|_| tenant.is_store) {
-            for contextual in [newest.contextual, &[]] {
-                locked = locked.max(Walk { schema, contextual, path: Vec::new(), ..newest }.locked());
-            }
-        }
-        Ok(by_schema.max(by_grant).min(not(locked)))
+        Ok(by_schema.max(by_grant).min(not(newest.locked())))
     }
 
     /// Returns whether `subject` is `set` or one of its members.
@@ -325,7 +318,18 @@ impl<'a> Walk<'a> {
         any(tenant.grants.values().filter(applies).collect(), |grant| self.is(&grant.subject))
     }
 
-    fn locked(&mut self) -> Decision {
+    /// In a store, neither a model nor a contextual relationship takes a subject out of a lock.
+    fn locked(&self) -> Decision {
+        let mut locked = Decision::Deny;
+        for schema in self.tenant.models.values().map(AsRef::as_ref).chain([self.schema]) {
+            for contextual in [self.contextual].into_iter().chain(self.tenant.is_store.then_some(&[][..])) {
+                locked = locked.max(Walk { schema, contextual, path: Vec::new(), ..*self }.locked_under_schema());
+            }
+        }
+        locked
+    }
+
+    fn locked_under_schema(&mut self) -> Decision {
         let (tenant, moment, Question { subject, resource, .. }) = (self.tenant, self.moment, self.question);
         if tenant.deactivated.contains(subject) {
             return Decision::Allow;
@@ -367,19 +371,23 @@ impl<'a> Walk<'a> {
             let open = caveat.strip_prefix("flag:").map(|value| value == "true]");
             (subject, Edge { has_caveat: !caveat.is_empty(), open, end: None })
         });
-        // The first of several with one subject applies, and replaces what is stored.
+        // The first of several with one subject applies. It replaces only a stored relationship of a single, direct subject.
         let mut edges = BTreeMap::new();
         for (subject, edge) in contextual {
             edges.entry(subject).or_insert(edge);
         }
         edges.retain(|subject, edge| self.allows(object, relation, subject, edge));
+        let mut all: Vec<_> = edges.iter().map(|(subject, edge)| ((*subject).to_owned(), holds(edge))).collect();
+        let is_followed =
+            self.member(type_of(object), "view", " = ").is_some_and(|it| it.contains(&format!("{relation}->")));
         let stored = self.tenant.relationships.range(Arc::<str>::from(prefix.as_str())..);
         for (subject, edge) in stored.map_while(|(text, edge)| Some((text.strip_prefix(&prefix)?, edge))) {
-            if self.moment.lasts(edge.end) && self.allows(object, relation, subject, edge) {
-                edges.entry(subject).or_insert(*edge);
+            let is_replaced = edges.contains_key(subject) && !is_followed && !subject.contains(['#', '*']);
+            if self.moment.lasts(edge.end) && self.allows(object, relation, subject, edge) && !is_replaced {
+                all.push((subject.to_owned(), holds(edge)));
             }
         }
-        edges.into_iter().map(|(subject, edge)| (subject.to_owned(), holds(&edge))).collect()
+        all
     }
 }
 
