@@ -388,7 +388,16 @@ impl CallContext {
 
     /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
     pub(crate) async fn check_may_require<O>(&self, write_request: &WriteRequest<O>) -> Result<(), Error> {
-        let WriteRequest { tenant, preconditions, actor, .. } = write_request;
+        let WriteRequest { tenant, preconditions, actor, proposal, .. } = write_request;
+        // A shard stamps its copy of `system` with its own revisions, which callers never see.
+        if preconditions.iter().any(|it| matches!(it, Precondition::At(..)))
+            && *tenant == TenantId::system()
+            && !self.node.is_root()
+            && !proposal.command().belongs_to_root(tenant)
+        {
+            let problem = "a shard executes this call, and cannot compare a revision of `system`: omit `AT_REVISION`";
+            return Err(error::invalid("options.preconditions", problem));
+        }
         if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
             return Ok(());
         }

@@ -142,6 +142,15 @@ impl Service {
         let block = BlockCaller { caller, is_blocked: true };
         call.node.require_shards().map_err(|problem| error::write(&problem))?;
         let written = call.write(TenantId::system(), message.options.as_ref(), block).await?;
+        if let Some(of) = call.node.shards().handover(written.revision, call.deadline).await? {
+            let to = call.node.process().directory().name_of(of.to).to_string();
+            let message = format!(
+                "the caller is blocked here, but tenant `{}` is being handed over to shard `{to}`: block the caller there too",
+                of.tenant
+            );
+            // A retry would succeed once the tenant has left, and hide this.
+            return Err(reason::MOVE_UNFINISHED.error(message));
+        }
         Ok(v1::BlockCallerResponse { position: Some(position(&call.node, &written)) })
     }
 

@@ -95,7 +95,8 @@ async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Re
     }
     let options = call.message.options.as_ref();
     // A repetition of an earlier tenant's deletion must spare this one, and gets its result from the root.
-    if !is_repetition(call).await?
+    let is_repetition = is_repetition(call).await?;
+    if !is_repetition
         && let Err(problem) = call.write(TenantId::system(), options, DeleteTenant { id: id.clone() }).await
         && !matches!(problem.details().cause, Some(error::Cause::Refused(Refusal::TenantMissing(_))))
     {
@@ -104,8 +105,20 @@ async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Re
     // A shard that a tenant has left lacks it too, and its name must not be freed.
     call.node.shards().placement(&id)?.ok_or_else(missing)?;
     let later = options.map(|options| v1::WriteOptions { preconditions: Vec::new(), ..options.clone() });
-    let written = call.write(TenantId::system(), later.as_ref(), ReleaseTenant { id, generation }).await?;
+    let released = call.write(TenantId::system(), later.as_ref(), ReleaseTenant { id: id.clone(), generation }).await;
+    let written = released.map_err(|problem| if is_repetition { problem } else { half_deleted(&id, problem) })?;
     Ok(v1::DeleteTenantResponse { position: Some(position(&call.node, &written)) })
+}
+
+/// An error of the second step alone would read as if nothing had happened.
+fn half_deleted(id: &TenantId, problem: Error) -> Error {
+    if problem.details().reason.as_deref() == Some("SHARD_UNCONFIRMED") {
+        return problem;
+    }
+    let message = format!(
+        "the data of tenant `{id}` is deleted, but repeat the deletion to free its name and end its rights: {problem}"
+    );
+    problem.with(|details| details.message = message)
 }
 
 /// Returns whether the root confirms that the tenant's move has yet to end. This shard's part in it ends earlier.

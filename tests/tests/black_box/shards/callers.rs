@@ -256,6 +256,31 @@ async fn a_blocked_caller_cannot_pass_on_its_rights_through_the_root() -> anyhow
     sharded.cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_also_stops_the_writes_that_need_no_right() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let leaked = sharded.holder("user:eve", "admin").await?;
+    let other = crate::callers::key_of(sharded.cluster.client(ROOT), "user:eve").await?;
+    for user in ["eve", "bob"] {
+        sharded.must(ROOT, &format!("--tenant system relationship create group:ops#member@user:{user}")).await?;
+    }
+    let policy = "--role admin --scope tenant:acme --who group:ops#member --max 1h --auto-approve-if true";
+    sharded.must(ROOT, &format!("--tenant system entitlement create admin {policy}")).await?;
+    let request = "--tenant system request create admin --beneficiary user:bob --reason work";
+    let lines = [request.to_owned(), format!("key rotate {}", id_of(&other)), format!("key revoke {}", id_of(&other))];
+
+    sharded.must(ROOT, &format!("shard block eu {}", id_of(&leaked))).await?;
+    for line in &lines {
+        sharded.run_by(&leaked.key, ROOT, line).await?.assert_refused(&["blocked in shard `eu`"]);
+    }
+    sharded.run_by(&leaked.key, ROOT, &format!("key rotate {}", id_of(&leaked))).await?.done();
+    sharded.must(ROOT, &format!("shard unblock eu {}", id_of(&leaked))).await?;
+    for line in &lines {
+        sharded.run_by(&leaked.key, ROOT, line).await?.done();
+    }
+    sharded.cluster.finish()
+}
+
 #[cfg(test)]
 mod slow {
     use futures::{StreamExt, TryStreamExt, stream};

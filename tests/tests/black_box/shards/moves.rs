@@ -323,3 +323,19 @@ async fn a_move_needs_a_backup_location_and_displaces_no_scheduled_backup() -> a
     assert!(listed.starts_with(&scheduled) && listed != scheduled, "{listed}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_does_not_compare_a_revision_of_system_with_its_own() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let precondition = v1::Precondition {
+        target: Some(v1::precondition::Target::Role("reader".into())),
+        expectation: v1::precondition::Expectation::AtRevision.into(),
+        revision: 1,
+    };
+    let options = Some(v1::WriteOptions { preconditions: vec![precondition], ..<_>::default() });
+    let deletion = v1::DeleteTenantRequest { id: "acme".into(), options };
+    let refused = sharded.cluster.client(ROOT).delete_tenant(deletion).await.unwrap_err();
+    assert!(refused.to_string().contains("omit `AT_REVISION`"), "{refused}");
+    assert!(sharded.may_view(&sharded.admin, HOST, "alice").await??);
+    sharded.cluster.finish()
+}

@@ -292,6 +292,20 @@ impl<'n> Shards<'n> {
         self.node.obstacles.missing_location.get_or_init(|| why.to_owned());
     }
 
+    /// Returns a move that this shard had fenced by `revision`, and whose tenant is still listed here. Only the fence compares blocks
+    /// (M5), so the destination would serve that tenant without a later one.
+    pub async fn handover(self, revision: Revision, deadline: Instant) -> Result<Option<Move>, ShardError> {
+        let node = self.node;
+        node.group
+            .wait_published(revision.0, deadline)
+            .await
+            .map_err(|error| self.unreachable(node.group_id, &error))?;
+        let (directory, view) = (node.process.directory(), node.reader.view());
+        let is_fenced = |stage: &Stage| matches!(stage, Stage::Fenced { fence, .. } if fence.revision < revision);
+        let mut fenced = view.resident.transits().filter(|it| is_fenced(&it.stage)).map(|it| &it.of);
+        Ok(fenced.find(|of| directory.tenants.get(&of.tenant) == Some(&of.from)).cloned())
+    }
+
     /// Returns whether a move still reads this shard's history, or the change records after it.
     pub(crate) fn supplies_a_move(self) -> bool {
         let directory = self.node.process.directory();

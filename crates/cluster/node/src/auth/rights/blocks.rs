@@ -9,8 +9,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use portcullis_machine::command::Adds;
-use portcullis_machine::{Command, key_object};
-use portcullis_model::{GroupId, Object, Revision, Subject, TenantId, limit};
+use portcullis_machine::elevation::{Elevation, Extension, RequestAccess};
+use portcullis_machine::{Command, key_object, key_of_secret};
+use portcullis_model::{Actor, GroupId, Object, Revision, Subject, TenantId, limit};
 use tokio::time::Instant;
 
 use super::suspension::key_of;
@@ -39,13 +40,20 @@ impl<'n> Auth<'n> {
         async move {
             let Some(request) = admission.decided.as_ref().map(|decided| &decided.request) else { return Ok(()) };
             let (command, system) = (write.proposal.command(), TenantId::system());
+            let is_over_rights = request.needs.iter().any(|right| OVER_RIGHTS.contains(right));
             if !(command.waits_for_shards(&write.tenant)
-                && request.needs.iter().any(|right| OVER_RIGHTS.contains(right))
+                && (is_over_rights || request.needs.is_empty())
                 && self.node.shards().exist().await.map_err(WriteError::Unreachable)?)
             {
                 return Ok(());
             }
             let Subject::Object(caller) = &admission.actor.caller else { return Ok(()) };
+            let over = if is_over_rights {
+                Some(Right::scope(&request.tenant))
+            } else {
+                self.scope_of_another(&admission.actor, command, deadline).await?
+            };
+            let Some(over) = over else { return Ok(()) };
             let other = request.on_behalf_of.iter().map(|other| (other, [].as_slice()));
             for holder in std::iter::once((caller, admission.token_groups())).chain(other) {
                 // An administrator's API key may be narrower than its owner.
@@ -57,7 +65,7 @@ impl<'n> Auth<'n> {
                             .is_ok());
                 if !is_exempt {
                     let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
-                    let shards = self.affected_shards(&source, &request.tenant, command)?;
+                    let shards = self.affected_shards(&source, &over, command)?;
                     let asked = shards.into_iter().map(|of| self.ask_about(holder.0, admission, write, of, deadline));
                     try_join_all(asked).await?;
                 }
@@ -67,11 +75,43 @@ impl<'n> Auth<'n> {
         .boxed()
     }
 
-    /// Returns the shards whose tenants a write may affect, each with one of those. `over` is the tenant that authorized it.
+    /// For a write that needs no right, returns the scope in which it changes the access of another subject or API key. A block
+    /// follows the caller and its key, so what it does to its own access needs no answer from a shard.
+    async fn scope_of_another(
+        self,
+        actor: &Actor,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Option<Object>, ViewError> {
+        let system = TenantId::system();
+        let of_another = |subject: &Subject, scope: &Object| match key_of_secret(subject) {
+            Some(key) => key_of(actor).is_some_and(|own| key_object(own) != key).then(|| Right::scope(&system)),
+            None => (*subject != actor.caller).then(|| scope.clone()),
+        };
+        let requested = |it: &RequestAccess| of_another(&Subject::Object(it.beneficiary.clone()), &it.scope);
+        #[expect(clippy::wildcard_enum_match_arm, reason = "every other command needs a right, or changes no grant")]
+        let changed = match command {
+            Command::CreateGrant(it) => return Ok(of_another(&it.subject, &it.scope)),
+            Command::Elevate(Elevation::Grant(it)) => return Ok(of_another(&it.grant.subject, &it.grant.scope)),
+            Command::Elevate(Elevation::Request(it)) => return Ok(requested(it)),
+            Command::Elevate(Elevation::RequestWithKeepAlive(it)) => return Ok(requested(&it.request)),
+            // A keep-alive only keeps the agreed end, and must not depend on every shard.
+            Command::Elevate(Elevation::Extend(it)) if it.how != Extension::KeepAlive => Some(&it.grant),
+            Command::Elevate(Elevation::End(it)) => Some(&it.grant),
+            // These are the secrets of one key.
+            Command::RevokeGrants(it) => it.ids.iter().next(),
+            _ => None,
+        };
+        let Some(id) = changed else { return Ok(None) };
+        let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
+        Ok(self.node.reads().grant(&source, &system, id)?.found.and_then(|it| of_another(&it.subject, &it.scope)))
+    }
+
+    /// Returns the shards whose tenants a write may affect, each with one of those. `over` is the scope that authorized it.
     fn affected_shards(
         self,
         source: &Source,
-        over: &TenantId,
+        over: &Object,
         command: &Command,
     ) -> Result<BTreeMap<GroupId, TenantId>, ViewError> {
         let (reads, system) = (self.node.reads(), TenantId::system());
@@ -84,7 +124,7 @@ impl<'n> Auth<'n> {
             let grants = reads.grants(source, &system, (&revoke.filter, true), None, limit::ENDED_BY_FILTER_MAX)?;
             scopes.extend(grants.found.items.into_iter().map(|grant| grant.scope));
         } else {
-            scopes.push(Right::scope(over));
+            scopes.push(over.clone());
         }
         scopes.sort_unstable();
         scopes.dedup();
