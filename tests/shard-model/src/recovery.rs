@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 
-use accident::Accident;
+use accident::{Accident, abandon_recovery};
 use cluster::{Cluster, SHARDS, TENANTS};
 use properties::Violation;
 
@@ -29,6 +29,8 @@ enum Mutant {
     KeepsOwnRights,
     /// V3: the newest copy overwrites what the root has changed since.
     ForgetsOwnChanges,
+    /// V3: a copy from an abandoned recovery counts as including every copy with a lower position.
+    TrustsPositions,
     /// V4: rights are matched by the tenant's name.
     MatchesByName,
     /// V4: the copied generations are ignored.
@@ -133,6 +135,35 @@ fn enumerate(length: usize, thinning: usize) -> usize {
     count
 }
 
+/// Checks the loss of the root after an operation that one shard has missed, also with an abandoned recovery in between.
+fn lose_root_while_a_shard_lags(mutant: Option<Mutant>) -> Result<(), (Violation, String)> {
+    let tenant = TENANTS[0];
+    let mut operations = vec![Operation::Revoke, Operation::Delete(tenant)];
+    operations.extend(SHARDS.map(|to| Operation::Recreate(tenant, to)));
+    for (home, operation) in SHARDS.iter().flat_map(|home| operations.iter().map(move |it| (home, *it))) {
+        let mut start = Cluster::new(mutant, false, &[(tenant, home), (TENANTS[1], SHARDS[0])]);
+        let [lagging, current] = [SHARDS[1], SHARDS[2]].map(|name| start.listed(name).unwrap().id);
+        let backup = start.history[&GroupId::FIRST].len() - 1;
+        start.lagging = Some(lagging);
+        operate(&mut start, operation).unwrap();
+        start.lagging = None;
+        for absent in [None, Some(lagging), Some(current)] {
+            for lost in [&[][..], &[lagging], &[current], &[lagging, current], &[current, lagging]] {
+                let mut cluster = start.clone();
+                let mut run = || {
+                    absent.map_or(Ok(()), |absent| abandon_recovery(&mut cluster, backup, absent))?;
+                    let newest = lost.iter().map(|shard| (*shard, cluster.history[shard].len() - 1));
+                    let restores = [(GroupId::FIRST, backup)].into_iter().chain(newest).collect();
+                    Accident { restores, ..Accident::default() }.happen(&mut cluster)?;
+                    cluster.check_usable()
+                };
+                run().map_err(|violation| (violation, cluster.trace()))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 fn draw_operation(rng: &mut StdRng) -> Operation {
     let (tenant, shard) = (*TENANTS.choose(rng).unwrap(), *SHARDS.choose(rng).unwrap());
     match rng.random_range(0..12) {
@@ -181,6 +212,15 @@ fn scale() -> usize {
 fn accidents_after_short_histories_are_recovered() {
     assert!(enumerate(1, (23 / scale()).max(1)) > 100);
     assert!(enumerate(2, (2_003 / scale()).max(1)) > 100);
+}
+
+#[test]
+fn a_removal_that_only_one_shard_has_copied_holds() {
+    if let Err((violation, trace)) = lose_root_while_a_shard_lags(None) {
+        panic!("{violation:?}\n{trace}");
+    }
+    let (violation, _) = lose_root_while_a_shard_lags(Some(Mutant::TrustsPositions)).unwrap_err();
+    assert_eq!(violation.0, properties::REMOVALS_HOLD);
 }
 
 #[test]

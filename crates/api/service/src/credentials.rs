@@ -203,6 +203,12 @@ async fn authorize(call: &CallContext, id: &str) -> Result<(KeyId, Secrets), Err
     if !is_own {
         call.require(OVER_OTHERS, &TenantId::system()).await?;
     }
+    if secrets.is_none()
+        && let Some(mut lost) = call.node.shards().lost()?
+    {
+        lost.refusal = Some(format!("the recovered root does not have API key `{id}` yet"));
+        return Err(error::write(&WriteError::Unconfirmed(lost)));
+    }
     let missing = || reason::API_KEY_NOT_FOUND.error(format!("API key `{id}` does not exist: see `key list`"));
     Ok((id, secrets.ok_or_else(missing)?))
 }

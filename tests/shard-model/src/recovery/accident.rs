@@ -25,6 +25,23 @@ pub(super) struct Accident {
     pub(super) repeats: bool,
 }
 
+/// Begins a recovery of the root while a shard is away, and ends it before it can finish. The other shards have then copied from a
+/// root that never heard what the absent one knows.
+pub(super) fn abandon_recovery(cluster: &mut Cluster, backup: usize, absent: GroupId) -> Result<(), Violation> {
+    cluster.note(format!("restore the root without shard {absent}, and lose it again"));
+    let listed = cluster.root().shards().unwrap();
+    let [root, away] = [ROOT, absent].map(|shard| cluster.groups.remove(&shard).unwrap());
+    let backups = cluster.history[&ROOT].clone();
+    let mut restored = Group::clone(&backups[backup]);
+    let succession = succeed(cluster, &mut restored, ROOT);
+    restore_root(cluster, restored, succession, &listed, None);
+    cluster.settle()?;
+    // The next accident loses this root, which until then tells what should survive.
+    cluster.groups.extend([(ROOT, root), (absent, away)]);
+    cluster.history.insert(ROOT, backups);
+    Ok(())
+}
+
 impl Accident {
     pub(super) fn happen(&self, cluster: &mut Cluster) -> Result<(), Violation> {
         cluster.note(format!("{self:?}"));
@@ -46,19 +63,15 @@ impl Accident {
             cluster.history.get_mut(shard).unwrap().truncate(backup + 1);
             let mut group = Group::clone(&survivors[shard]);
             cluster.note(format!("restore shard {shard}"));
-            cluster.recoveries += 1;
-            // Like the time in microseconds, this is above every earlier revision.
-            let first = Revision(cluster.recoveries * 10_u64.pow(13));
-            let succession = Succession { previous: CLUSTER, committed: group.revision, last: group.revision, first };
-            group.gaps.insert(Gap { shard: *shard, after: group.revision, before: first });
-            group.revision = first;
+            let succession = succeed(cluster, &mut group, *shard);
             if *shard == ROOT {
                 restore_root(cluster, group, succession, &listed, reapplies.then_some(archive));
             } else {
                 assert!(group.step(recovery(succession)));
                 cluster.groups.insert(*shard, Rc::new(group));
                 let name = listed.iter().find(|listed| listed.id == *shard).unwrap().name.clone();
-                let reclaim = ReclaimShard { id: *shard, name, regions: [].into(), node: NODE, incarnation: first };
+                let reclaim =
+                    ReclaimShard { id: *shard, name, regions: [].into(), node: NODE, incarnation: succession.first };
                 assert!(cluster.propose(ROOT, Step::ReclaimShard(reclaim)), "{}", cluster.trace());
             }
             cluster.settle()?;
@@ -72,6 +85,15 @@ impl Accident {
         }
         expected.check(cluster)
     }
+}
+
+fn succeed(cluster: &mut Cluster, group: &mut Group, shard: GroupId) -> Succession {
+    cluster.recoveries += 1;
+    // Like the time in microseconds, this is above every earlier revision.
+    let first = Revision(cluster.recoveries * 10_u64.pow(13));
+    let last = std::mem::replace(&mut group.revision, first);
+    group.gaps.insert(Gap { shard, after: last, before: first });
+    Succession { previous: CLUSTER, committed: last, last, first }
 }
 
 fn restore_root(

@@ -35,6 +35,8 @@ pub(super) struct Cluster {
     /// Every state that each shard has had, except those that differ only in their position.
     pub(super) history: BTreeMap<GroupId, Vec<Rc<Group>>>,
     pub(super) recoveries: u64,
+    /// A shard that runs, and does not hear from the root.
+    pub(super) lagging: Option<GroupId>,
     /// The fences that the destinations of moves have heard of.
     pub(super) fences: BTreeMap<Revision, Fence>,
     /// The generation that each grant was given over, and the pairs that were ever made child and parent.

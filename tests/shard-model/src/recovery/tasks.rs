@@ -41,7 +41,8 @@ impl Cluster {
     }
 
     pub(super) fn copy_everywhere(&mut self) -> bool {
-        let shards: Vec<GroupId> = self.groups.keys().copied().filter(|shard| *shard != ROOT).collect();
+        let follows = |shard: &GroupId| *shard != ROOT && Some(*shard) != self.lagging;
+        let shards: Vec<GroupId> = self.groups.keys().copied().filter(follows).collect();
         shards.into_iter().filter(|shard| self.copy(*shard)).count() > 0
     }
 
@@ -196,6 +197,10 @@ impl Cluster {
             let later = self.groups[&ROOT].log.iter().filter(|change| change.revision > position);
             let grant = |id: &_| self.root().grant(&TenantId::system(), id);
             evidence.add_own(&grant, position, later.map(|change| Ok(Change::clone(change)))).unwrap();
+        }
+        if self.has(Mutant::TrustsPositions) {
+            let newest = round.newest(&evidence).map(|(shard, _)| shard);
+            evidence.copies.retain(|shard, _| *shard == ROOT || Some(*shard) == newest);
         }
         if self.has(Mutant::KeepsOrphans) {
             for report in evidence.reports.values_mut() {

@@ -1,5 +1,6 @@
 //! The drills of the guide to recovering shards, on a secured cluster.
 
+mod removals;
 mod sequences;
 mod whole_cluster;
 

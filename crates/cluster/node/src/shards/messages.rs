@@ -252,7 +252,9 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::Health => return Ok(Reply::Health(shards.own_health().await)),
         Request::AwaitAll => {
             node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
+            let lost = shards.lost()?;
             shards.await_copies(node.visible(), None, deadline).await?;
+            lost.map_or(Ok(()), |lost| Err(ShardError::Unconfirmed(lost)))?;
         }
         Request::Stores(tenants) => {
             let stores = node.reads().stores(tenants, deadline).await;

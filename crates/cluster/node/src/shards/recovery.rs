@@ -23,7 +23,7 @@ use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
 use super::copy::read;
-use super::{Reply, Request, ShardError};
+use super::{Reply, Request, ShardError, Unconfirmed};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::read::view::ViewError;
@@ -104,6 +104,12 @@ impl Shards<'_> {
 
     pub fn root_recovery(self) -> Result<RootRecovery, ShardError> {
         Ok(self.node.reader.root_recovery().map_err(|error| ShardError::failed(&error))?.unwrap_or_default())
+    }
+
+    /// Returns the lost shards that a recovered root waits for. Their copies may have rights that it cannot select for removal yet.
+    pub fn lost(self) -> Result<Option<Unconfirmed>, ShardError> {
+        let RootRecovery { lost, .. } = self.root_recovery()?;
+        Ok((!lost.is_empty()).then(|| Unconfirmed { shards: lost.into_iter().collect(), refusal: None }))
     }
 
     /// Fails unless the root has all that a shard knows, and has decided which tenants it owns. An earlier copy would undo that.

@@ -232,6 +232,13 @@ impl<'n> Writes<'n> {
         if let (Some(_), Some(version)) = (self.node.cluster(), self.node.active_version()) {
             write_request.check_ids(version).map_err(|error| WriteError::Failed(error.to_string()))?;
         }
+        let selects = self.node.is_root() && *tenant == TenantId::system() && proposal.command().selects_removals();
+        let lost = if selects { self.node.shards().lost()? } else { None };
+        if lost.is_some() {
+            // A retry must select again, instead of getting this incomplete result.
+            write_request.idempotency_key = None;
+        }
+        let lost = if waits_for_shards { lost } else { None };
         self.node.metering().charge_write(&write_request).await?;
         if self.node.process.faults.has(Fault::FilterByTaker) {
             write_request.proposal = self.by_ids(&write_request.tenant, write_request.proposal);
@@ -254,7 +261,8 @@ impl<'n> Writes<'n> {
                         self.node.group.wait_published(revision.0, deadline).await.map_err(|_| WriteError::NoLeader)?;
                     }
                     let outcome = result.map_err(|refusal| WriteError::Refused { revision, refusal })?;
-                    return Ok(Written { revision, outcome, acked });
+                    return lost
+                        .map_or(Ok(Written { revision, outcome, acked }), |lost| Err(WriteError::Unconfirmed(lost)));
                 }
                 // An earlier attempt with an unknown outcome may still have been applied.
                 Attempt::Failed(error) => return Err(unknown.map_or(error, WriteError::Unknown)),
@@ -294,6 +302,12 @@ impl<'n> Writes<'n> {
             return Ok(());
         }
         let mut confirmed = self.node.shards().await_copies(revision, None, deadline).await;
+        if confirmed.is_ok()
+            && refusal.is_some_and(|refusal| refusal.kind() == RefusalKind::NotFound)
+            && let Some(lost) = self.node.shards().lost()?
+        {
+            confirmed = Err(ShardError::Unconfirmed(lost));
+        }
         if let Err(ShardError::Unconfirmed(unconfirmed)) = &mut confirmed {
             unconfirmed.refusal = refusal.map(ToString::to_string);
         }

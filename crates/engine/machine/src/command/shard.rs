@@ -33,6 +33,7 @@ use self::moves::{AdvanceMove, Arrival, ListedMove, ReceiveRows, StartMove, Step
 use self::recovery::{AwaitShards, Incarnation, ReclaimShard, Reconcile, RecoverGroup, Recoveries, RootRecovery};
 use crate::command::declaration::commands;
 use crate::command::{Context, Decided, Scope, Stop};
+use crate::elevation::Elevation;
 use crate::{Command, Effect, Read, State, WriteSet, since};
 
 /// The name of the root shard, which no other shard can have.
@@ -282,6 +283,32 @@ impl Command {
         }
     }
 
+    /// Returns whether what the command removes depends on the state, in a way that a recovery does not repeat on a newer copy.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands name what they remove")]
+    pub fn selects_removals(&self) -> bool {
+        match self {
+            Self::DeleteRelationships(_)
+            | Self::DeleteTuples(_)
+            | Self::ReplaceSubjects(_)
+            | Self::DeleteObject(_)
+            | Self::DeactivateSubject(_)
+            | Self::OffboardSubject(_)
+            | Self::ApplyConfiguration(_)
+            | Self::Elevate(
+                Elevation::Revoke(_)
+                | Elevation::EditRole(_)
+                | Elevation::EditEntitlement(_)
+                | Elevation::RegisterExternal(_)
+                | Elevation::ChangeContract(_),
+            ) => true,
+            Self::Elevate(Elevation::PutEntitlement(it)) => it.replaces,
+            Self::Elevate(Elevation::WriteEntitlement(it)) => it.put.replaces,
+            // The revocation of a secret that the root does not have.
+            Self::RevokeGrants(it) => it.ids.is_empty(),
+            _ => false,
+        }
+    }
+
     /// Returns whether the root acknowledges this command only when it is in force in every shard.
     pub fn waits_for_shards(&self, tenant: &TenantId) -> bool {
         match self.declaration().scope {
@@ -328,11 +355,20 @@ pub(crate) fn check_group<S: State>(context: &Context<'_, S>, command: &Command)
 }
 
 /// Returns the effect that makes a change of the root the latest that shards follow, if they follow it.
-pub(crate) fn advance_head<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Option<Effect>> {
+pub(crate) fn advance_head<S: State>(
+    context: &Context<'_, S>,
+    command: &Command,
+    effects: &[Effect],
+) -> Read<Option<Effect>> {
     let Context { state, version, revision, .. } = *context;
     let lists_tenants = version >= since::GENERATIONS && context.tenant.as_str() == "system";
     let is_followed = |effect| copy::is_followed(effect) || (lists_tenants && copy::listed_tenant(effect).is_some());
-    if version < since::SHARDS || !effects.iter().any(is_followed) || state.shard_progress()?.is_some() {
+    // A recovery repeats these even if they had no effect, and its decision is refused once the head has moved.
+    let is_repeated = lists_tenants
+        && matches!(command, Command::RevokeByFilter(_) | Command::WriteRelationships(_))
+        && state.root_recovery()?.is_some_and(|recovery| recovery.is_pending());
+    if version < since::SHARDS || !(is_repeated || effects.iter().any(is_followed)) || state.shard_progress()?.is_some()
+    {
         return Ok(None);
     }
     let begins = effects.iter().any(|effect| matches!(effect, Effect::Shard(_)));

@@ -382,6 +382,11 @@ impl Rows {
         self.0.insert(row.key(), row);
     }
 
+    /// Returns the row for the same item as `row`.
+    pub(super) fn counterpart(&self, row: &Row) -> Option<&Row> {
+        self.0.get(&row.key())
+    }
+
     /// Returns the rows that turn the whole copy `own` into this whole copy.
     pub fn changed_from(mut self, own: Self) -> Self {
         for (key, row) in own.0 {

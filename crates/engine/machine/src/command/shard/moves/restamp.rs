@@ -9,7 +9,7 @@
 //!
 //! INVARIANT: a threshold arrives no later than any row with a revision at or above it, so a revision has only one translation.
 //!
-//! INVARIANT: each change of a role or a grant raises its version, so a stale precondition never holds.
+//! INVARIANT: each change of a role or a grant raises its version, so a precondition on an earlier state of it never holds.
 
 use portcullis_model::{AccessRequest, Revision, TenantId};
 

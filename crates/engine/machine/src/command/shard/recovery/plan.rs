@@ -14,15 +14,17 @@
 //!
 //! INVARIANT: each right in the root's `system` was given over the generations that the root lists.
 
+mod combine;
 mod rights;
 mod tenant;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use portcullis_model::{Grant, GrantId, GrantState, GroupId, Revision, TenantId};
+use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, GroupId, Relationship, Revision, TenantId};
 
 use super::{Assignment, Decision, Directory, Gap, Ownership, Recoveries, Report, RootRecovery};
+use crate::command::Update;
 use crate::shard::copy::Row;
 use crate::shard::moves::Move;
 use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, Step};
@@ -53,8 +55,11 @@ pub struct Evidence {
     /// The grants in those copies that the root has revoked, and those of `later` that are older than the newest copy.
     pub revoked: BTreeSet<GrantId>,
     pub older: BTreeSet<GrantId>,
-    /// The grants that callers have created since the root was restored.
+    /// The filters by which the root has revoked grants after the newest copy.
+    pub filters: Vec<GrantFilter>,
+    /// The grants and the relationships that callers have created since the root was restored.
     pub fresh: BTreeSet<GrantId>,
+    pub fresh_relationships: BTreeSet<Relationship>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +87,15 @@ struct CopiedDirectory {
     owners: Directory,
     /// If the copy is from a root that was still recovering, or from before cluster version 11, it may lack the generations after this.
     complete_upto: Option<Revision>,
+}
+
+/// A copy whose last changes the root does not adopt. Either the newest copy is from an earlier attempt at this recovery, which never
+/// heard of them, or the recovery had ended without this shard. Only the removals among them are kept.
+struct Skipped<'a> {
+    position: Revision,
+    copy: &'a [Row],
+    /// `None` unless it lists every tenant.
+    owners: Option<Directory>,
 }
 
 impl Round {
@@ -168,11 +182,18 @@ impl Round {
         for report in evidence.reports.values() {
             decision.recoveries.merge(&report.recoveries);
         }
+        if let Some((_, position)) = newest {
+            decision.adopted = position;
+            if let Some(directory) = &directory {
+                decision.known = directory.complete_upto.map_or(position, |upto| upto.max(decision.known));
+            }
+        }
+        let skipped = self.skipped(evidence, decision.known);
 
         let (mut discards, mut losses, mut generations) = (Vec::new(), Vec::new(), BTreeMap::new());
         for tenant in self.tenants(evidence, directory.as_ref()) {
             let before = self.listed.get(tenant).cloned().unwrap_or_default();
-            let case = tenant::Case::new(self, evidence, tenant, &before);
+            let case = tenant::Case::new(self, evidence, &skipped, tenant, &before);
             let mut after = before.clone();
             if case.is_affected() {
                 discards.extend(case.orphan().cloned());
@@ -189,16 +210,9 @@ impl Round {
         let is_gone = |tenant: &TenantId| !generations.contains_key(tenant) && self.listed.contains_key(tenant);
         decision.recoveries.rollbacks.retain(|tenant, _| !is_gone(tenant));
 
-        if let Some((_, position)) = newest {
-            decision.adopted = position;
-            if let Some(directory) = directory {
-                decision.known = directory.complete_upto.map_or(position, |upto| upto.max(decision.known));
-            }
-        }
         let RootRecovery { running, lost, .. } = &self.recovery;
         if self.recovery.is_pending() {
-            decision.rows =
-                rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, decision.known, &mut losses);
+            decision.rows = rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, &skipped, &mut losses);
             // Any tenant may have passed through these shards, which can no longer tell.
             let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
             decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
@@ -219,6 +233,19 @@ impl Round {
         &self.recovery
     }
 
+    fn skipped<'a>(&self, evidence: &'a Evidence, known: Revision) -> Vec<Skipped<'a>> {
+        let mut skipped = Vec::new();
+        for (shard, copy) in &evidence.copies {
+            let Some(position) = evidence.reports.get(shard).map(|report| report.claim.position) else { continue };
+            let CopiedDirectory { owners, complete_upto } = CopiedDirectory::read(copy);
+            let owners = complete_upto.is_none().then_some(owners);
+            if *shard != GroupId::FIRST && position > known && (owners.is_some() || self.recovery.is_late()) {
+                skipped.push(Skipped { position, copy, owners });
+            }
+        }
+        skipped
+    }
+
     fn unchanged(&self) -> Decision {
         let (head, RootRecovery { known, adopted, .. }) = (self.head, &self.recovery);
         Decision { head, known: *known, adopted: *adopted, recoveries: self.recoveries.clone(), ..Decision::default() }
@@ -234,7 +261,7 @@ impl Round {
 }
 
 impl Evidence {
-    /// Notes the grants that the root's changes since its restore have created.
+    /// Notes the rights that the root's changes since its restore have created.
     pub fn add_fresh(&mut self, changes: impl Iterator<Item = Read<Change>>) -> Read<()> {
         for change in changes {
             let Change { revision, command, effects, .. } = change?;
@@ -242,11 +269,15 @@ impl Evidence {
                 continue;
             }
             for effect in effects {
-                if let Effect::PutGrant { tenant, grant } = effect
-                    && tenant == TenantId::system()
-                    && grant.created == revision
-                {
-                    self.fresh.insert(grant.id);
+                match Row::of(&effect, GroupId::FIRST) {
+                    Some(Row::Grant(id, _)) if matches!(&effect, Effect::PutGrant { grant, .. } if grant.created == revision) =>
+                    {
+                        self.fresh.insert(id);
+                    }
+                    Some(Row::Relationship(relationship, true)) => {
+                        self.fresh_relationships.insert(relationship);
+                    }
+                    _ => {}
                 }
             }
         }
@@ -261,7 +292,10 @@ impl Evidence {
         changes: impl Iterator<Item = Read<Change>>,
     ) -> Read<()> {
         for change in changes {
-            let Change { command, effects, .. } = change?;
+            let Change { tenant, command, result, effects, .. } = change?;
+            if result.is_ok() && tenant == TenantId::system() {
+                self.add_removals(&command);
+            }
             // The copy may have a later end for what expired here, and otherwise it expires again.
             let is_expiry =
                 matches!(command, Command::ExpireGrants(_) | Command::ExpireLocks(_) | Command::ExpireRelationships(_));
@@ -274,7 +308,7 @@ impl Evidence {
             if !is_expiry && !is_recovery {
                 let is_release = matches!(&command, Command::Shard(step) if matches!(**step, Step::ReleaseTenant(_)));
                 let own = effects.iter().filter(|it| is_release || !matches!(it, Effect::Shard(Put::NoPlacement(_))));
-                self.later.extend(own.filter_map(|effect| Row::of(effect, GroupId::FIRST)));
+                own.for_each(|effect| self.add_effect(effect));
             }
         }
         for row in self.copies.values().flatten().chain(&self.later) {
@@ -289,6 +323,30 @@ impl Evidence {
         }
         Ok(())
     }
+
+    /// Notes what a command removes even though the root did not have it.
+    fn add_removals(&mut self, command: &Command) {
+        if let Command::RevokeByFilter(revoke) = command {
+            self.filters.push(revoke.filter.clone());
+        } else if let Command::WriteRelationships(write) = command {
+            let deletions = write.updates.iter().filter(|update| matches!(update, Update::Delete(_)));
+            self.later.extend(deletions.map(|update| Row::Relationship(update.relationship().clone(), false)));
+        }
+    }
+
+    fn add_effect(&mut self, effect: &Effect) {
+        let Some(row) = Row::of(effect, GroupId::FIRST) else { return };
+        if let Effect::DeleteLock { id, target, .. } = effect {
+            let is_another =
+                |row: &Row| matches!(row, Row::Lock(its, Some(lock)) if its == id && lock.target != *target);
+            if self.copies.iter().any(|(shard, copy)| *shard != GroupId::FIRST && copy.iter().any(is_another)) {
+                // The copy uses this id for another lock, which must stay.
+                self.later.retain(|row| !matches!(row, Row::Lock(its, _) if its == id));
+                return;
+            }
+        }
+        self.later.push(row);
+    }
 }
 
 impl fmt::Display for Loss {
@@ -296,7 +354,7 @@ impl fmt::Display for Loss {
         match self {
             Self::Empty => f.write_str("no shard has data of this tenant, so it starts empty"),
             Self::Dropped => {
-                f.write_str("this tenant is dropped: it was deleted since the backup, or its shard is gone")
+                f.write_str("a tenant of this name is dropped: it was deleted since the backup, or its shard is gone")
             }
             Self::Older => f.write_str("this tenant is older than its last move: repeat its later revocations"),
             Self::Request(right) => {

@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{
-    GrantId, GrantState, GroupId, Object, PARENT, Relationship, Revision, RoleId, Subject, TenantId,
-};
+use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
-use super::{CopiedDirectory, Evidence, Loss, Round, is_built_in};
+use super::combine::{restricted_by, with_own_changes};
+use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_built_in};
 use crate::shard::copy::{Row, Rows};
 use crate::shard::relayed_tenant;
 
@@ -17,7 +16,7 @@ type Generations = BTreeMap<TenantId, Revision>;
 
 /// What identifies a right in every copy.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Right<'a> {
+pub(super) enum Right<'a> {
     Grant { id: &'a GrantId, subject: &'a Subject, role: &'a RoleId, scope: &'a Object },
     Relationship(&'a Relationship),
 }
@@ -35,23 +34,18 @@ pub(super) fn merge(
     evidence: &Evidence,
     newest: Option<&[Row]>,
     surviving: &Generations,
-    known: Revision,
+    skipped: &[Skipped<'_>],
     losses: &mut Vec<(TenantId, Loss)>,
 ) -> Vec<Row> {
     let own = evidence.copies.get(&GroupId::FIRST).map_or(&[][..], Vec::as_slice);
-    let mut merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, evidence));
-    for (shard, copy) in &evidence.copies {
-        // A shard that has copied from an earlier attempt at this recovery is ahead by position, but may lack another's last changes.
-        let is_skipped = evidence.reports.get(shard).is_some_and(|report| report.claim.position > known)
-            && CopiedDirectory::read(copy).complete_upto.is_none();
-        if is_skipped && *shard != GroupId::FIRST && !round.recovery.is_late() {
-            merged = restricted_by(merged, copy, &evidence.fresh, losses);
-        }
+    let mut merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, own, evidence));
+    for Skipped { copy, .. } in skipped {
+        merged = restricted_by(merged, copy, evidence, losses);
     }
-    // Likewise if that shard is the newest, and the root has already adopted another's last changes.
+    // The newest copy may be from an earlier attempt at this recovery, and lack what the root has adopted in this one.
     let upto = newest.and_then(|copy| CopiedDirectory::read(copy).complete_upto);
     if !round.recovery.is_late() && upto.is_some_and(|upto| Revision::default() < upto && upto < round.recovery.known) {
-        merged = restricted_by(merged, own, &evidence.fresh, losses);
+        merged = restricted_by(merged, own, evidence, losses);
     }
     keep_uses_consumed(&mut merged, own);
     let witnesses: BTreeMap<GroupId, Witness<'_>> =
@@ -85,81 +79,6 @@ pub(super) fn merge(
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
 }
 
-/// Returns the rows with only the rights that `other` has too or that are `fresh`, and with its restrictions. Neither is known to
-/// be newer.
-fn restricted_by(
-    rows: Vec<Row>,
-    other: &[Row],
-    fresh: &BTreeSet<GrantId>,
-    losses: &mut Vec<(TenantId, Loss)>,
-) -> Vec<Row> {
-    let locked = under_locks(&rows.iter().chain(other).collect::<Vec<_>>());
-    let rights: BTreeSet<Right<'_>> = other.iter().chain(&locked).filter_map(Right::of).collect();
-    let is_restriction =
-        |row: &&Row| matches!(row, Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::NotBefore(..));
-    let mut kept: Rows = other.iter().filter(is_restriction).chain(&locked).cloned().collect();
-    let mut ended = BTreeSet::new();
-    for mut row in rows {
-        if let Some(right) = Right::of(&row).filter(|right| !rights.contains(right))
-            && !live(&row).is_some_and(|id| fresh.contains(id))
-        {
-            losses.push((TenantId::system(), Loss::Uncertain(right.text())));
-            ended.extend(live(&row).cloned());
-            continue;
-        }
-        if let Row::Grant(id, Some(grant)) = &mut row
-            && grant.state.is_live()
-            && let Some(Row::Grant(_, Some(theirs))) =
-                other.iter().find(|it| matches!(it, Row::Grant(own, _) if own == id))
-        {
-            grant.window.end = grant.window.end.into_iter().chain(theirs.window.end).min();
-            if theirs.state == GrantState::Dormant {
-                grant.state = GrantState::Dormant;
-            }
-        } else if let Row::Role(id, Some(role)) = &mut row
-            && let Some(Row::Role(_, Some(theirs))) =
-                other.iter().find(|it| matches!(it, Row::Role(own, _) if own == id))
-        {
-            role.permissions.retain(|permission| theirs.permissions.contains(permission));
-            role.inherits.retain(|inherited| theirs.inherits.contains(inherited));
-        } else if let Row::NotBefore(subject, time) = &mut row
-            && let Some(Row::NotBefore(_, theirs)) =
-                other.iter().find(|it| matches!(it, Row::NotBefore(own, _) if own == subject))
-        {
-            *time = (*time).max(*theirs);
-        }
-        if !matches!(&row, Row::Terms(terms) if ended.contains(&terms.grant)) {
-            kept.insert(row);
-        }
-    }
-    kept.into_vec()
-}
-
-/// Returns the relationships that put a member or a descendant under a lock.
-fn under_locks(rows: &[&Row]) -> Vec<Row> {
-    let target =
-        |row: &&Row| if let Row::Lock(_, Some(it)) = row { Some(it.target.as_subject().clone()) } else { None };
-    let mut waiting: Vec<(Subject, bool)> = rows.iter().filter_map(target).map(|target| (target, true)).collect();
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    while let Some((locked, is_resource)) = waiting.pop() {
-        if !seen.insert((locked.clone(), is_resource)) {
-            continue;
-        }
-        for row in rows {
-            let Row::Relationship(Relationship { resource, relation, subject }, true) = row else { continue };
-            if locked == (Subject::Userset { object: resource.clone(), relation: relation.clone() }) {
-                waiting.push((subject.clone(), false));
-            } else if is_resource && relation.as_str() == PARENT && *subject == locked {
-                waiting.push((Subject::Object(resource.clone()), true));
-            } else {
-                continue;
-            }
-            found.push((*row).clone());
-        }
-    }
-    found
-}
-
 /// Shards do not follow the uses of a grant, so their count may be older than the root's.
 fn keep_uses_consumed(rows: &mut [Row], own: &[Row]) {
     let uses =
@@ -177,18 +96,8 @@ fn requested(row: &Row) -> Option<&GrantId> {
     if let Row::Terms(terms) = row { terms.entitlement.is_some().then_some(&terms.grant) } else { None }
 }
 
-fn live(row: &Row) -> Option<&GrantId> {
+pub(super) fn live(row: &Row) -> Option<&GrantId> {
     if let Some(Right::Grant { id, .. }) = Right::of(row) { Some(id) } else { None }
-}
-
-fn with_own_changes(newest: &[Row], evidence: &Evidence) -> Vec<Row> {
-    let is_revoked = |row| live(row).is_some_and(|id| evidence.revoked.contains(id));
-    let copied: BTreeSet<&GrantId> = newest.iter().filter_map(live).collect();
-    // Starting or extending a grant must not undo its revocation.
-    let was_revoked = |row| live(row).is_some_and(|id| evidence.older.contains(id) && !copied.contains(id));
-    let later = evidence.later.iter().filter(|row| !was_revoked(*row));
-    let rows: Rows = newest.iter().filter(|row| !is_revoked(*row)).chain(later).cloned().collect();
-    rows.into_vec()
 }
 
 impl<'a> Witness<'a> {
@@ -218,7 +127,7 @@ impl<'a> Witness<'a> {
 }
 
 impl<'a> Right<'a> {
-    fn of(row: &'a Row) -> Option<Self> {
+    pub(super) fn of(row: &'a Row) -> Option<Self> {
         if let Row::Grant(id, Some(grant)) = row
             && grant.state.is_live()
         {
@@ -260,7 +169,7 @@ impl<'a> Right<'a> {
         if witnesses.values().any(is_witness) { None } else { tenants.into_iter().next() }
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         match self {
             Self::Grant { id, role, scope, .. } => format!("the grant `{id}` of `{role}` on `{scope}`"),
             Self::Relationship(relationship) => format!("the relationship `{relationship}`"),

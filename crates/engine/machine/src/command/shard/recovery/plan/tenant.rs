@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GroupId, Revision, TenantId};
 
-use super::{CopiedDirectory, Evidence, Loss, Round, is_restored};
+use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_restored};
 use crate::shard::Phase;
 use crate::shard::copy::Row;
 use crate::shard::moves::{ListedMove, Move, MovePhase, Stage, Transit};
-use crate::shard::recovery::{Decision, Ownership, Rollback, Stay};
+use crate::shard::recovery::{Decision, Directory, Ownership, Rollback, Stay};
 
 /// The evidence about one name.
 pub(super) struct Case<'a> {
     round: &'a Round,
     evidence: &'a Evidence,
+    skipped: &'a [Skipped<'a>],
     tenant: &'a TenantId,
     before: &'a Ownership,
     stays: BTreeMap<GroupId, Stay>,
@@ -30,14 +31,20 @@ struct Holder {
 }
 
 impl<'a> Case<'a> {
-    pub(super) fn new(round: &'a Round, evidence: &'a Evidence, tenant: &'a TenantId, before: &'a Ownership) -> Self {
+    pub(super) fn new(
+        round: &'a Round,
+        evidence: &'a Evidence,
+        skipped: &'a [Skipped<'a>],
+        tenant: &'a TenantId,
+        before: &'a Ownership,
+    ) -> Self {
         let claims = || evidence.reports.iter().map(|(shard, report)| (*shard, &report.claim));
         let stays = claims().filter_map(|(shard, claim)| Some((shard, *claim.stays.get(tenant)?))).collect();
         let transits: BTreeMap<GroupId, &Transit> =
             claims().filter_map(|(shard, claim)| Some((shard, claim.transits.get(tenant)?))).collect();
         let moves = transits.values().map(|transit| &transit.of).chain(before.listed.as_ref().map(|listed| &listed.of));
         let last = moves.max_by_key(|of| of.id);
-        Self { round, evidence, tenant, before, stays, transits, last }
+        Self { round, evidence, skipped, tenant, before, stays, transits, last }
     }
 
     /// Returns whether this round concerns the tenant. Any other may be changing while the shards report.
@@ -87,7 +94,9 @@ impl<'a> Case<'a> {
         }
 
         let surviving = owner.map(|(_, generation)| generation);
-        if self.stays.values().any(|stay| Some(stay.generation) != surviving) || surviving != generation {
+        let listed = self.before.owner.map(|(_, generation)| generation);
+        let mut known = self.stays.values().map(|stay| stay.generation).chain(listed).chain(generation);
+        if known.any(|known| Some(known) != surviving) {
             lose(Loss::Dropped);
         }
         let listed = self.listing(owner, holder).or_else(|| self.before.listed.clone());
@@ -153,8 +162,13 @@ impl<'a> Case<'a> {
             .filter(|generation| exists(generation) && !self.is_deleted(*generation))
     }
 
-    /// Returns whether the last owner lacks the tenant at a position that the root has not seen, although it has not moved on.
+    /// Returns whether a skipped copy no longer lists the tenant, or its last owner lacks it at a position that the root has not seen,
+    /// although it has not moved on.
     fn is_deleted(&self, generation: Revision) -> bool {
+        let lacks_it = |owners: &Directory| owners.get(self.tenant).is_none_or(|(_, its)| *its != generation);
+        if self.skipped.iter().any(|copy| generation <= copy.position && copy.owners.as_ref().is_some_and(lacks_it)) {
+            return true;
+        }
         let holder = self.holder(generation);
         let is_later = |shard: GroupId| {
             let position = self.evidence.reports.get(&shard).map(|report| report.claim.position);

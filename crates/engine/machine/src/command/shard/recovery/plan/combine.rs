@@ -1,0 +1,169 @@
+//! Combines two versions of `system` of which neither includes the other.
+//!
+//! INVARIANT: a removal that either side knows stays in force. Where both have changed an item, the stricter version holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_model::{GrantId, GrantState, Lock, Object, PARENT, Relationship, RoleId, Subject, TenantId};
+use sha2::{Digest, Sha256};
+
+use super::rights::{Right, live};
+use super::{Evidence, Loss};
+use crate::key_of_secret;
+use crate::shard::copy::{Row, Rows};
+
+/// Returns the newest copy with the root's later changes. The root made those without knowing the copy, so its removals are repeated
+/// on the copy, and its rows cannot simply replace the copy's.
+pub(super) fn with_own_changes(newest: &[Row], own: &[Row], evidence: &Evidence) -> Vec<Row> {
+    let valid_keys: BTreeSet<Object> = own.iter().filter(|row| live(row).is_some()).filter_map(key).collect();
+    let revoked_keys: BTreeSet<Object> = evidence.later.iter().filter_map(key).collect();
+    let deleted_roles: BTreeSet<&RoleId> =
+        evidence.later.iter().filter_map(|row| if let Row::Role(id, None) = row { Some(id) } else { None }).collect();
+    let is_revoked = |row: &Row| {
+        let Row::Grant(id, Some(grant)) = row else { return false };
+        grant.state.is_live()
+            && (evidence.revoked.contains(id)
+                || deleted_roles.contains(&grant.role)
+                || evidence.filters.iter().any(|filter| filter.matches(grant))
+                || key(row).is_some_and(|key| revoked_keys.contains(&key) && !valid_keys.contains(&key)))
+    };
+    let copied: BTreeSet<&GrantId> = newest.iter().filter_map(live).collect();
+    // Starting or extending a grant must not undo its revocation.
+    let was_revoked = |row| live(row).is_some_and(|id| evidence.older.contains(id) && !copied.contains(id));
+    let later: Rows = evidence.later.iter().filter(|row| !was_revoked(*row)).cloned().collect();
+    let mut rows = Rows::default();
+    for mut row in newest.iter().filter(|row| !is_revoked(row)).cloned() {
+        if let Row::Role(_, Some(role)) = &mut row {
+            role.inherits.retain(|inherited| !deleted_roles.contains(inherited));
+        }
+        rows.insert(row);
+    }
+    for row in later.into_vec() {
+        insert_stricter(&mut rows, row);
+    }
+    rows.into_vec()
+}
+
+/// Returns the rows with only the rights that `other` has too or that are fresh, and with its restrictions.
+pub(super) fn restricted_by(
+    rows: Vec<Row>,
+    other: &[Row],
+    evidence: &Evidence,
+    losses: &mut Vec<(TenantId, Loss)>,
+) -> Vec<Row> {
+    let locked = under_locks(&rows.iter().chain(other).collect::<Vec<_>>());
+    let rights: BTreeSet<Right<'_>> = other.iter().chain(&locked).filter_map(Right::of).collect();
+    let is_unknown = |row: &Row| Right::of(row).is_some_and(|right| !rights.contains(&right));
+    let is_fresh = |row: &Row| {
+        live(row).is_some_and(|id| evidence.fresh.contains(id))
+            || matches!(row, Row::Relationship(it, _) if evidence.fresh_relationships.contains(it))
+    };
+    // A revoked secret may have rotated its key since, so a new secret needs an old one that both sides accept, and no other.
+    let mut valid_keys: BTreeSet<Object> =
+        rows.iter().filter(|row| live(row).is_some() && !is_unknown(row)).filter_map(key).collect();
+    for key in rows.iter().filter(|row| is_unknown(row) && !is_fresh(row)).filter_map(key) {
+        valid_keys.remove(&key);
+    }
+    let is_rotated = |id: &GrantId| {
+        let first = id.as_str().rsplit_once('.').and_then(|(key, _)| format!("{key}.1").parse::<GrantId>().ok());
+        first.is_none_or(|first| !evidence.fresh.contains(&first))
+    };
+    let stays = |row: &Row| {
+        is_fresh(row) && key(row).is_none_or(|key| valid_keys.contains(&key) || !live(row).is_some_and(is_rotated))
+    };
+
+    let is_restriction =
+        |row: &&Row| matches!(row, Row::Lock(_, Some(_)) | Row::Deactivation(_, Some(_)) | Row::NotBefore(..));
+    let mut kept: Rows = other.iter().filter(is_restriction).chain(&locked).cloned().collect();
+    let theirs: Rows = other.iter().cloned().collect();
+    let mut ended = BTreeSet::new();
+    for row in rows {
+        if is_unknown(&row) && !stays(&row) {
+            losses.extend(Right::of(&row).map(|right| (TenantId::system(), Loss::Uncertain(right.text()))));
+            ended.extend(live(&row).cloned());
+        } else if !matches!(&row, Row::Terms(terms) if ended.contains(&terms.grant)) {
+            if let Some(theirs) = theirs.counterpart(&row) {
+                kept.insert(theirs.clone());
+            }
+            insert_stricter(&mut kept, row);
+        }
+    }
+    kept.into_vec()
+}
+
+/// Replaces the row of the same item, and keeps whatever that one restricts.
+fn insert_stricter(rows: &mut Rows, mut row: Row) {
+    let mut displaced = None;
+    match (rows.counterpart(&row), &mut row) {
+        (Some(Row::Grant(_, Some(theirs))), Row::Grant(_, Some(grant)))
+            if grant.state.is_live() && theirs.state.is_live() =>
+        {
+            grant.window.end = grant.window.end.into_iter().chain(theirs.window.end).min();
+            if theirs.state == GrantState::Dormant {
+                grant.state = GrantState::Dormant;
+            }
+        }
+        (Some(Row::Terms(theirs)), Row::Terms(terms)) => {
+            terms.agreed_end = terms.agreed_end.map(|end| theirs.agreed_end.map_or(end, |theirs| end.min(theirs)));
+        }
+        (Some(Row::Role(_, Some(theirs))), Row::Role(_, Some(role))) => {
+            role.permissions.retain(|permission| theirs.permissions.contains(permission));
+            role.inherits.retain(|inherited| theirs.inherits.contains(inherited));
+        }
+        (Some(Row::Lock(_, Some(theirs))), Row::Lock(_, Some(lock))) if lock.target == theirs.target => {
+            lock.end = lock.end.zip(theirs.end).map(|(end, theirs)| end.max(theirs));
+        }
+        (Some(Row::Lock(_, Some(theirs))), Row::Lock(_, Some(_))) => displaced = Some(renamed(theirs)),
+        (Some(Row::NotBefore(_, theirs)), Row::NotBefore(_, time)) => *time = (*time).max(*theirs),
+        _ => {}
+    }
+    rows.insert(row);
+    if let Some(displaced) = displaced {
+        rows.insert(displaced);
+    }
+}
+
+/// Returns a lock under an id that a repeated round finds again. Ids outlive an erasure, so it does not depend on the target.
+fn renamed(lock: &Lock) -> Row {
+    let digest = format!("{:x}", Sha256::digest(format!("{} {}", lock.id, lock.locked_at.0)));
+    let id = format!("recovered-{digest:.16}").parse().expect("INVARIANT: the id matches the grammar");
+    let lock = Lock { id, ..lock.clone() };
+    Row::Lock(lock.id.clone(), Some(Box::new(lock)))
+}
+
+/// Returns the API key of which a row holds a secret.
+fn key(row: &Row) -> Option<Object> {
+    if let Row::Grant(_, Some(grant)) = row { key_of_secret(&grant.subject) } else { None }
+}
+
+/// Returns the relationships that put a member or a descendant under a lock.
+fn under_locks(rows: &[&Row]) -> Vec<Row> {
+    let mut waiting: Vec<(Subject, bool)> = Vec::new();
+    let mut members: BTreeMap<Subject, Vec<&Relationship>> = BTreeMap::new();
+    let mut children: BTreeMap<&Subject, Vec<&Relationship>> = BTreeMap::new();
+    for row in rows {
+        if let Row::Lock(_, Some(lock)) = row {
+            waiting.push((lock.target.as_subject().clone(), true));
+        } else if let Row::Relationship(it, true) = row {
+            let userset = Subject::Userset { object: it.resource.clone(), relation: it.relation.clone() };
+            members.entry(userset).or_default().push(it);
+            if it.relation.as_str() == PARENT {
+                children.entry(&it.subject).or_default().push(it);
+            }
+        }
+    }
+    // Each list is taken once, which also ends a cycle.
+    let mut found = Vec::new();
+    while let Some((locked, is_resource)) = waiting.pop() {
+        for member in members.remove(&locked).unwrap_or_default() {
+            waiting.push((member.subject.clone(), false));
+            found.push(Row::Relationship(member.clone(), true));
+        }
+        let descendants = if is_resource { children.remove(&locked) } else { None };
+        for child in descendants.unwrap_or_default() {
+            waiting.push((Subject::Object(child.resource.clone()), true));
+            found.push(Row::Relationship(child.clone(), true));
+        }
+    }
+    found
+}

@@ -1,0 +1,127 @@
+//! Removals that only one side knows when a recovered root combines its rights with those of a shard.
+
+use super::Drill;
+use crate::shards::id_of;
+use crate::shell::assert_refused_in_time;
+
+impl Drill {
+    async fn may_read(&self, user: &str) -> anyhow::Result<bool> {
+        let checked = self.run(&format!("--tenant system check user:{user} read tenant:acme")).await?;
+        anyhow::ensure!(matches!(checked.status, Some(0 | 1)), "{checked:?}");
+        Ok(checked.status == Some(0))
+    }
+
+    /// Starts a cluster whose only shard besides the root is `eu`.
+    async fn without_us() -> anyhow::Result<Self> {
+        let drill = Self::start("").await?;
+        drill.must("shard delete us").await?;
+        Ok(drill)
+    }
+
+    async fn in_system(&self, lines: &[&str]) -> anyhow::Result<()> {
+        for line in lines {
+            self.must(&format!("--tenant system {line}")).await?;
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    let leaked = drill.sharded.holder("service:leaked", "reader").await?;
+    drill
+        .in_system(&[
+            "role create narrowed --permission tenant#read --permission tenant#check",
+            "role create deleted --permission tenant#read",
+            "grant user:narrowed narrowed tenant:acme",
+            "grant group:ops#member reader tenant:acme",
+            "grant user:locked reader tenant:acme",
+            "lock add user:old --id reused --reason r",
+        ])
+        .await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    let rotated = drill.must(&format!("key rotate {}", id_of(&leaked))).await?;
+    drill
+        .in_system(&[
+            "role edit narrowed --remove-permission tenant#read",
+            "relationship create group:ops#member@user:member",
+            "grant user:holder reader tenant:acme",
+            "grant user:session reader tenant:acme --session s",
+            "grant user:control reader tenant:acme --id control",
+            "grant user:orphan deleted tenant:acme",
+            "lock remove reused",
+            "lock add user:locked --id reused --reason r",
+        ])
+        .await?;
+    drill.must("backup create DIR/eu.pcb --shard eu").await?;
+    for shard in ["root", "eu", "us"] {
+        drill.lose(shard)?;
+    }
+
+    drill.restore_root("DIR/root.pcb", "--lost-shards eu").await?;
+    drill.until_done("shard list").await?;
+    let secret = format!("key revoke {} --secret 2 --timeout 2s", id_of(&leaked));
+    assert_refused_in_time(&["cannot be reached: eu"], async || drill.run(&secret).await).await?;
+    drill.must(&format!("key revoke {}", id_of(&leaked))).await?;
+    drill
+        .in_system(&[
+            "relationship delete group:ops#member@user:member",
+            "revoke --subject user:holder",
+            "role delete deleted",
+            "lock remove reused",
+        ])
+        .await?;
+    for line in ["role edit narrowed --add-permission tenant#audit", "revoke --session s", "revoke control"] {
+        let run = async || drill.run(&format!("--tenant system {line} --timeout 2s")).await;
+        assert_refused_in_time(&["cannot be reached: eu"], run).await?;
+    }
+    drill.restore("eu", "DIR/eu.pcb").await?;
+    drill.until_refuses(rotated.trim(), drill.nodes["eu"]).await?;
+    drill.until_done("--tenant system revoke --session s").await?;
+    drill.in_system(&["role create deleted --permission tenant#read"]).await?;
+    assert!(drill.may_read("control").await?);
+    for user in ["narrowed", "member", "holder", "session", "locked", "orphan"] {
+        assert!(!drill.may_read(user).await?, "{user}");
+    }
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removals_of_a_shard_that_was_not_named_hold_once_it_is_restored() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    let leaked = drill.sharded.holder("service:leaked", "reader").await?;
+    drill
+        .in_system(&[
+            "grant group:ops#member reader tenant:acme",
+            "grant user:locked reader tenant:acme",
+            "lock add user:old --id reused --reason r",
+        ])
+        .await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.must("backup create DIR/eu.pcb --shard eu").await?;
+    drill.must("shard create us --nodes 3").await?;
+    drill.create("own", "us").await?;
+    drill.must(&format!("key rotate {}", id_of(&leaked))).await?;
+    drill.must(&format!("key revoke {} --secret 1", id_of(&leaked))).await?;
+    drill.in_system(&["lock remove reused", "lock add user:locked --id reused --reason r"]).await?;
+    drill.must("backup create DIR/us.pcb --shard us").await?;
+    for shard in ["root", "eu", "us"] {
+        drill.lose(shard)?;
+    }
+
+    drill.restore_root("DIR/root.pcb", "--lost-shards eu").await?;
+    drill.until_done("shard list").await?;
+    drill.restore("eu", "DIR/eu.pcb").await?;
+    assert!(drill.allows("acme", "alice").await?);
+    let rotate = format!("key rotate {}", id_of(&leaked));
+    let rotated = drill.sharded.run_by(&leaked.key, drill.nodes["root"], &rotate).await?.stdout;
+    assert!(rotated.contains(id_of(&leaked)), "the root has yet to hear of the revocation");
+    drill.must(&format!("key revoke {} --secret 1", id_of(&leaked))).await?;
+    drill.in_system(&["relationship create group:ops#member@user:member", "grant user:new reader tenant:acme"]).await?;
+    drill.restore("us", "DIR/us.pcb").await?;
+    assert!(drill.allows("own", "alice").await?);
+    assert_eq!(drill.sharded.run_by(rotated.trim(), drill.nodes["root"], "whoami").await?.status, Some(2));
+    assert!(drill.may_read("member").await? && drill.may_read("new").await? && !drill.may_read("locked").await?);
+    drill.sharded.cluster.finish()
+}
