@@ -303,7 +303,7 @@ impl<'n> Writes<'n> {
         }
         let mut confirmed = self.node.shards().await_copies(revision, None, deadline).await;
         if confirmed.is_ok()
-            && refusal.is_some_and(|refusal| refusal.kind() == RefusalKind::NotFound)
+            && refusal.is_some()
             && let Some(lost) = self.node.shards().lost()?
         {
             confirmed = Err(ShardError::Unconfirmed(lost));

@@ -34,6 +34,7 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
         .in_system(&[
             "role create narrowed --permission tenant#read --permission tenant#check",
             "role create deleted --permission tenant#read",
+            "role create elevated --permission tenant#read",
             "grant user:narrowed narrowed tenant:acme",
             "grant group:ops#member reader tenant:acme",
             "grant user:locked reader tenant:acme",
@@ -50,6 +51,7 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
             "grant user:session reader tenant:acme --session s",
             "grant user:control reader tenant:acme --id control",
             "grant user:orphan deleted tenant:acme",
+            "grant user:standing elevated tenant:acme",
             "lock remove reused",
             "lock add user:locked --id reused --reason r",
         ])
@@ -69,6 +71,7 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
             "relationship delete group:ops#member@user:member",
             "revoke --subject user:holder",
             "role delete deleted",
+            "role update elevated --permission tenant#read --elevated-only",
             "lock remove reused",
         ])
         .await?;
@@ -81,7 +84,7 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
     drill.until_done("--tenant system revoke --session s").await?;
     drill.in_system(&["role create deleted --permission tenant#read"]).await?;
     assert!(drill.may_read("control").await?);
-    for user in ["narrowed", "member", "holder", "session", "locked", "orphan"] {
+    for user in ["narrowed", "member", "holder", "session", "locked", "orphan", "standing"] {
         assert!(!drill.may_read(user).await?, "{user}");
     }
     drill.sharded.cluster.finish()

@@ -21,14 +21,14 @@ mod tenant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, GroupId, Relationship, Revision, TenantId};
+use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, GroupId, Relationship, Revision, RoleId, TenantId};
 
 use super::{Assignment, Decision, Directory, Gap, Ownership, Recoveries, Report, RootRecovery};
 use crate::command::Update;
 use crate::shard::copy::Row;
 use crate::shard::moves::Move;
 use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, Step};
-use crate::{Change, Command, Effect, Read, since};
+use crate::{Change, Command, Effect, Read, elevation, since};
 
 /// The root's state at the start of a round.
 #[derive(Clone, Debug)]
@@ -57,6 +57,8 @@ pub struct Evidence {
     pub older: BTreeSet<GrantId>,
     /// The filters by which the root has revoked grants after the newest copy.
     pub filters: Vec<GrantFilter>,
+    /// The roles that it has made elevated-only after that copy.
+    pub elevated_only: BTreeSet<RoleId>,
     /// The grants and the relationships that callers have created since the root was restored.
     pub fresh: BTreeSet<GrantId>,
     pub fresh_relationships: BTreeSet<Relationship>,
@@ -335,6 +337,11 @@ impl Evidence {
     }
 
     fn add_effect(&mut self, effect: &Effect) {
+        if let Effect::Elevation { tenant, put: elevation::Put::ElevatedOnly(role) } = effect
+            && *tenant == TenantId::system()
+        {
+            self.elevated_only.insert(role.clone());
+        }
         let Some(row) = Row::of(effect, GroupId::FIRST) else { return };
         if let Effect::DeleteLock { id, target, .. } = effect {
             let is_another =

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::{GrantId, GrantState, Lock, Object, PARENT, Relationship, RoleId, Subject, TenantId};
 use sha2::{Digest, Sha256};
 
-use super::rights::{Right, live};
+use super::rights::{Right, live, requested};
 use super::{Evidence, Loss};
 use crate::key_of_secret;
 use crate::shard::copy::{Row, Rows};
@@ -31,10 +31,23 @@ pub(super) fn with_own_changes(newest: &[Row], own: &[Row], evidence: &Evidence)
     // Starting or extending a grant must not undo its revocation.
     let was_revoked = |row| live(row).is_some_and(|id| evidence.older.contains(id) && !copied.contains(id));
     let later: Rows = evidence.later.iter().filter(|row| !was_revoked(*row)).cloned().collect();
+    let requests: BTreeSet<&GrantId> = newest.iter().chain(own).filter_map(requested).collect();
+    let own: Rows = own.iter().cloned().collect();
     let mut rows = Rows::default();
     for mut row in newest.iter().filter(|row| !is_revoked(row)).cloned() {
+        let known = own.counterpart(&row);
         if let Row::Role(_, Some(role)) = &mut row {
-            role.inherits.retain(|inherited| !deleted_roles.contains(inherited));
+            // The root has checked only the inheritance that it knows against its marks.
+            let is_known =
+                |inherited: &RoleId| matches!(known, Some(Row::Role(_, Some(it))) if it.inherits.contains(inherited));
+            role.inherits
+                .retain(|it| !deleted_roles.contains(it) && (is_known(it) || !evidence.elevated_only.contains(it)));
+        } else if let Row::Grant(id, Some(grant)) = &mut row
+            && grant.state.is_live()
+            && evidence.elevated_only.contains(&grant.role)
+            && !requests.contains(&*id)
+        {
+            grant.state = GrantState::Dormant;
         }
         rows.insert(row);
     }

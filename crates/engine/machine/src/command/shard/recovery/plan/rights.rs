@@ -92,7 +92,7 @@ fn keep_uses_consumed(rows: &mut [Row], own: &[Row]) {
 }
 
 /// Returns the grant whose terms a row has, if it came from an access request.
-fn requested(row: &Row) -> Option<&GrantId> {
+pub(super) fn requested(row: &Row) -> Option<&GrantId> {
     if let Row::Terms(terms) = row { terms.entitlement.is_some().then_some(&terms.grant) } else { None }
 }
 
