@@ -68,6 +68,7 @@ pub enum Put {
 pub trait Records {
     fn store(&self, tenant: &TenantId) -> Read<Option<Store>>;
     fn model(&self, tenant: &TenantId, id: &Ulid) -> Read<Option<Model>>;
+    fn models(&self, tenant: &TenantId) -> Read<Vec<Model>>;
     /// Returns the distinct schemas of a store's models in any order, if they are known without reading every model.
     fn known_models(&self, _tenant: &TenantId) -> Option<Vec<Schema>> {
         None
@@ -162,14 +163,13 @@ pub(crate) fn older_models<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<S
         return Ok(Vec::new());
     }
     let mut models = state.known_models(tenant).unwrap_or_default();
-    if models.is_empty() {
-        let mut next = state.store(tenant)?.and_then(|store| store.newest);
+    if models.is_empty() && state.store(tenant)?.is_some() {
+        // The links between models are not followed, because those of an imported store may be broken or form a cycle.
         let mut seen = BTreeSet::new();
-        while let Some(model) = next.map_or(Ok(None), |id| state.model(tenant, &id))? {
+        for model in state.models(tenant)? {
             if seen.insert(model.schema.clone()) {
                 models.push(model.compiled());
             }
-            next = model.previous;
         }
     }
     let newest = state.schema(tenant)?;

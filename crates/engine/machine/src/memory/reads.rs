@@ -21,6 +21,10 @@ impl crate::openfga::Records for Memory {
     fn model(&self, tenant: &TenantId, id: &portcullis_model::Ulid) -> Read<Option<crate::openfga::Model>> {
         Ok(self.contents(tenant).and_then(|contents| contents.models.get(id).cloned()))
     }
+
+    fn models(&self, tenant: &TenantId) -> Read<Vec<crate::openfga::Model>> {
+        Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.models.values().cloned()).collect())
+    }
 }
 
 impl State for Memory {

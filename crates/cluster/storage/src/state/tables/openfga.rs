@@ -100,6 +100,10 @@ impl Records for Reads {
         Ok(self.get(&MODEL, tenant, id)?)
     }
 
+    fn models(&self, tenant: &TenantId) -> Read<Vec<Model>> {
+        Ok(self.all(&MODEL, tenant)?)
+    }
+
     fn known_models(&self, tenant: &TenantId) -> Option<Vec<portcullis_schema::Schema>> {
         let index = self.ahead.as_ref()?.resident.as_ref()?.tenant(tenant)?;
         Some(index.distinct_models().map(|model| model.schema().clone()).collect())
