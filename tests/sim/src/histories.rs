@@ -4,7 +4,7 @@ pub(crate) mod mutants;
 
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -15,6 +15,8 @@ use crate::sweep::{Seeds, on_every_processor};
 
 /// The prefix of the line with a seed's findings and coverage.
 const RESULT: &str = "result: ";
+/// A seed takes seconds.
+const SEED_TIMEOUT: Duration = Duration::from_mins(10);
 /// A run with at least this many seeds must also reach what is listed as rare.
 const LONG_SEEDS: u64 = 250;
 /// While something has not occurred, a run continues up to this multiple of its seeds. Any change to the product changes
@@ -36,6 +38,14 @@ struct Outcome {
 
 /// Runs one seed, and prints its history.
 pub(crate) fn run_one(seed: u64, is_quiet: bool, mutant: Mutant) -> Result<ExitCode> {
+    // Simulated deadlines never pass while a node is in an endless loop.
+    let (_running, ended) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        if ended.recv_timeout(SEED_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+            eprintln!("the seed has not ended after {SEED_TIMEOUT:?}");
+            std::process::abort();
+        }
+    });
     let report = generator::run(seed, !is_quiet, mutant)?;
     if is_quiet {
         println!("{RESULT}{}", serde_json::to_string(&(&report.findings, &report.coverage))?);

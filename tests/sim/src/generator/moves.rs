@@ -46,7 +46,9 @@ impl Workload<'_> {
             let after = self.call(before.call.clone(), None).await;
             let (old, new) =
                 (comparable(before.call.method, before.reply()), comparable(after.call.method, after.reply()));
-            if old != new && !before.reply().is_cut && !before.reply().is_unavailable() {
+            // A rate limit depends on the calls just before, and each replica counts its own.
+            let is_limited = [before.reply(), after.reply()].iter().any(|reply| reply.reason() == "QUOTA_EXCEEDED");
+            if old != new && !is_limited && !before.reply().is_cut && !before.reply().is_unavailable() {
                 differences.push((before.call.method, format!("{} was {old}, and is {new}", before.call)));
             }
         }
@@ -115,6 +117,10 @@ fn comparable(method: &Method, reply: &Reply) -> Value {
 
 fn remove_positions(method: &Method, value: &mut Value) {
     if let Value::Object(fields) = value {
+        // Only the history tells why a request was cancelled.
+        if fields.get("request").is_some_and(|request| request["state"] == "STATE_CANCELLED") {
+            fields.remove("obstacle");
+        }
         // The version of a role or a grant stays.
         let keeps_version = matches!(method.service(), "Roles" | "Grants");
         fields.retain(|name, _| {
