@@ -195,8 +195,7 @@ impl Cluster {
             && !self.has(Mutant::ForgetsOwnChanges)
         {
             let later = self.groups[&ROOT].log.iter().filter(|change| change.revision > position);
-            let grant = |id: &_| self.root().grant(&TenantId::system(), id);
-            evidence.add_own(&grant, position, later.map(|change| Ok(Change::clone(change)))).unwrap();
+            evidence.add_own(self.root(), position, later.map(|change| Ok(Change::clone(change)))).unwrap();
         }
         if self.has(Mutant::TrustsPositions) {
             let newest = round.newest(&evidence).map(|(shard, _)| shard);

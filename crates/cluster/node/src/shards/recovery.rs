@@ -275,10 +275,10 @@ impl Shards<'_> {
             }
             evidence.copies.insert(shard, copy);
         }
-        if !round.recovery().is_pending() {
+        if evidence.copies.is_empty() {
             return Ok(evidence);
         }
-        let (reader, newest, first) = (self.node.reader.clone(), round.newest(&evidence), round.recovery().first);
+        let (reader, newest, first) = (self.node.reader.clone(), round.newest(&evidence), round.restored_at(&evidence));
         read(self.node, move || {
             reader.add_fresh(&mut evidence, first)?;
             newest.map_or(Ok(()), |(_, position)| reader.add_own(&mut evidence, position)).map(|()| evidence)

@@ -12,7 +12,6 @@ use super::reads::StoreError;
 use super::source::Source;
 use super::table::Global;
 use super::tables::cluster::{LINEAGE, VERSION};
-use super::tables::grants::GRANT;
 use super::tables::shards::{PROGRESS, RECOVERY, unreadable};
 
 impl Reader {
@@ -40,9 +39,8 @@ impl Reader {
     /// Adds the root's changes after `position`, that of the newest copy. Records are not pruned during a recovery.
     pub fn add_own(&self, evidence: &mut Evidence, position: Revision) -> Result<(), StoreError> {
         let reads = self.reads();
-        let grant = |id: &_| Ok(reads.get(&GRANT, &TenantId::system(), id)?);
         let changes = reads.changes_after(position).map(|change| change.map_err(Unreadable::from));
-        evidence.add_own(&grant, position, changes).map_err(unreadable)
+        evidence.add_own(&**reads, position, changes).map_err(unreadable)
     }
 }
 

@@ -301,6 +301,7 @@ impl Command {
                 | Elevation::RegisterExternal(_)
                 | Elevation::ChangeContract(_),
             ) => true,
+            Self::SetNotBefore(it) => it.time.is_some(),
             Self::Elevate(Elevation::PutEntitlement(it)) => it.replaces,
             Self::Elevate(Elevation::WriteEntitlement(it)) => it.put.replaces,
             // The revocation of a secret that the root does not have.

@@ -18,6 +18,27 @@ impl Drill {
         Ok(drill)
     }
 
+    /// Restores the root and `eu` from backups that lack the shard `us`, whose own backup has what `later` changes.
+    async fn restore_without_a_later_shard(
+        &mut self,
+        later: impl AsyncFnOnce(&Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.must("backup create DIR/root.pcb").await?;
+        self.must("backup create DIR/eu.pcb --shard eu").await?;
+        self.must("shard create us --nodes 3").await?;
+        self.create("own", "us").await?;
+        later(self).await?;
+        self.must("backup create DIR/us.pcb --shard us").await?;
+        for shard in ["root", "eu", "us"] {
+            self.lose(shard)?;
+        }
+        self.restore_root("DIR/root.pcb", "--lost-shards eu").await?;
+        self.until_done("shard list").await?;
+        self.restore("eu", "DIR/eu.pcb").await?;
+        assert!(self.allows("acme", "alice").await?);
+        Ok(())
+    }
+
     async fn in_system(&self, lines: &[&str]) -> anyhow::Result<()> {
         for line in lines {
             self.must(&format!("--tenant system {line}")).await?;
@@ -35,6 +56,7 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
             "role create narrowed --permission tenant#read --permission tenant#check",
             "role create deleted --permission tenant#read",
             "role create elevated --permission tenant#read",
+            "role create gone --permission tenant#read",
             "grant user:narrowed narrowed tenant:acme",
             "grant group:ops#member reader tenant:acme",
             "grant user:locked reader tenant:acme",
@@ -52,6 +74,7 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
             "grant user:control reader tenant:acme --id control",
             "grant user:orphan deleted tenant:acme",
             "grant user:standing elevated tenant:acme",
+            "role delete gone",
             "lock remove reused",
             "lock add user:locked --id reused --reason r",
         ])
@@ -71,6 +94,9 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
             "relationship delete group:ops#member@user:member",
             "revoke --subject user:holder",
             "role delete deleted",
+            "role create heir --inherits gone",
+            "grant user:heir heir tenant:acme",
+            "grant user:stale gone tenant:acme",
             "role update elevated --permission tenant#read --elevated-only",
             "lock remove reused",
         ])
@@ -82,9 +108,11 @@ async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights
     drill.restore("eu", "DIR/eu.pcb").await?;
     drill.until_refuses(rotated.trim(), drill.nodes["eu"]).await?;
     drill.until_done("--tenant system revoke --session s").await?;
-    drill.in_system(&["role create deleted --permission tenant#read"]).await?;
+    drill
+        .in_system(&["role create deleted --permission tenant#read", "role create gone --permission tenant#read"])
+        .await?;
     assert!(drill.may_read("control").await?);
-    for user in ["narrowed", "member", "holder", "session", "locked", "orphan", "standing"] {
+    for user in ["narrowed", "member", "holder", "session", "locked", "orphan", "standing", "heir", "stale"] {
         assert!(!drill.may_read(user).await?, "{user}");
     }
     drill.sharded.cluster.finish()
@@ -101,22 +129,12 @@ async fn the_removals_of_a_shard_that_was_not_named_hold_once_it_is_restored() -
             "lock add user:old --id reused --reason r",
         ])
         .await?;
-    drill.must("backup create DIR/root.pcb").await?;
-    drill.must("backup create DIR/eu.pcb --shard eu").await?;
-    drill.must("shard create us --nodes 3").await?;
-    drill.create("own", "us").await?;
-    drill.must(&format!("key rotate {}", id_of(&leaked))).await?;
-    drill.must(&format!("key revoke {} --secret 1", id_of(&leaked))).await?;
-    drill.in_system(&["lock remove reused", "lock add user:locked --id reused --reason r"]).await?;
-    drill.must("backup create DIR/us.pcb --shard us").await?;
-    for shard in ["root", "eu", "us"] {
-        drill.lose(shard)?;
-    }
-
-    drill.restore_root("DIR/root.pcb", "--lost-shards eu").await?;
-    drill.until_done("shard list").await?;
-    drill.restore("eu", "DIR/eu.pcb").await?;
-    assert!(drill.allows("acme", "alice").await?);
+    let later = async |drill: &Drill| {
+        drill.must(&format!("key rotate {}", id_of(&leaked))).await?;
+        drill.must(&format!("key revoke {} --secret 1", id_of(&leaked))).await?;
+        drill.in_system(&["lock remove reused", "lock add user:locked --id reused --reason r"]).await
+    };
+    drill.restore_without_a_later_shard(later).await?;
     let rotate = format!("key rotate {}", id_of(&leaked));
     let rotated = drill.sharded.run_by(&leaked.key, drill.nodes["root"], &rotate).await?.stdout;
     assert!(rotated.contains(id_of(&leaked)), "the root has yet to hear of the revocation");
@@ -126,5 +144,66 @@ async fn the_removals_of_a_shard_that_was_not_named_hold_once_it_is_restored() -
     assert!(drill.allows("own", "alice").await?);
     assert_eq!(drill.sharded.run_by(rotated.trim(), drill.nodes["root"], "whoami").await?.status, Some(2));
     assert!(drill.may_read("member").await? && drill.may_read("new").await? && !drill.may_read("locked").await?);
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_member_of_a_locked_group_does_not_return_with_a_shard_that_was_not_named() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill
+        .in_system(&[
+            "grant group:ops#member reader tenant:acme",
+            "relationship create group:ops#member@user:former",
+            "relationship create group:ops#member@user:control",
+            "lock add group:ops#member --id ops --reason r",
+        ])
+        .await?;
+    drill.restore_without_a_later_shard(async |_| Ok(())).await?;
+    drill.in_system(&["relationship delete group:ops#member@user:former"]).await?;
+    drill.restore("us", "DIR/us.pcb").await?;
+    assert!(drill.allows("own", "alice").await?);
+    drill.in_system(&["lock remove ops"]).await?;
+    assert!(drill.may_read("control").await? && !drill.may_read("former").await?);
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_to_an_adopted_grant_does_not_undo_its_revocation() -> anyhow::Result<()> {
+    let mut drill = Drill::start("").await?;
+    drill.in_system(&["role create own --permission tenant#read"]).await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.in_system(&["grant user:revoked own tenant:acme --id revoked", "grant user:control own tenant:acme"]).await?;
+    let lagging = drill.lose("eu")?;
+    drill.run("--tenant system revoke revoked --timeout 3s").await?;
+    drill.until_done("backup create DIR/us.pcb --shard us").await?;
+    for shard in ["root", "us"] {
+        drill.lose(shard)?;
+    }
+    drill.sharded.cluster.restart_unready(lagging)?;
+    drill.restore_root("DIR/root.pcb", "--running-shards eu --lost-shards us").await?;
+    drill.until_done("--tenant system check user:revoked read tenant:acme").await?;
+    // This rewrites every grant of the role, as the start of a scheduled one does.
+    drill.run("--tenant system role update own --permission tenant#read --elevated-only --timeout 3s").await?;
+    assert!(!drill.may_read("control").await?);
+    drill.restore("us", "DIR/us.pcb").await?;
+    drill.until_done("tenant create recovered").await?;
+    drill.in_system(&["role update own --permission tenant#read --elevated-only=false"]).await?;
+    assert!(drill.may_read("control").await? && !drill.may_read("revoked").await?);
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removals_in_a_backup_that_is_found_after_two_recoveries_of_the_root_hold() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill.in_system(&["grant user:revoked reader tenant:acme --id revoked"]).await?;
+    drill.restore_without_a_later_shard(async |drill: &Drill| drill.in_system(&["revoke revoked"]).await).await?;
+    drill.in_system(&["grant user:control reader tenant:acme"]).await?;
+    drill.must("backup create DIR/second.pcb").await?;
+    drill.lose("root")?;
+    drill.restore_root("DIR/second.pcb", "--running-shards eu").await?;
+    drill.until_done("--tenant system check user:revoked read tenant:acme").await?;
+    drill.restore("us", "DIR/us.pcb").await?;
+    assert!(drill.allows("own", "alice").await?);
+    assert!(drill.may_read("control").await? && !drill.may_read("revoked").await?);
     drill.sharded.cluster.finish()
 }

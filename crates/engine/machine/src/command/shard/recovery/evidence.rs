@@ -74,6 +74,12 @@ pub struct Rollback {
     pub lost_upto: BTreeMap<GroupId, Revision>,
 }
 
+impl Gap {
+    /// In place of a shard, marks the root's lost revisions that no copy had shown when its recovery ended. A backup that is restored
+    /// later may still know a removal among them.
+    pub(super) const UNSEEN: GroupId = GroupId(0);
+}
+
 impl Stay {
     /// The shard has deleted the tenant, and the root has yet to hear of that. No stay can follow this one.
     pub(super) const DELETED: Revision = Revision(u64::MAX);

@@ -21,14 +21,14 @@ mod tenant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, GroupId, Relationship, Revision, RoleId, TenantId};
+use portcullis_model::{GrantFilter, GrantId, GrantState, GroupId, Relationship, Revision, RoleId, TenantId};
 
 use super::{Assignment, Decision, Directory, Gap, Ownership, Recoveries, Report, RootRecovery};
 use crate::command::Update;
 use crate::shard::copy::Row;
 use crate::shard::moves::Move;
 use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, Step};
-use crate::{Change, Command, Effect, Read, elevation, since};
+use crate::{Change, Command, Effect, Read, State, since};
 
 /// The root's state at the start of a round.
 #[derive(Clone, Debug)]
@@ -55,12 +55,15 @@ pub struct Evidence {
     /// The grants in those copies that the root has revoked, and those of `later` that are older than the newest copy.
     pub revoked: BTreeSet<GrantId>,
     pub older: BTreeSet<GrantId>,
+    /// The roles of `later` that are older than the newest copy.
+    pub older_roles: BTreeSet<RoleId>,
     /// The filters by which the root has revoked grants after the newest copy.
     pub filters: Vec<GrantFilter>,
-    /// The roles that it has made elevated-only after that copy.
+    /// The roles that it marks as elevated-only, which no copy tells.
     pub elevated_only: BTreeSet<RoleId>,
-    /// The grants and the relationships that callers have created since the root was restored.
+    /// The grants, roles and relationships that callers have created since the root was restored.
     pub fresh: BTreeSet<GrantId>,
+    pub fresh_roles: BTreeSet<RoleId>,
     pub fresh_relationships: BTreeSet<Relationship>,
 }
 
@@ -82,6 +85,7 @@ pub enum Loss {
     Right(String),
     Request(String),
     Uncertain(String),
+    Dormant(GrantId, RoleId),
 }
 
 /// The tenants that a copy of `system` lists.
@@ -91,12 +95,12 @@ struct CopiedDirectory {
     complete_upto: Option<Revision>,
 }
 
-/// A copy whose last changes the root does not adopt. Either the newest copy is from an earlier attempt at this recovery, which never
+/// A copy whose last changes the root does not adopt. Either the newest copy is from another attempt at this recovery, which never
 /// heard of them, or the recovery had ended without this shard. Only the removals among them are kept.
 struct Skipped<'a> {
     position: Revision,
     copy: &'a [Row],
-    /// `None` unless it lists every tenant.
+    /// `None` unless a tenant that it lacks is to be dropped.
     owners: Option<Directory>,
 }
 
@@ -157,13 +161,29 @@ impl Round {
     /// Returns the shards whose copies of `system` the decision needs.
     pub fn copies_needed(&self, evidence: &Evidence) -> Vec<GroupId> {
         let is_needed = |shard: GroupId, report: &Report| {
-            if shard == GroupId::FIRST {
-                self.recovery.is_pending()
-            } else {
-                self.recovery.may_lack(report.claim.position)
-            }
+            self.recovery.may_lack(report.claim.position) || self.unseen(evidence, shard).is_some()
         };
-        evidence.reports.iter().filter(|(shard, report)| is_needed(**shard, report)).map(|(shard, _)| *shard).collect()
+        let others =
+            evidence.reports.iter().filter(|(shard, report)| **shard != GroupId::FIRST && is_needed(**shard, report));
+        let mut needed: Vec<GroupId> = others.map(|(shard, _)| *shard).collect();
+        if self.recovery.is_pending() || !needed.is_empty() {
+            needed.push(GroupId::FIRST);
+        }
+        needed
+    }
+
+    /// Returns the root's first revision that none of the copies can know.
+    pub fn restored_at(&self, evidence: &Evidence) -> Revision {
+        let earlier = evidence.copies.keys().filter_map(|shard| self.unseen(evidence, *shard));
+        earlier.map(|gap| gap.before).fold(self.recovery.first, Revision::min)
+    }
+
+    /// Returns the gap of a finished recovery in which the copy of a restored shard lies.
+    fn unseen(&self, evidence: &Evidence, shard: GroupId) -> Option<Gap> {
+        if !self.shards.iter().any(|it| it.id == shard && is_restored(it)) {
+            return None;
+        }
+        evidence.unseen(evidence.reports.get(&shard)?.claim.position)
     }
 
     /// Returns the shard with the newest copy of `system` and its position, if that is newer than the root's.
@@ -213,8 +233,12 @@ impl Round {
         decision.recoveries.rollbacks.retain(|tenant, _| !is_gone(tenant));
 
         let RootRecovery { running, lost, .. } = &self.recovery;
-        if self.recovery.is_pending() {
+        if self.recovery.is_pending() || !skipped.is_empty() {
             decision.rows = rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, &skipped, &mut losses);
+            // With a name here, the decision is refused if the root's rights have changed since this round began.
+            decision.owners.reported.insert(ROOT_NAME.to_owned());
+        }
+        if self.recovery.is_pending() {
             // Any tenant may have passed through these shards, which can no longer tell.
             let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
             decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
@@ -222,6 +246,12 @@ impl Round {
         }
         // The shards now replace the directory that told of deletions, which a repeated recovery needs again.
         let stays_pending = !running.is_empty() && !lost.is_empty();
+        if self.recovery.is_pending() && !stays_pending && !self.recovery.is_late() {
+            // A copy from before cluster version 11 does not raise `known`.
+            let is_old = directory.is_some_and(|it| it.complete_upto == Some(Revision::default()));
+            let after = if is_old { decision.adopted } else { decision.known };
+            decision.recoveries.gaps.insert(Gap { shard: Gap::UNSEEN, after, before: self.recovery.first });
+        }
         decision.recoveries.listed_upto = if stays_pending { decision.known } else { Revision::default() };
         // A shard that has yet to report may know of a revoked caller.
         if running.is_empty() || lost.is_empty() {
@@ -236,12 +266,18 @@ impl Round {
     }
 
     fn skipped<'a>(&self, evidence: &'a Evidence, known: Revision) -> Vec<Skipped<'a>> {
+        let newest = self.newest(evidence).map(|(shard, _)| shard);
         let mut skipped = Vec::new();
         for (shard, copy) in &evidence.copies {
             let Some(position) = evidence.reports.get(shard).map(|report| report.claim.position) else { continue };
             let CopiedDirectory { owners, complete_upto } = CopiedDirectory::read(copy);
             let owners = complete_upto.is_none().then_some(owners);
-            if *shard != GroupId::FIRST && position > known && (owners.is_some() || self.recovery.is_late()) {
+            let is_of_attempt = complete_upto.is_some_and(|upto| upto > Revision::default()) && Some(*shard) != newest;
+            let is_late = self.recovery.is_late();
+            if self.unseen(evidence, *shard).is_some() && Some(*shard) != newest {
+                // The tenants have been served since, so they stay.
+                skipped.push(Skipped { position, copy, owners: None });
+            } else if *shard != GroupId::FIRST && position > known && (owners.is_some() || is_of_attempt || is_late) {
                 skipped.push(Skipped { position, copy, owners });
             }
         }
@@ -263,6 +299,11 @@ impl Round {
 }
 
 impl Evidence {
+    fn unseen(&self, revision: Revision) -> Option<Gap> {
+        let mut gaps = self.reports.values().flat_map(|report| &report.recoveries.gaps).copied();
+        gaps.find(|gap| gap.shard == Gap::UNSEEN && gap.after < revision && revision < gap.before)
+    }
+
     /// Notes the rights that the root's changes since its restore have created.
     pub fn add_fresh(&mut self, changes: impl Iterator<Item = Read<Change>>) -> Read<()> {
         for change in changes {
@@ -276,6 +317,10 @@ impl Evidence {
                     {
                         self.fresh.insert(id);
                     }
+                    Some(Row::Role(id, _)) if matches!(&effect, Effect::PutRole { role, .. } if role.created == revision) =>
+                    {
+                        self.fresh_roles.insert(id);
+                    }
                     Some(Row::Relationship(relationship, true)) => {
                         self.fresh_relationships.insert(relationship);
                     }
@@ -287,16 +332,16 @@ impl Evidence {
     }
 
     /// Adds what the root knows beyond the copies. `changes` are its own after `position`, that of the newest copy.
-    pub fn add_own(
+    pub fn add_own<S: State>(
         &mut self,
-        grant: &dyn Fn(&GrantId) -> Read<Option<Grant>>,
+        root: &S,
         position: Revision,
         changes: impl Iterator<Item = Read<Change>>,
     ) -> Read<()> {
         for change in changes {
-            let Change { tenant, command, result, effects, .. } = change?;
+            let Change { revision, tenant, command, result, effects, .. } = change?;
             if result.is_ok() && tenant == TenantId::system() {
-                self.add_removals(&command);
+                self.add_intent(&command);
             }
             // The copy may have a later end for what expired here, and otherwise it expires again.
             let is_expiry =
@@ -307,15 +352,36 @@ impl Evidence {
             {
                 self.later.push(Row::Tenant(deletion.id.clone(), None));
             }
-            if !is_expiry && !is_recovery {
+            if is_recovery {
+                // An adopted row is stamped with this revision, although a copy had it first.
+                for effect in &effects {
+                    if let Effect::PutGrant { grant, .. } = effect
+                        && grant.created == revision
+                    {
+                        self.older.insert(grant.id.clone());
+                    } else if let Effect::PutRole { role, .. } = effect
+                        && role.created == revision
+                    {
+                        self.older_roles.insert(role.id.clone());
+                    }
+                }
+            } else if !is_expiry {
                 let is_release = matches!(&command, Command::Shard(step) if matches!(**step, Step::ReleaseTenant(_)));
                 let own = effects.iter().filter(|it| is_release || !matches!(it, Effect::Shard(Put::NoPlacement(_))));
-                own.for_each(|effect| self.add_effect(effect));
+                self.later.extend(own.filter_map(|effect| Row::of(effect, GroupId::FIRST)));
             }
         }
         for row in self.copies.values().flatten().chain(&self.later) {
+            if let Row::Role(id, _) = row {
+                if root.is_elevated_only(&TenantId::system(), id)? {
+                    self.elevated_only.insert(id.clone());
+                }
+                if root.role(&TenantId::system(), id)?.is_some_and(|own| own.created <= position) {
+                    self.older_roles.insert(id.clone());
+                }
+            }
             let Row::Grant(id, _) = row else { continue };
-            let Some(own) = grant(id)? else { continue };
+            let Some(own) = root.grant(&TenantId::system(), id)? else { continue };
             if matches!(own.state, GrantState::Revoked { .. } | GrantState::Relinquished { .. }) {
                 self.revoked.insert(id.clone());
             }
@@ -326,33 +392,19 @@ impl Evidence {
         Ok(())
     }
 
-    /// Notes what a command removes even though the root did not have it.
-    fn add_removals(&mut self, command: &Command) {
+    /// Notes what a command asks for even if that changed nothing in the root's older state.
+    fn add_intent(&mut self, command: &Command) {
         if let Command::RevokeByFilter(revoke) = command {
             self.filters.push(revoke.filter.clone());
+        } else if let Command::RevokeGrants(revoke) = command {
+            self.revoked.extend(revoke.ids.iter().cloned());
         } else if let Command::WriteRelationships(write) = command {
-            let deletions = write.updates.iter().filter(|update| matches!(update, Update::Delete(_)));
-            self.later.extend(deletions.map(|update| Row::Relationship(update.relationship().clone(), false)));
+            // A membership may put its subject under a lock. But a reapplied write keeps additions that were not repeated.
+            let deletes = |update: &Update| matches!(update, Update::Delete(_));
+            let only_adds = !write.updates.iter().any(deletes);
+            let updates = write.updates.iter().filter(|update| only_adds || deletes(update));
+            self.later.extend(updates.map(|update| Row::Relationship(update.relationship().clone(), only_adds)));
         }
-    }
-
-    fn add_effect(&mut self, effect: &Effect) {
-        if let Effect::Elevation { tenant, put: elevation::Put::ElevatedOnly(role) } = effect
-            && *tenant == TenantId::system()
-        {
-            self.elevated_only.insert(role.clone());
-        }
-        let Some(row) = Row::of(effect, GroupId::FIRST) else { return };
-        if let Effect::DeleteLock { id, target, .. } = effect {
-            let is_another =
-                |row: &Row| matches!(row, Row::Lock(its, Some(lock)) if its == id && lock.target != *target);
-            if self.copies.iter().any(|(shard, copy)| *shard != GroupId::FIRST && copy.iter().any(is_another)) {
-                // The copy uses this id for another lock, which must stay.
-                self.later.retain(|row| !matches!(row, Row::Lock(its, _) if its == id));
-                return;
-            }
-        }
-        self.later.push(row);
     }
 }
 
@@ -365,10 +417,16 @@ impl fmt::Display for Loss {
             }
             Self::Older => f.write_str("this tenant is older than its last move: repeat its later revocations"),
             Self::Request(right) => {
-                write!(f, "{right} has ended, because its access request is lost: request it again")
+                write!(f, "{right} has ended, because its access request is lost or may be void: request it again")
             }
             Self::Uncertain(right) => {
                 write!(f, "{right} has ended, because one shard's copy lacks it: give it again, unless it was revoked")
+            }
+            Self::Dormant(grant, role) => {
+                write!(
+                    f,
+                    "the grant `{grant}` is dormant, because `{role}` is elevated-only in the restored root: see `role update`"
+                )
             }
             Self::Right(right) => {
                 write!(

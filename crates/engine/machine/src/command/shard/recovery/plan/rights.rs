@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
-use super::combine::{restricted_by, with_own_changes};
+use super::combine::{insert_stricter, replacing_locks, restricted_by, with_own_changes, without_deleted_roles};
 use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_built_in};
 use crate::shard::copy::{Row, Rows};
+use crate::shard::recovery::RootRecovery;
 use crate::shard::relayed_tenant;
 
 type Generations = BTreeMap<TenantId, Revision>;
@@ -38,25 +39,39 @@ pub(super) fn merge(
     losses: &mut Vec<(TenantId, Loss)>,
 ) -> Vec<Row> {
     let own = evidence.copies.get(&GroupId::FIRST).map_or(&[][..], Vec::as_slice);
-    let mut merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, own, evidence));
+    let mut merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, own, evidence, losses));
     for Skipped { copy, .. } in skipped {
         merged = restricted_by(merged, copy, evidence, losses);
     }
     // The newest copy may be from an earlier attempt at this recovery, and lack what the root has adopted in this one.
     let upto = newest.and_then(|copy| CopiedDirectory::read(copy).complete_upto);
-    if !round.recovery.is_late() && upto.is_some_and(|upto| Revision::default() < upto && upto < round.recovery.known) {
+    let RootRecovery { known, adopted, first, .. } = round.recovery;
+    // A root that was restored from an earlier attempt has changes of its own too.
+    let mut gaps = evidence.reports.get(&GroupId::FIRST).into_iter().flat_map(|report| &report.recoveries.gaps);
+    let continues = gaps.any(|gap| gap.shard == GroupId::FIRST && gap.before == first && gap.after > known);
+    let has_adopted_more = |upto| upto < known || adopted > known || continues;
+    if !round.recovery.is_late() && upto.is_some_and(|upto| Revision::default() < upto && has_adopted_more(upto)) {
         merged = restricted_by(merged, own, evidence, losses);
     }
+    merged = without_deleted_roles(merged, losses);
     keep_uses_consumed(&mut merged, own);
     let witnesses: BTreeMap<GroupId, Witness<'_>> =
         evidence.copies.iter().map(|(shard, rows)| (*shard, Witness::new(round, evidence, *shard, rows))).collect();
     // No copy has the request of such a grant, or the entitlement as it was then, so nothing would end it with its eligibility.
-    let held: BTreeSet<&GrantId> = own.iter().filter_map(requested).chain(own.iter().filter_map(live)).collect();
+    let mut held: BTreeSet<&GrantId> = own.iter().filter_map(requested).chain(own.iter().filter_map(live)).collect();
+    if newest.is_some() || !skipped.is_empty() {
+        // Their holders were eligible only by the root's older state.
+        let later: BTreeSet<&GrantId> = evidence.later.iter().filter_map(live).collect();
+        held.retain(|id| !evidence.fresh.contains(*id) && (!later.contains(id) || evidence.older.contains(*id)));
+    }
     let lost: BTreeSet<&GrantId> = merged.iter().filter_map(requested).filter(|id| !held.contains(id)).collect();
     let mut ended = lost.clone();
-    let mut kept = Rows::default();
+    // A later grant with the same id must not inherit the terms of one that was dropped.
+    let grants = merged.iter().filter_map(|row| if let Row::Grant(id, Some(_)) = row { Some(id) } else { None });
+    let grants: BTreeSet<&GrantId> = grants.collect();
+    let mut kept = Vec::new();
     for row in merged.iter().filter(|row| row.is_right()) {
-        if matches!(row, Row::Terms(terms) if ended.contains(&terms.grant)) {
+        if matches!(row, Row::Terms(terms) if ended.contains(&terms.grant) || !grants.contains(&terms.grant)) {
             continue;
         }
         if let Some(right @ Right::Grant { id, .. }) = Right::of(row)
@@ -74,7 +89,12 @@ pub(super) fn merge(
             losses.push((tenant, Loss::Right(right.text())));
             continue;
         }
-        kept.insert(row.clone());
+        kept.push(row);
+    }
+    let replacements = replacing_locks(merged.iter(), kept.iter().copied());
+    let mut kept: Rows = kept.into_iter().cloned().collect();
+    for replacement in replacements {
+        insert_stricter(&mut kept, replacement);
     }
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
 }

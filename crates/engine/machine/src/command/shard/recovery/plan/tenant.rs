@@ -153,7 +153,8 @@ impl<'a> Case<'a> {
             |generation| given_up.is_some_and(|it| it.generation == generation && self.stays.contains_key(&it.shard));
         let moved = self.transits.values().map(|transit| transit.of.generation).filter(|_| !round.recovery.is_late());
         let seen = self.stays.values().map(|stay| stay.generation).chain(moved).chain(copied);
-        let unknown = seen.filter(|it| round.recovery.may_lack(*it) || (round.recovery.is_late() && was_given_up(*it)));
+        let returns = |it| round.recovery.is_late() && (was_given_up(it) || self.evidence.unseen(it).is_some());
+        let unknown = seen.filter(|it| round.recovery.may_lack(*it) || returns(*it));
         let survives = |generation: &Revision| *generation > upto || Some(*generation) == copied;
         unknown
             .chain(listed)
