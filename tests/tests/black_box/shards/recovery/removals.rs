@@ -207,3 +207,24 @@ async fn the_removals_in_a_backup_that_is_found_after_two_recoveries_of_the_root
     assert!(drill.may_read("control").await? && !drill.may_read("revoked").await?);
     drill.sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removals_in_a_newer_backup_of_the_root_hold_after_a_recovery_from_an_older_one() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill.in_system(&["grant user:locked reader tenant:acme", "grant user:control reader tenant:acme"]).await?;
+    drill.must("backup create DIR/older.pcb").await?;
+    let lagging = drill.lose("eu")?;
+    drill.run("--tenant system lock add user:locked --reason r --timeout 3s").await?;
+    drill.must("backup create DIR/newer.pcb").await?;
+    drill.lose("root")?;
+    drill.sharded.cluster.restart_unready(lagging)?;
+    drill.restore_root("DIR/older.pcb", "--running-shards eu").await?;
+    // This returns once `eu` has copied from the recovered root.
+    drill.until_done("--tenant system grant user:x reader tenant:acme").await?;
+    assert!(drill.may_read("locked").await?);
+    drill.lose("root")?;
+    drill.restore_root("DIR/newer.pcb", "--running-shards eu").await?;
+    drill.until_done("--tenant system check user:control read tenant:acme").await?;
+    assert!(!drill.may_read("locked").await?);
+    drill.sharded.cluster.finish()
+}

@@ -174,8 +174,9 @@ impl Round {
 
     /// Returns the root's first revision that none of the copies can know.
     pub fn restored_at(&self, evidence: &Evidence) -> Revision {
-        let earlier = evidence.copies.keys().filter_map(|shard| self.unseen(evidence, *shard));
-        earlier.map(|gap| gap.before).fold(self.recovery.first, Revision::min)
+        let first = self.recovery.first;
+        let of_shards = evidence.copies.keys().filter(|shard| **shard != GroupId::FIRST);
+        of_shards.map(|shard| self.unseen(evidence, *shard).map_or(first, |gap| gap.before)).max().unwrap_or(first)
     }
 
     /// Returns the gap of a finished recovery in which the copy of a restored shard lies.

@@ -50,7 +50,11 @@ pub(super) fn merge(
     let mut gaps = evidence.reports.get(&GroupId::FIRST).into_iter().flat_map(|report| &report.recoveries.gaps);
     let continues = gaps.any(|gap| gap.shard == GroupId::FIRST && gap.before == first && gap.after > known);
     let has_adopted_more = |upto| upto < known || adopted > known || continues;
-    if !round.recovery.is_late() && upto.is_some_and(|upto| Revision::default() < upto && has_adopted_more(upto)) {
+    // Or it continues a finished recovery from an older backup of the root than this one.
+    let has_diverged = newest.is_some() && evidence.unseen(known).is_some();
+    if !round.recovery.is_late()
+        && (has_diverged || upto.is_some_and(|upto| Revision::default() < upto && has_adopted_more(upto)))
+    {
         merged = restricted_by(merged, own, evidence, losses);
     }
     merged = without_deleted_roles(merged, losses);
