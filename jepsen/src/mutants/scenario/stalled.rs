@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::super::stage::{Access, Roles, Stage};
 use crate::cluster::switch::Impairment;
 
-/// The delay of each acknowledgement, in milliseconds: longer than an election plus the fence, but shorter than the
-/// connection timeout. Between the two, the leader commits and tries to announce it.
-const STALLS_MS: [u32; 2] = [2_600, 2_630];
+/// The delay of each acknowledgement, in milliseconds: longer than an election, but shorter than the lease length, after which
+/// a node without contact gives up its reads. Between the two, the leader commits and tries to announce it.
+const STALLS_MS: [u32; 2] = [1_700, 1_730];
 /// The delay of all other traffic, which outlasts the scenario. A partition would also drop the packets in flight.
 const NEVER_MS: u32 = 60_000;
 /// The time for followers to finish acknowledging an entry.
