@@ -173,7 +173,7 @@ pub mod since {
     pub const GENERATIONS: u32 = 11;
     /// A move keeps the versions of roles and grants and the idempotency keys of quotas, and can end without its destination.
     pub const TRANSPARENT_MOVES: u32 = 11;
-    /// The older models of a store count for its locks, and for imported relationships.
+    /// The older models of a store count for its locks, and for imported relationships. An import checks their order.
     pub const OLDER_MODELS: u32 = 11;
 }
 

@@ -149,8 +149,13 @@ fn an_import_refuses_a_store_that_no_command_produces() {
     fn schema(text: &str) -> Record {
         Record::Schema(WriteSchema { text: text.to_owned() })
     }
+    fn link(record: &mut Record, previous: Option<u8>) {
+        let Record::Model(model) = record else { panic!("{record:?} is not a model") };
+        model.previous = previous.map(id);
+    }
     let invalid = |number, defect| Refusal::Import(import::Refusal::Invalid { number, defect });
-    let cases: [(Edit, Refusal); 7] = [
+    let last = export().len() as u64;
+    let cases: [(Edit, Refusal); 10] = [
         (|it| drop(it.remove(0)), openfga::Refusal::NotAStore(shop()).into()),
         (|it| it.drain(..3).for_each(drop), openfga::Refusal::NotAStore(shop()).into()),
         (|it| it[1] = schema("definition user {}"), openfga::Refusal::SchemaOfStore(shop()).into()),
@@ -158,6 +163,9 @@ fn an_import_refuses_a_store_that_no_command_produces() {
         (|it| it[1] = schema(OLDER), invalid(5, Defect::Value)),
         (|it| it[1] = it[0].clone(), invalid(2, Defect::Repeated)),
         (|it| it[4] = it[3].clone(), invalid(5, Defect::Repeated)),
+        (|it| link(&mut it[3], Some(2)), invalid(last, Defect::ModelOrder)),
+        (|it| link(&mut it[4], Some(9)), invalid(last, Defect::ModelOrder)),
+        (|it| link(&mut it[4], None), invalid(last, Defect::ModelOrder)),
     ];
     for (nth, (edit, expected)) in cases.into_iter().enumerate() {
         let mut records = export();

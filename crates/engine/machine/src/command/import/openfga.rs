@@ -1,10 +1,12 @@
 //! Imports the records of an OpenFGA store.
 
+use std::collections::BTreeMap;
+
 use super::Defect;
 use super::validate::Importer;
 use crate::command::{Context, Stop, WriteSchema};
 use crate::openfga::{Model, Put, Relations, Store, compile, require_store};
-use crate::{Effect, State, StoredSchema};
+use crate::{Effect, State, StoredSchema, since};
 
 impl<S: State> Importer<'_, S> {
     pub(super) fn store(&mut self, store: &Store) -> Result<(), Stop> {
@@ -39,5 +41,26 @@ impl<S: State> Importer<'_, S> {
         let puts = [Put::Model(Box::new(model.clone())), Put::Store(Box::new(store))];
         self.effects.extend(puts.map(|put| put.in_tenant(tenant)));
         Ok(())
+    }
+
+    /// Requires that the links from a complete store's newest model lead through all of its models, and end. Lists follow them.
+    pub(super) fn check_model_order(&self) -> Result<(), Stop> {
+        let Context { state, tenant, version, .. } = *self.context;
+        if version < since::OLDER_MODELS || self.progress.is_incomplete() {
+            return Ok(());
+        }
+        let mut next = state.store(tenant)?.and_then(|store| store.newest);
+        let mut links: BTreeMap<_, _> = state.models(tenant)?.into_iter().map(|it| (it.id, it.previous)).collect();
+        for effect in &self.effects {
+            if let Effect::OpenFga { put: Put::Model(model), .. } = effect {
+                links.insert(model.id.clone(), model.previous.clone());
+            } else if let Effect::OpenFga { put: Put::Store(store), .. } = effect {
+                next.clone_from(&store.newest);
+            }
+        }
+        while let Some(previous) = next.as_ref().and_then(|id| links.remove(id)) {
+            next = previous;
+        }
+        self.require(next.is_none() && links.is_empty(), Defect::ModelOrder)
     }
 }

@@ -76,6 +76,7 @@ impl ImportRecords {
         }
         let progress = importer.progress;
         importer.require(progress.is_incomplete() || progress.awaiting_review == 0, Defect::ReviewMismatch)?;
+        importer.check_model_order()?;
         let mut effects = importer.effects;
         effects.push(Effect::Import { tenant: tenant.clone(), progress: Box::new(progress) });
         Ok((Imported { records: end, added }, effects))

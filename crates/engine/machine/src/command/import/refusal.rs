@@ -50,6 +50,8 @@ pub enum Defect {
     Reviews,
     #[error("has a keep-alive interval of 0, or is an external subject that sponsors itself")]
     Value,
+    #[error("completes a store whose models are not one chain: each `previous` must name the model before it")]
+    ModelOrder,
 }
 
 impl Refusal {
