@@ -291,10 +291,15 @@ async fn a_grant_is_unknown_only_if_its_own_event_was_discarded() -> anyhow::Res
     for batch in 0..50 {
         let ids: Vec<String> = (0..20).map(|nth| format!("g{batch}-{nth}")).collect();
         futures::future::try_join_all(ids.iter().map(|id| grant(id))).await?;
+        // On a busy machine, a thousand deliveries take longer than one wait.
+        fixture.until_confirmation(&ids[0], State::Failed).await?;
     }
     fixture.until_confirmation("lost", State::Unknown).await?;
     endpoint.answer(200);
     fixture.run(&["webhook redeliver hook"]).await?;
+    for batch in 0..50 {
+        fixture.until_confirmation(&format!("g{batch}-0"), State::Confirmed).await?;
+    }
     fixture.until_printed("webhook get hook", " 0 dead letters").await?;
     grant("after").await?;
     for id in ["after", "before", "between", "g0-0"] {
