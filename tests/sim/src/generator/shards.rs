@@ -86,11 +86,15 @@ pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -
         return Ok(());
     };
     let (tenant, last) = (change.tenant.as_str(), take_over.fence.revision.0 - 1);
+    // An erasure renames the author of a stored lock, which the ledger does not follow.
+    let mut erased = after.tenant(tenant).locks.clone();
+    erased.retain(|_, lock| lock.by.iter().any(|author| author.contains(":~")));
     let describe = |state: &State| {
         let (mut facts, records) =
             (super::model::Tenant { created: 0, ..(*state.tenant(tenant)).clone() }, state.records(tenant));
-        // An erasure renames the author of a stored lock, which the ledger does not follow.
-        facts.locks.values_mut().for_each(|lock| lock.by.fill(String::new()));
+        for (_, lock) in facts.locks.iter_mut().filter(|(id, _)| erased.contains_key(*id)) {
+            lock.by.fill(String::new());
+        }
         let is_current = |request: &AccessRequest| {
             records.entitlements.get(request.entitlement.as_str()).map(|it| it.modified == request.entitlement_version)
         };
@@ -106,10 +110,6 @@ pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -
 pub(super) fn is_in_force_everywhere(ledgers: &Ledgers, call: &Call, written: u64, last: &Revisions) -> Result<()> {
     let states = ledgers[&ROOT_GROUP].between(written.saturating_sub(1), written);
     let [(_, before), (_, after)] = states else { return Ok(()) };
-    // A failure would lose the new secret, and a shard that lacks it only refuses it.
-    if ["CreateApiKey", "RotateApiKey"].iter().any(|name| call.method.name().starts_with(name)) {
-        return Ok(());
-    }
     // The end of rights over a tenant of the root leaves no access in another shard.
     let is_local = |row: &String| {
         call.method.path.ends_with("/OffboardSubject") && row.contains(&format!("\"tenant:{}\"", call.tenant))

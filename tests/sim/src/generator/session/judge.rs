@@ -8,7 +8,7 @@ use portcullis_machine::{Change, Effect};
 use portcullis_model::{GroupId, Revision, Verified};
 use portcullis_node::ROOT_GROUP;
 
-use super::{Flight, Landing, Session, is_acknowledged, wall_ms};
+use super::{Flight, Landing, Session, TIMEOUT, is_acknowledged, wall_ms};
 use crate::generator::checks::{self, Answered, Applied};
 use crate::generator::ledger::{Ledger, State, is_bookkeeping};
 use crate::generator::shards::{self, Revisions};
@@ -36,7 +36,14 @@ impl Session {
         if lacks_revision && !broken.is_empty() && self.world.now() < landing.returned + VISIBLE_AFTER_MAX {
             return false;
         }
-        if let Some(written) = reply.revision().filter(|_| candidates == [ROOT_GROUP] && is_acknowledged(reply)) {
+        // A failure would lose a new secret, so its call waits for the shards only for half of its time, by the node's clock.
+        let has_given_up = ["CreateApiKey", "CreateTenantApiKey", "RotateApiKey"].contains(&method.name())
+            && landing.returned >= flight.invoked + TIMEOUT / 3;
+        if candidates == [ROOT_GROUP]
+            && is_acknowledged(reply)
+            && !has_given_up
+            && let Some(written) = reply.revision()
+        {
             let problem = shards::is_in_force_everywhere(&self.ledgers, &flight.call, written, last).err();
             broken.extend(problem.map(|problem| ("a write to `system` waits for every shard", problem)));
         }
