@@ -93,8 +93,8 @@ reasons! {
         SHARD_UNCONFIRMED: Unavailable,
             "The write is committed in the root, but may not be in force in the shards that the `shards` metadata of \
              the `ErrorInfo` names.",
-            "Repeat it with the same idempotency key. To stop a caller there now, [block \
-             it](../operate/shards.md#revoking-a-caller).";
+            "Repeat it with the same idempotency key until it succeeds, which for a lost shard is after its restore. To \
+             stop a caller there now, [block it](../operate/shards.md#revoking-a-caller).";
         SHARD_RECOVERING: FailedPrecondition,
             "The shard does not serve again yet, or a recovered root has yet to hear from a shard.",
             "Finish the [recovery](../operate/backup.md).";
@@ -102,8 +102,9 @@ reasons! {
             "The tenant is being handed over to another shard, which did not finish before the deadline.",
             "Retry, and see `tenant get`.";
         MOVE_UNFINISHED: FailedPrecondition,
-            "The call cannot be made while a tenant is being [moved](../operate/moving-tenants.md).",
-            "Wait for the move, or cancel it.";
+            "The call cannot be made while a tenant is being [moved](../operate/moving-tenants.md). A block is in force \
+             in the source, but not in the destination.",
+            "Wait for the move, or cancel it. Repeat a block in the destination.";
         MOVE_NOT_FOUND: FailedPrecondition,
             "The tenant has no move to cancel.",
             "See `tenant get`.";
