@@ -6,7 +6,7 @@ mod coverage;
 mod diagnostics;
 mod elevation;
 mod footprints;
-mod histories;
+pub(crate) mod histories;
 mod holdings;
 mod imports;
 mod previews;

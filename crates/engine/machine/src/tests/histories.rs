@@ -139,7 +139,7 @@ pub(super) fn walk(
 }
 
 /// Returns a deterministic runner. A failure prints its history; set `PROPTEST_SEED` to generate different ones.
-pub(super) fn runner(cases: u32) -> TestRunner {
+pub(crate) fn runner(cases: u32) -> TestRunner {
     let seed = std::env::var("PROPTEST_SEED").map_or(7, |seed| seed.parse().expect("a number"));
     println!("replay with PROPTEST_SEED={seed}");
     TestRunner::new(Config {

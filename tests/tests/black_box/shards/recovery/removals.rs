@@ -228,3 +228,28 @@ async fn the_removals_in_a_newer_backup_of_the_root_hold_after_a_recovery_from_a
     assert!(!drill.may_read("locked").await?);
     drill.sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removals_in_a_backup_of_a_waiting_root_hold_after_a_recovery_that_lacked_them() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill.in_system(&["grant user:locked reader tenant:acme", "grant user:control reader tenant:acme"]).await?;
+    drill.must("backup create DIR/older.pcb").await?;
+    let lagging = drill.lose("eu")?;
+    drill.lose("root")?;
+    drill.restore_root("DIR/older.pcb", "--lost-shards eu --keep-nodes").await?;
+    drill.until_done("shard list").await?;
+    drill.run("--tenant system lock add user:locked --reason r --timeout 3s").await?;
+    assert!(!drill.may_read("locked").await?);
+    drill.must("backup create DIR/newer.pcb").await?;
+    drill.lose("root")?;
+    drill.sharded.cluster.restart_unready(lagging)?;
+    drill.restore_root("DIR/older.pcb", "--running-shards eu").await?;
+    drill.until_done("--tenant system grant user:x reader tenant:acme").await?;
+    drill.lose("root")?;
+    // Repeating this recovery must not hide which backup it came from.
+    drill.restore_root("DIR/newer.pcb", "--running-shards eu,misspelt").await?;
+    drill.force("root", "--running-shards eu").await?;
+    drill.until_done("--tenant system check user:control read tenant:acme").await?;
+    assert!(!drill.may_read("locked").await?);
+    drill.sharded.cluster.finish()
+}

@@ -139,7 +139,19 @@ pub(super) fn replacing_locks<'a>(
     let remaining: BTreeSet<Right<'_>> = remaining.filter_map(Right::of).collect();
     let mut locked = under_locks(all);
     locked.retain(|(relationship, ..)| !remaining.contains(&Right::Relationship(relationship)));
-    locked.into_iter().enumerate().map(|(nth, (_, target, lock))| derived(lock, target, nth + 1)).collect()
+    let mut rows = Vec::new();
+    for (nth, (_, mut covered, lock)) in locked.into_iter().enumerate() {
+        // A lock cannot name a wildcard, so it names a group that has only this member, and no grants.
+        if let Subject::Wildcard(object_type) = &covered {
+            let membership = format!("locked_by_recovery:{object_type}#member@{covered}");
+            let membership: Relationship = membership.parse().expect("INVARIANT: a type's name is a valid key");
+            covered = Subject::Userset { object: membership.resource.clone(), relation: membership.relation.clone() };
+            rows.push(Row::Relationship(membership, true));
+        }
+        let target = LockTarget::try_from(covered).expect("INVARIANT: only a wildcard is no target");
+        rows.push(derived(lock, target, nth + 1));
+    }
+    rows
 }
 
 /// Removes what refers to a role that one side has deleted and the other has used. A role that is created later would inherit those
@@ -223,8 +235,8 @@ fn key(row: &Row) -> Option<Object> {
     if let Row::Grant(_, Some(grant)) = row { key_of_secret(&grant.subject) } else { None }
 }
 
-/// Returns the relationships that put a member or a descendant under a lock, each with that target and the lock that ends last.
-fn under_locks<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<(&'a Relationship, LockTarget, &'a Lock)> {
+/// Returns the relationships that put a member or a descendant under a lock, each with that subject and the lock that ends last.
+fn under_locks<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<(&'a Relationship, Subject, &'a Lock)> {
     let mut locks: Vec<&Lock> = Vec::new();
     let mut members: BTreeMap<Subject, BTreeSet<&Relationship>> = BTreeMap::new();
     let mut children: BTreeMap<&Subject, BTreeSet<&Relationship>> = BTreeMap::new();
@@ -248,9 +260,12 @@ fn under_locks<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<(&'a Relationship
         let descendants = descendants.into_iter().flatten().map(|it| (it, Subject::Object(it.resource.clone()), true));
         let direct = members.remove(&locked).into_iter().flatten().map(|it| (it, it.subject.clone(), false));
         for (relationship, covered, is_resource) in direct.chain(descendants) {
-            found.extend(LockTarget::try_from(covered.clone()).ok().map(|target| (relationship, target, lock)));
+            found.push((relationship, covered.clone(), lock));
             waiting.push((covered, is_resource, lock));
         }
     }
     found
 }
+
+#[cfg(test)]
+mod tests;

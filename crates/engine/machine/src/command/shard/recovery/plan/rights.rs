@@ -10,7 +10,7 @@ use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId,
 use super::combine::{insert_stricter, replacing_locks, restricted_by, with_own_changes, without_deleted_roles};
 use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_built_in};
 use crate::shard::copy::{Row, Rows};
-use crate::shard::recovery::RootRecovery;
+use crate::shard::recovery::{Gap, RootRecovery};
 use crate::shard::relayed_tenant;
 
 type Generations = BTreeMap<TenantId, Revision>;
@@ -43,18 +43,7 @@ pub(super) fn merge(
     for Skipped { copy, .. } in skipped {
         merged = restricted_by(merged, copy, evidence, losses);
     }
-    // The newest copy may be from an earlier attempt at this recovery, and lack what the root has adopted in this one.
-    let upto = newest.and_then(|copy| CopiedDirectory::read(copy).complete_upto);
-    let RootRecovery { known, adopted, first, .. } = round.recovery;
-    // A root that was restored from an earlier attempt has changes of its own too.
-    let mut gaps = evidence.reports.get(&GroupId::FIRST).into_iter().flat_map(|report| &report.recoveries.gaps);
-    let continues = gaps.any(|gap| gap.shard == GroupId::FIRST && gap.before == first && gap.after > known);
-    let has_adopted_more = |upto| upto < known || adopted > known || continues;
-    // Or it continues a finished recovery from an older backup of the root than this one.
-    let has_diverged = newest.is_some() && evidence.unseen(known).is_some();
-    if !round.recovery.is_late()
-        && (has_diverged || upto.is_some_and(|upto| Revision::default() < upto && has_adopted_more(upto)))
-    {
+    if newest.is_some_and(|copy| lacks_part_of_root(round, evidence, copy)) {
         merged = restricted_by(merged, own, evidence, losses);
     }
     merged = without_deleted_roles(merged, losses);
@@ -101,6 +90,29 @@ pub(super) fn merge(
         insert_stricter(&mut kept, replacement);
     }
     kept.changed_from(own.iter().filter(|row| row.is_right()).cloned().collect()).into_vec()
+}
+
+/// Returns whether the newest copy lacks changes that the root has from before it was restored. Its later position then does not mean
+/// that it includes the root's `system`.
+fn lacks_part_of_root(round: &Round, evidence: &Evidence, copy: &[Row]) -> bool {
+    let RootRecovery { known, adopted, first, .. } = round.recovery;
+    let Some((_, position)) = round.newest(evidence) else { return false };
+    if round.recovery.is_late() {
+        return false;
+    }
+    let gaps = evidence.reports.get(&GroupId::FIRST).into_iter().flat_map(|report| &report.recoveries.gaps);
+    // Each restore of the root has left a gap. That of the last one ends a few revisions before `first`.
+    let restores: Vec<&Gap> = gaps.filter(|gap| gap.shard == GroupId::FIRST && gap.before <= first).collect();
+
+    // The copy may continue a finished recovery that never saw the state from which this root was restored, or an earlier attempt.
+    let since_copy = restores.iter().filter(|gap| gap.before > position).map(|gap| gap.after);
+    if since_copy.chain([known]).any(|revision| evidence.unseen(revision).is_some()) {
+        return true;
+    }
+    // Or it is from another attempt at this recovery, and lacks what the root has adopted or changed in its own.
+    let restored_from = restores.iter().max_by_key(|gap| gap.before).map_or(known, |gap| gap.after);
+    let upto = CopiedDirectory::read(copy).complete_upto.filter(|upto| *upto > Revision::default());
+    upto.is_some_and(|upto| upto < known || adopted > known || restored_from > known)
 }
 
 /// Shards do not follow the uses of a grant, so their count may be older than the root's.
