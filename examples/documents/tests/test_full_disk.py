@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 
 from conftest import EXAMPLE, WAIT_MAX_S, Api, cli, until
-from portcullis_client import Client, ResourceExhaustedError
+from portcullis_client import Client, OutcomeUnknownError, ResourceExhaustedError
 
 
 def free_addresses(count):
@@ -34,6 +34,9 @@ def test_removals_work_below_the_disk_reserve(engine, tmp_path):
             client.write_relationships(touch=[f"group:other#member@user:{os.urandom(8).hex()}"])
         except ResourceExhaustedError as error:
             return error.reason == "DISK_RESERVE"
+        except OutcomeUnknownError:
+            # The first attempt after a restart may use the old connection.
+            return False
 
     with Client(endpoint, timeout=WAIT_MAX_S) as client:
         api = Api(engine, client)
