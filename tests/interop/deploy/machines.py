@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 TIMEOUT_S = 180
 ISOLATED = "DEPLOY_SUITE_ISOLATED"
@@ -80,6 +80,9 @@ class Network:
 class Machine:
     """One container's command line. `mounts` maps each of its paths to the folder or file that stands for it."""
 
+    # A test build loads RocksDB from the cache, which another user cannot read. This is the image's copy of that folder.
+    library_path: ClassVar[str] = ""
+
     name: str
     command: list[str]
     user: tuple[int, int]
@@ -95,8 +98,9 @@ class Machine:
         drop = ["setpriv", f"--reuid={self.user[0]}", f"--regid={self.user[1]}", groups, "--no-new-privs"]
         environment = {name: self.locate(value) for name, value in self.environment.items()}
         environment["PATH"] = os.environ["PATH"]
+        libraries = ["env", f"LD_LIBRARY_PATH={self.library_path}"]
         with self.log.open("ab") as log:
-            command = enter + drop + [self.locate(word) for word in self.command]
+            command = enter + drop + libraries + [self.locate(word) for word in self.command]
             self.process = subprocess.Popen(command, env=environment, cwd="/", stdout=log, stderr=log)
 
     def locate(self, word: str) -> str:

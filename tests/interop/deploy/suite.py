@@ -491,4 +491,5 @@ if __name__ == "__main__":
         NETWORK = Network(FOLDER)
         IMAGE, FILES = build_image(binary, FOLDER)
         PROGRAM = FILES / "usr/bin/portcullis"
+        Machine.library_path = ":".join(str(library.parent) for library in FILES.rglob("librocksdb.so*"))
         unittest.main(argv=[sys.argv[0], *sys.argv[3:]], verbosity=2)
