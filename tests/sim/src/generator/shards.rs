@@ -86,24 +86,33 @@ pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -
         return Ok(());
     };
     let (tenant, last) = (change.tenant.as_str(), take_over.fence.revision.0 - 1);
-    // An erasure renames the author of a stored lock, which the ledger does not follow.
-    let mut erased = after.tenant(tenant).locks.clone();
-    erased.retain(|_, lock| lock.by.iter().any(|author| author.contains(":~")));
     let describe = |state: &State| {
-        let (mut facts, records) =
+        let (facts, records) =
             (super::model::Tenant { created: 0, ..(*state.tenant(tenant)).clone() }, state.records(tenant));
-        for (_, lock) in facts.locks.iter_mut().filter(|(id, _)| erased.contains_key(*id)) {
-            lock.by.fill(String::new());
-        }
         let is_current = |request: &AccessRequest| {
             records.entitlements.get(request.entitlement.as_str()).map(|it| it.modified == request.entitlement_version)
         };
         let requests: Vec<_> = records.requests.values().map(|it| (&it.record.state, is_current(&it.record))).collect();
         format!("{facts:?} {requests:?} {:?} {:?} {:?}", records.terms, records.reviews, records.reviewed)
     };
-    let (fenced, arrived) = (describe(&ledgers[&transit.of.from].between(last, last)[0].1), describe(after));
-    ensure!(fenced == arrived, "it was {fenced}, and is {arrived}");
+    let source = &ledgers[&transit.of.from].between(last, last)[0].1;
+    let (fenced, arrived) = (describe(source), describe(after));
+    let is_same = fenced == arrived || (source.erasures > 0 && is_erased_form(&arrived, &fenced));
+    ensure!(is_same, "it was {fenced}, and is {arrived}");
     Ok(())
+}
+
+/// Returns whether a description differs from another only as an erasure makes it, which the ledger does not follow: it has
+/// pseudonyms in place of names, and lacks reasons.
+fn is_erased_form(erased: &str, original: &str) -> bool {
+    let words = |text: &str| -> Vec<String> {
+        let mut parts = text.split("reason: Some(`");
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        text.extend(parts.flat_map(|part| ["reason: None", part.split_once("`)").map_or(part, |(_, rest)| rest)]));
+        text.split(['`', '"', ':']).map(str::to_owned).collect()
+    };
+    let (erased, original) = (words(erased), words(original));
+    erased.len() == original.len() && erased.iter().zip(&original).all(|(new, old)| new == old || new.starts_with('~'))
 }
 
 /// Checks that a change of `system` has reached every serving shard by the time its call returns.
