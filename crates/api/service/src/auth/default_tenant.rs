@@ -15,7 +15,7 @@ use super::required_permissions::TENANT_HEADER;
 use super::{AUTHORIZATION, bearer};
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{self, with_leader_hint};
-use crate::credentials::secrets::grant_id;
+use crate::credentials::secrets::{first_secret, grant_id};
 use crate::{Error, Request, Service, error};
 
 const TAG_PREFIX: &str = "default-tenant:";
@@ -113,7 +113,7 @@ impl Service {
         for (node, freshness) in reads {
             let source = node.reads().source(freshness, deadline).await;
             let source = source.map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
-            if node.reads().grant(&source, &TenantId::system(), &grant_id(id, 1))?.found.is_some() {
+            if first_secret(node, &source, id)?.is_some() {
                 return of_key(node, &source, id).map(Some);
             }
         }

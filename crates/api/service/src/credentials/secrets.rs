@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 100;
 pub(super) struct Secrets {
     pub(super) source: Source,
     id: KeyId,
-    /// The first secret. All have its owner and its role.
+    /// The first secret that this shard has. All have its owner and its role.
     pub(super) first: Grant,
     /// The secrets that have not ended, oldest first.
     pub(super) live: Vec<Grant>,
@@ -51,7 +51,7 @@ impl Secrets {
     }
 
     fn at(node: &Node, source: Source, id: KeyId) -> Result<Option<Self>, ViewError> {
-        let Some(first) = secret(node, &source, id, 1)? else { return Ok(None) };
+        let Some(first) = first_secret(node, &source, id)? else { return Ok(None) };
         let of_owner = GrantFilter { scope: Some(first.scope.clone()), ..GrantFilter::default() };
         let mut live = Vec::new();
         let mut after = None;
@@ -70,14 +70,25 @@ impl Secrets {
             }
         }
         live.sort_by_key(|grant| number(Some(grant)));
-        let next = next_number(node, &source, id)?;
+        let mut next = next_number(node, &source, id, 1)?;
+        // A recovered root may lack the secrets that had ended, and their numbers must not return.
+        if let Some(newest) = number(live.last()).map(|newest| newest as usize).filter(|newest| *newest > next) {
+            next = next_number(node, &source, id, newest)?;
+        }
         Ok(Some(Self { source, id, first, live, next }))
     }
 }
 
-/// Searches for a free number that follows a taken one. The result depends only on which are taken, so a rotation and a revocation
-/// agree on it.
-fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewError> {
+/// Returns the secret of a key whose id sorts first. That need not be number 1: a copy of `system` may lack ended grants, and so may a root that adopted one.
+pub(crate) fn first_secret(node: &Node, source: &Source, id: KeyId) -> Result<Option<Grant>, ViewError> {
+    let (all, prefix) = (GrantFilter::default(), format!("{OBJECT_TYPE}.{id}."));
+    let page = node.reads().grants(source, &TenantId::system(), (&all, false), Some(prefix.as_bytes()), 1)?;
+    Ok(page.found.items.into_iter().find(|grant| is_secret(grant, id)))
+}
+
+/// Searches above `taken` for a free number that follows a taken one. The result depends only on which are taken, so a rotation and a
+/// revocation agree on it.
+fn next_number(node: &Node, source: &Source, id: KeyId, mut taken: usize) -> Result<usize, ViewError> {
     let system = TenantId::system();
     // Before 0.3.0, an access request could take such an id.
     let is_taken = |number| -> Result<bool, ViewError> {
@@ -85,8 +96,7 @@ fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewErr
         Ok(node.reads().grant(source, &system, &id)?.found.is_some()
             || node.reads().access_request(source, &system, &id)?.found.is_some())
     };
-    let mut taken = 1;
-    let mut free = 2;
+    let mut free = 2 * taken;
     while is_taken(free)? && free < 1 << 31 {
         taken = free;
         free *= 2;

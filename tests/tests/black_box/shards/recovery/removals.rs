@@ -48,6 +48,54 @@ impl Drill {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_was_created_and_rotated_after_the_roots_backup_can_be_rotated_and_revoked() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    let holder = drill.sharded.holder("service:app", "reader").await?;
+    let id = id_of(&holder);
+    for secret in 1..=2 {
+        drill.must(&format!("key rotate {id}")).await?;
+        drill.must(&format!("key revoke {id} --secret {secret}")).await?;
+    }
+    drill.lose("root")?;
+    drill.restore_root("DIR/root.pcb", "--running-shards eu").await?;
+    drill.until_done("tenant create recovered").await?;
+    let rotated = drill.must(&format!("key rotate {id}")).await?;
+    drill.must(&format!("--tenant system grants get api_key.{id}.4")).await?;
+    assert_eq!(drill.sharded.run_by(rotated.trim(), drill.nodes["root"], "whoami").await?.status, Some(0));
+    for _ in 0..2 {
+        drill.must(&format!("key revoke {id}")).await?;
+    }
+    assert!(!drill.must("key list").await?.contains(id));
+    drill.until_refuses(rotated.trim(), drill.nodes["eu"]).await?;
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_does_not_show_a_manager_the_rights_over_an_earlier_tenant_of_that_name() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill.in_system(&["grant user:old reader tenant:acme --id backed-up"]).await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.in_system(&["grant user:old reader tenant:acme --id tagged --tag t"]).await?;
+    drill.must("tenant delete acme").await?;
+    drill.create("acme", "eu").await?;
+    drill.in_system(&["grant user:new reader tenant:acme --id control"]).await?;
+    let manager = drill.sharded.holder("user:manager", "admin").await?;
+    drill.lose("root")?;
+    drill.restore_root("DIR/root.pcb", "--running-shards eu").await?;
+    drill.until_done("tenant create recovered").await?;
+    for (grant, status) in [("control", 0), ("backed-up", 2), ("tagged", 2)] {
+        let line = format!("--tenant system grants get {grant}");
+        assert_eq!(
+            drill.sharded.run_by(&manager.key, drill.nodes["root"], &line).await?.status,
+            Some(status),
+            "{grant}"
+        );
+    }
+    drill.sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_waiting_root_removes_is_also_removed_from_the_lost_shards_rights() -> anyhow::Result<()> {
     let mut drill = Drill::without_us().await?;
     let leaked = drill.sharded.holder("service:leaked", "reader").await?;

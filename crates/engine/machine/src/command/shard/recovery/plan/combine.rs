@@ -231,7 +231,7 @@ fn role(row: &Row) -> Option<&RoleId> {
 }
 
 /// Returns the API key of which a row holds a secret.
-fn key(row: &Row) -> Option<Object> {
+pub(super) fn key(row: &Row) -> Option<Object> {
     if let Row::Grant(_, Some(grant)) = row { key_of_secret(&grant.subject) } else { None }
 }
 

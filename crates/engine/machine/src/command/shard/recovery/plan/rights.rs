@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
-use super::combine::{insert_stricter, replacing_locks, restricted_by, with_own_changes, without_deleted_roles};
+use super::combine::{insert_stricter, key, replacing_locks, restricted_by, with_own_changes, without_deleted_roles};
 use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_built_in};
 use crate::shard::copy::{Row, Rows};
 use crate::shard::recovery::{Gap, RootRecovery};
@@ -47,6 +47,8 @@ pub(super) fn merge(
         merged = restricted_by(merged, own, evidence, losses);
     }
     merged = without_deleted_roles(merged, losses);
+    // An ended grant would be stamped as new, and so be shown to the managers of a later tenant of its scope's name.
+    merged.retain(|row| !matches!(row, Row::Grant(_, Some(_))) || live(row).is_some() || key(row).is_some());
     keep_uses_consumed(&mut merged, own);
     let witnesses: BTreeMap<GroupId, Witness<'_>> =
         evidence.copies.iter().map(|(shard, rows)| (*shard, Witness::new(round, evidence, *shard, rows))).collect();
@@ -97,9 +99,6 @@ pub(super) fn merge(
 fn lacks_part_of_root(round: &Round, evidence: &Evidence, copy: &[Row]) -> bool {
     let RootRecovery { known, adopted, first, .. } = round.recovery;
     let Some((_, position)) = round.newest(evidence) else { return false };
-    if round.recovery.is_late() {
-        return false;
-    }
     let gaps = evidence.reports.get(&GroupId::FIRST).into_iter().flat_map(|report| &report.recoveries.gaps);
     // Each restore of the root has left a gap. That of the last one ends a few revisions before `first`.
     let restores: Vec<&Gap> = gaps.filter(|gap| gap.shard == GroupId::FIRST && gap.before <= first).collect();
