@@ -15,7 +15,7 @@ use super::required_permissions::TENANT_HEADER;
 use super::{AUTHORIZATION, bearer};
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{self, with_leader_hint};
-use crate::credentials::secrets::{first_secret, grant_id};
+use crate::credentials::secrets::stored_secrets;
 use crate::{Error, Request, Service, error};
 
 const TAG_PREFIX: &str = "default-tenant:";
@@ -89,7 +89,8 @@ pub(crate) fn tag(tenant: &TenantId) -> Result<Label, Error> {
 }
 
 pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<TenantId>, Error> {
-    let terms = node.reads().terms(source, &TenantId::system(), &grant_id(id, 1))?;
+    let Some(secret) = stored_secrets(node, source, id, 1)?.pop() else { return Ok(None) };
+    let terms = node.reads().terms(source, &TenantId::system(), &secret.id)?;
     let tags = terms.found.map(|terms| terms.tags).unwrap_or_default();
     Ok(tags.iter().find_map(|tag| tag.as_str().strip_prefix(TAG_PREFIX)?.parse().ok()))
 }
@@ -113,7 +114,7 @@ impl Service {
         for (node, freshness) in reads {
             let source = node.reads().source(freshness, deadline).await;
             let source = source.map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
-            if first_secret(node, &source, id)?.is_some() {
+            if !stored_secrets(node, &source, id, 1)?.is_empty() {
                 return of_key(node, &source, id).map(Some);
             }
         }

@@ -12,6 +12,8 @@ use crate::call::CallContext;
 
 /// How many of a key's last secrets a revocation names even if they have ended, so that its retry is the same request.
 const NAMED_MAX: usize = 100;
+/// How many of a key's secrets are read to find a high number, from which the search for a free one starts.
+const SAMPLED_MAX: usize = 16;
 
 /// An API key at one revision.
 pub(super) struct Secrets {
@@ -51,7 +53,8 @@ impl Secrets {
     }
 
     fn at(node: &Node, source: Source, id: KeyId) -> Result<Option<Self>, ViewError> {
-        let Some(first) = first_secret(node, &source, id)? else { return Ok(None) };
+        let stored = stored_secrets(node, &source, id, SAMPLED_MAX)?;
+        let Some(first) = stored.first().cloned() else { return Ok(None) };
         let of_owner = GrantFilter { scope: Some(first.scope.clone()), ..GrantFilter::default() };
         let mut live = Vec::new();
         let mut after = None;
@@ -70,20 +73,19 @@ impl Secrets {
             }
         }
         live.sort_by_key(|grant| number(Some(grant)));
-        let mut next = next_number(node, &source, id, 1)?;
-        // A recovered root may lack the secrets that had ended, and their numbers must not return.
-        if let Some(newest) = number(live.last()).map(|newest| newest as usize).filter(|newest| *newest > next) {
-            next = next_number(node, &source, id, newest)?;
-        }
+        // A recovered root may lack some secrets that had ended, and their numbers must not return.
+        let taken = stored.iter().chain(&live).filter_map(|grant| number(Some(grant))).max().unwrap_or(1);
+        let next = next_number(node, &source, id, taken.max(1) as usize)?;
         Ok(Some(Self { source, id, first, live, next }))
     }
 }
 
-/// Returns the secret of a key whose id sorts first. That need not be number 1: a copy of `system` may lack ended grants, and so may a root that adopted one.
-pub(crate) fn first_secret(node: &Node, source: &Source, id: KeyId) -> Result<Option<Grant>, ViewError> {
+/// Returns up to `max` secrets of a key in the order of their ids, including ended ones. Number 1 need not be among them: a copy of
+/// `system` may lack ended grants, and so may a root that adopted one.
+pub(crate) fn stored_secrets(node: &Node, source: &Source, id: KeyId, max: usize) -> Result<Vec<Grant>, ViewError> {
     let (all, prefix) = (GrantFilter::default(), format!("{OBJECT_TYPE}.{id}."));
-    let page = node.reads().grants(source, &TenantId::system(), (&all, false), Some(prefix.as_bytes()), 1)?;
-    Ok(page.found.items.into_iter().find(|grant| is_secret(grant, id)))
+    let page = node.reads().grants(source, &TenantId::system(), (&all, false), Some(prefix.as_bytes()), max)?;
+    Ok(page.found.items.into_iter().filter(|grant| is_secret(grant, id)).collect())
 }
 
 /// Searches above `taken` for a free number that follows a taken one. The result depends only on which are taken, so a rotation and a

@@ -41,7 +41,7 @@ impl Reader {
         match self {
             Self::Tenant | Self::Holder => true,
             Self::Manager(created) if grant.state.is_live() => grant.modified >= created || revision >= created,
-            // A recovery ends the rights over the earlier tenant when the later one exists already.
+            // After a recovery, a right over the earlier tenant may end or expire when the later one exists already.
             Self::Manager(created) if matches!(grant.state, GrantState::Ended { .. }) => grant.created >= created,
             Self::Manager(created) => grant.modified >= created,
         }
