@@ -48,8 +48,12 @@ pub(crate) fn run_plan(cargo: &Cargo, plan: &Plan, upgrade_from: Option<&Path>) 
     command.args(&plan.args).args(upgrade_from).arg("--dir").arg(&folder);
     subprocess::finish(command)
         .with_context(|| format!("see the history, logs and report in `{}`", folder.display()))?;
-    // Other commands make many runs, and fail if they cannot inject a fault.
-    if plan.args[0] == "run" { skipped_in(&folder) } else { Ok(Vec::new()) }
+    if plan.args[0] == "run" {
+        return skipped_in(&folder);
+    }
+    // Other commands make many runs, and fail if they cannot inject a fault. Those that detect a mutant keep gigabytes of node data.
+    files::remove_dir(&folder)?;
+    Ok(Vec::new())
 }
 
 /// Returns the faults that a run skipped. They are listed in the first record of its history, which describes the run.
