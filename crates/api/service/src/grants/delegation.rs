@@ -3,7 +3,7 @@
 //! A holder reads its own grants. Rights over a tenant are grants in `system`, which that tenant's administrators
 //! read and revoke. Every other caller gets the same error, whether or not the grant exists.
 
-use portcullis_model::{Grant, GrantId, GrantState, Object, Revision, Subject, TenantId, limit};
+use portcullis_model::{Grant, GrantId, Object, Revision, Subject, TenantId, limit};
 use portcullis_node::Right;
 use portcullis_wire::v1;
 
@@ -41,9 +41,8 @@ impl Reader {
         match self {
             Self::Tenant | Self::Holder => true,
             Self::Manager(created) if grant.state.is_live() => grant.modified >= created || revision >= created,
-            // After a recovery, a right over the earlier tenant may end or expire when the later one exists already.
-            Self::Manager(created) if matches!(grant.state, GrantState::Ended { .. }) => grant.created >= created,
-            Self::Manager(created) => grant.modified >= created,
+            // After a recovery, a right over the earlier tenant may have ended when the later one existed already.
+            Self::Manager(created) => grant.created >= created,
         }
     }
 
