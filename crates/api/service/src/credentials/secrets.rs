@@ -85,7 +85,12 @@ impl Secrets {
 pub(crate) fn stored_secrets(node: &Node, source: &Source, id: KeyId, max: usize) -> Result<Vec<Grant>, ViewError> {
     let (all, prefix) = (GrantFilter::default(), format!("{OBJECT_TYPE}.{id}."));
     let page = node.reads().grants(source, &TenantId::system(), (&all, false), Some(prefix.as_bytes()), max)?;
-    Ok(page.found.items.into_iter().filter(|grant| is_secret(grant, id)).collect())
+    let mut secrets: Vec<Grant> = page.found.items.into_iter().filter(|grant| is_secret(grant, id)).collect();
+    // Before 0.3.0, other grants could take ids with this prefix, and they may fill the page.
+    if secrets.is_empty() {
+        secrets.extend(secret(node, source, id, 1)?);
+    }
+    Ok(secrets)
 }
 
 /// Searches above `taken` for a free number that follows a taken one. The result depends only on which are taken, so a rotation and a
