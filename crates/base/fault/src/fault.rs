@@ -200,6 +200,8 @@ faults! {
     NoAdmission,
     /// A lock or a deactivation in `system` that names an API key does not stop it.
     KeyLockIgnored,
+    /// Scans step over every deleted row that RocksDB has not compacted.
+    ScanTombstones,
 }
 
 /// The enabled mutants. Empty outside of test builds.

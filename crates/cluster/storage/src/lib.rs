@@ -14,6 +14,7 @@ pub mod codec;
 pub mod golden;
 pub mod log;
 pub mod resident;
+mod rocks;
 pub mod sst;
 pub mod state;
 pub mod stats;

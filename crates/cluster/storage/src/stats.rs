@@ -20,6 +20,10 @@ pub struct Stats {
     pub write_stalled: Option<u64>,
     /// The number of failed flushes and compactions since the database was opened.
     pub background_errors: Option<u64>,
+    /// The number of rows that were looked up or scanned since the database was opened. Counted only for the state.
+    pub rows_read: u64,
+    /// The number of deleted rows that those scans stepped over.
+    pub tombstones_skipped: u64,
 }
 
 /// Reads the statistics of the log without keeping it open.
@@ -38,6 +42,8 @@ impl Stats {
             running_compactions: read("rocksdb.num-running-compactions"),
             write_stalled: stalls.map(|(stopped, delayed_rate)| u64::from(stopped > 0 || delayed_rate > 0)),
             background_errors: read("rocksdb.background-errors"),
+            rows_read: 0,
+            tombstones_skipped: 0,
         }
     }
 }

@@ -229,16 +229,12 @@ fn put_incarnation(rows: &Rows, incarnation: u64) -> Result<(), ContentsError> {
 }
 
 fn rocks_options(is_new: bool, recovery: DBRecoveryMode, options: &Options) -> RocksOptions {
-    let mut rocks = RocksOptions::default();
+    let mut rocks = crate::rocks::options(options.opening_threads);
     // Never recreate a log that has acknowledged a write.
     rocks.create_if_missing(is_new);
-    rocks.set_paranoid_checks(true);
     rocks.set_wal_recovery_mode(recovery);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
-    rocks.set_max_file_opening_threads(options.opening_threads.into());
     wal::limit_preallocation(&mut rocks, options.wal_bytes);
-    rocks.set_max_background_jobs(2);
-    rocks.set_keep_log_file_num(4);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     rocks.set_block_based_table_factory(&table);

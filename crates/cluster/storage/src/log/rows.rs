@@ -11,9 +11,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{DB, ReadOptions, WriteBatch, WriteOptions};
 
 use super::{Entry, LogId, Vote};
+use crate::rocks;
 
 const VERSION: u8 = 1;
 const ENTRY: u8 = 0x01;
@@ -115,21 +116,20 @@ impl Rows {
         range: Range<u64>,
         mut visit: impl FnMut(Entry, u64) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut options = ReadOptions::default();
-        options.set_verify_checksums(true);
-        options.set_iterate_upper_bound(self.entry_key(range.end));
-        let from = self.entry_key(range.start);
-        for row in self.db.iterator_opt(IteratorMode::From(&from, Direction::Forward), options) {
-            let (key, value) = row.map_err(RowError::from)?;
-            let (entry, previous_term) = entry(&key, &value)?;
+        let mut rows =
+            rocks::iterator(&self.db, &self.entry_key(range.start), &self.entry_key(range.end), ReadOptions::default());
+        rows.seek_to_first();
+        while let Some((key, value)) = rows.item() {
+            let (entry, previous_term) = entry(key, value)?;
             visit(entry, previous_term)?;
+            rows.next();
         }
-        Ok(())
+        Ok(rows.status().map_err(RowError::from)?)
     }
 
     /// Whether nothing was ever written.
     pub(super) fn is_empty(&self) -> Result<bool, RowError> {
-        Ok(self.db.iterator(IteratorMode::Start).next().transpose()?.is_none())
+        Ok(rocks::visit(rocks::iterator(&self.db, &[], &[u8::MAX; 5], ReadOptions::default()), |_, _| false)?)
     }
 
     pub(super) fn put_vote(&self, batch: &mut WriteBatch, vote: Vote) {
@@ -261,7 +261,8 @@ mod tests {
         rows.put_number(&mut batch, Mark::Incarnation, 6);
         rows.db.write(batch).unwrap();
         let mut frozen = crate::golden_tests::GoldenFile::new(include_str!("../../frozen/log-v1.txt"));
-        for (name, row) in ["Entry", "Incarnation", "Purged", "Vote"].iter().zip(rows.db.iterator(IteratorMode::Start))
+        for (name, row) in
+            ["Entry", "Incarnation", "Purged", "Vote"].iter().zip(rows.db.iterator(rocksdb::IteratorMode::Start))
         {
             let (key, value) = row.unwrap();
             frozen.bytes(&format!("{name}/key"), &key);

@@ -7,12 +7,12 @@
 
 use portcullis_machine::{Change, VERSION_SUPPORTED};
 use portcullis_model::{ClusterId, Revision};
-use rocksdb::WriteBatch;
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
 use super::changes::ReadLimits;
 use super::keys::{Key, Keys};
+use super::pending::Pending;
 use super::reader::Reader;
 use super::reads::{StoreError, decode};
 use super::row;
@@ -62,21 +62,18 @@ impl Reader {
     /// Records the archive's position, and deletes the originals up to it. `None` means that there is no archive.
     pub fn mark_archived(&self, position: Option<(ClusterId, Revision)>) -> Result<(), StoreError> {
         let reads = self.reads();
-        let mut batch = WriteBatch::default();
+        let mut batch = Pending::default();
         let key = ARCHIVED.key(reads.keys, Global, ());
-        match position {
-            Some(position) => batch.put(key.as_bytes(), row::encode(position.1, &position)),
-            None => batch.delete(key.as_bytes()),
-        }
+        batch.put(key, position.map(|position| row::encode(position.1, &position)));
         let last = originals(reads.keys).number(position.map_or(u64::MAX, |(_, revision)| revision.0));
         for row in reads.rows(&originals(reads.keys)) {
             let (key, _) = row?;
             if *key > *last.as_bytes() {
                 break;
             }
-            batch.delete(key);
+            batch.put(Key::read(&key), None);
         }
-        Ok(reads.db.write(batch)?)
+        Ok(reads.db.write(&batch)?)
     }
 
     /// Returns whether this replica keeps records until the archive has them.

@@ -7,12 +7,12 @@
 use std::ops::Bound;
 
 use portcullis_model::Revision;
-use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions};
 
 use super::keys::{Key, Keys, LIFETIME_BYTES, lifetime};
 use super::pending::{Known, Pending};
 use super::reads::StoreError;
 use super::row;
+use super::scan::Scan;
 
 /// The number of rows stepped over before a seek, which costs about as much.
 const STEPS_BEFORE_SEEK: usize = 4;
@@ -45,12 +45,12 @@ pub struct Cursor<'a> {
 enum Overlay<'a> {
     Nothing,
     Pending { rows: &'a Pending, prefix: Key, end: Vec<u8> },
-    History { versions: Range<'a>, revision: Revision },
+    History { versions: Box<Range<'a>>, revision: Revision },
 }
 
 /// The stored rows with one key prefix.
 pub(super) struct Range<'a> {
-    rows: DBRawIteratorWithThreadMode<'a, DB>,
+    rows: Scan<'a>,
     prefix: Key,
     /// The number of bytes at the end of each key that are not part of its suffix.
     trailer_bytes: usize,
@@ -71,7 +71,7 @@ impl<'a> Cursor<'a> {
 
     /// Returns a cursor over the rows as of a revision. The rows of an index have no revision, and are all included.
     pub(super) fn at_revision(stored: Range<'a>, versions: Range<'a>, revision: Revision) -> Self {
-        Self { stored: Some(stored), overlay: Overlay::History { versions, revision }, current: Vec::new() }
+        Self { stored: Some(stored), overlay: Overlay::History { versions: Box::new(versions), revision }, current: Vec::new() }
     }
 
     /// Moves to the first suffix that is not less than `target`, and returns it. Targets must not decrease.
@@ -122,14 +122,8 @@ impl<'a> Cursor<'a> {
 
 impl<'a> Range<'a> {
     /// Opens the rows with `prefix` whose keys sort before the suffix `end`, if one is given.
-    pub(super) fn open(
-        prefix: Key,
-        end: Option<&[u8]>,
-        iterator: impl FnOnce(ReadOptions) -> DBRawIteratorWithThreadMode<'a, DB>,
-    ) -> Self {
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(end_key(&prefix, end));
-        Self { rows: iterator(options), prefix, trailer_bytes: 0, has_begun: false }
+    pub(super) fn open(prefix: Key, end: Option<&[u8]>, scan: impl FnOnce(Vec<u8>) -> Scan<'a>) -> Self {
+        Self { rows: scan(end_key(&prefix, end)), prefix, trailer_bytes: 0, has_begun: false }
     }
 
     /// Treats the rows as earlier versions, whose keys end with a lifetime.
@@ -143,19 +137,15 @@ impl<'a> Range<'a> {
             if !is_behind(self) {
                 break;
             }
-            self.step();
+            self.rows.step()?;
         }
         if !self.has_begun || is_behind(self) {
             self.has_begun = true;
-            count_visit();
-            self.rows.seek([self.prefix.as_bytes(), target].concat());
+            self.rows.seek(&[self.prefix.as_bytes(), target].concat())?;
         }
         // A page token from a client can point between the versions of one row.
         while is_behind(self) {
-            self.step();
-        }
-        if !self.rows.valid() {
-            self.rows.status()?;
+            self.rows.step()?;
         }
         Ok(self.suffix())
     }
@@ -169,17 +159,11 @@ impl<'a> Range<'a> {
                 return Ok(None);
             }
             if revision < deleted {
-                return Ok(self.rows.value());
+                return Ok(self.rows.item().map(|(_, value)| value));
             }
-            self.step();
+            self.rows.step()?;
         }
-        self.rows.status()?;
         Ok(None)
-    }
-
-    fn step(&mut self) {
-        count_visit();
-        self.rows.next();
     }
 
     fn suffix(&self) -> Option<&[u8]> {

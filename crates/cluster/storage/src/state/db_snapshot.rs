@@ -3,17 +3,16 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rocksdb::{
-    DB, DBIteratorWithThreadMode, DBPinnableSlice, DBRawIteratorWithThreadMode, Direction, IteratorMode, ReadOptions,
-    SnapshotWithThreadMode,
-};
+use rocksdb::{DB, DBPinnableSlice, ReadOptions, SnapshotWithThreadMode};
 use self_cell::self_cell;
 use serde::de::DeserializeOwned;
 
 use super::cursor::{Range, count_visit};
-use super::folder::Database;
+use super::database::Database;
 use super::keys::{Key, Keys};
 use super::reads::{RawRow, StoreError, decode};
+use super::scan::Scan;
+use crate::rocks;
 
 type Frozen<'a> = SnapshotWithThreadMode<'a, DB>;
 
@@ -35,11 +34,12 @@ pub(crate) struct DbSnapshot {
 
 impl DbSnapshot {
     pub(super) fn now(copy: Arc<Database>, keys: Keys) -> Self {
-        Self { owned: OwnedSnapshot::new(copy, |copy| copy.snapshot()), keys }
+        Self { owned: OwnedSnapshot::new(copy, |copy| copy.rocks.snapshot()), keys }
     }
 
     pub(super) fn get(&self, key: &Key) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
         count_visit();
+        self.owned.borrow_owner().count(1, 0);
         Ok(self.owned.borrow_dependent().get_pinned(key.as_bytes())?)
     }
 
@@ -53,24 +53,23 @@ impl DbSnapshot {
         prefix: &Key,
         first: &[u8],
     ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(prefix.end_of_prefix());
-        self.iterate(IteratorMode::From(first, Direction::Forward), options)
-            .inspect(|_| count_visit())
-            .map(|row| Ok(row?))
+        self.scan(prefix.end_of_prefix()).rows_from(first)
     }
 
     /// Returns the rows with `prefix` whose keys sort before the suffix `end`, if one is given.
     pub(super) fn range(&self, prefix: Key, end: Option<&[u8]>) -> Range<'_> {
-        Range::open(prefix, end, |options| self.owned.borrow_dependent().raw_iterator_opt(options))
+        Range::open(prefix, end, |end| self.scan(end))
     }
 
-    pub(super) fn iterate(&self, from: IteratorMode<'_>, options: ReadOptions) -> DBIteratorWithThreadMode<'_, DB> {
-        self.owned.borrow_dependent().iterator_opt(from, options)
+    /// Returns an unpositioned scan of the keys before `end`.
+    pub(super) fn scan(&self, end: Vec<u8>) -> Scan<'_> {
+        Scan::new(self.owned.borrow_owner(), Some(self.owned.borrow_dependent()), end)
     }
 
-    pub(super) fn rows(&self) -> DBRawIteratorWithThreadMode<'_, DB> {
-        self.owned.borrow_dependent().raw_iterator()
+    /// Returns an iterator that does not jump over deleted rows, for reads that need RocksDB's own options or direction.
+    pub(super) fn iterator(&self, first: &[u8], end: &[u8], mut options: ReadOptions) -> rocks::Iterator<'_> {
+        options.set_snapshot(self.owned.borrow_dependent());
+        rocks::iterator(&self.owned.borrow_owner().rocks, first, end, options)
     }
 }
 

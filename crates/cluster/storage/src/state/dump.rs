@@ -8,26 +8,21 @@ use std::sync::atomic::Ordering;
 
 use portcullis_audit::{Hash, tree};
 use portcullis_model::{ClusterId, Timestamp};
-use rocksdb::{IteratorMode, ReadOptions};
 
+use super::database::Database;
 use super::db_snapshot::DbSnapshot;
-use super::folder::Database;
-use super::keys::{self, Key};
+use super::keys;
 use super::reader::Reader;
 use super::reads::StoreError;
 use super::row;
-use super::snapshot::{Chunk, Header};
+use super::snapshot::{Chunk, Header, read_chunk, with_row};
 use super::sum::Sum;
-use super::table::{Global, TableInfo};
-use super::tables;
+use super::table::Global;
 use super::tables::audit::{LEAF, TREE_HASH, TREE_SIZE};
-use super::tables::cluster::{APPLIED, ID, MEMBERSHIP, META, STAMP, STATE_HASH, VERSION};
+use super::tables::cluster::{APPLIED, ID, MEMBERSHIP, STAMP, STATE_HASH, VERSION};
 use super::tables::relationships::TUPLE;
 use super::tables::shards::INCARNATION;
 use crate::codec::{self, DecodeError};
-
-/// The size in bytes at which a chunk ends.
-const CHUNK_BYTES: usize = 1_024 * 1_024;
 
 /// The state as of one entry. Space that later writes would free stays in use until the dump is dropped.
 pub struct Dump {
@@ -70,7 +65,7 @@ impl Reader {
         let db = Arc::clone(&reads.db);
         let keys = reads.keys;
         let open = OpenDump::of(&db);
-        let rows_estimate = db.property_int_value("rocksdb.estimate-num-keys")?.unwrap_or_default();
+        let rows_estimate = db.rocks.property_int_value("rocksdb.estimate-num-keys")?.unwrap_or_default();
         let rows = DbSnapshot::now(db, keys);
         let audit_size = rows.read(&TREE_SIZE.key(keys, Global, ()))?.unwrap_or_default();
         let audit_root = tree::root(audit_size, |position| {
@@ -102,34 +97,9 @@ impl Reader {
 impl Dump {
     /// Returns the encoded rows of the chunk after a key, or `None` at the end. Blocks on disk I/O.
     pub fn next_rows(&self, after: Option<&[u8]>) -> Result<Option<Vec<u8>>, StoreError> {
-        let group = Key::group(self.rows.keys.group);
-        let meta = META.prefix(self.rows.keys, Global);
-        let first = after.map_or_else(|| group.as_bytes().to_vec(), |after| [after, &[0][..]].concat());
-        let mut options = ReadOptions::default();
-        options.set_verify_checksums(true);
-        // A scan of everything would evict the blocks that checks of spilled tenants need.
-        options.fill_cache(false);
-        options.set_iterate_upper_bound(group.end_of_prefix());
-        let mut rows = Vec::new();
-        let mut bytes = 0;
-        for row in self.rows.iterate(IteratorMode::From(&first, rocksdb::Direction::Forward), options) {
-            let (key, value) = row?;
-            if key.starts_with(meta.as_bytes()) {
-                continue;
-            }
-            bytes += key.len() + value.len();
-            rows.push((key, value));
-            if bytes >= CHUNK_BYTES {
-                break;
-            }
-        }
-        if rows.is_empty() {
-            return Ok(None);
-        }
-        // Byte strings encode as lists of bytes do, but are copied at once.
-        let rows: Vec<_> =
-            rows.iter().map(|(key, value)| (serde_bytes::Bytes::new(key), serde_bytes::Bytes::new(value))).collect();
-        Ok(Some(codec::encode(&rows)))
+        let iterator = |first: &[u8], end: &[u8], options| self.rows.iterator(first, end, options);
+        let (chunk, last_key) = read_chunk(self.rows.keys, after.map(<[u8]>::to_vec), iterator)?;
+        Ok(last_key.and(Some(chunk.rows)))
     }
 }
 
@@ -164,9 +134,7 @@ impl Tally {
     /// Adds the next row. Fails if it is an audit leaf that cannot be decoded.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), DecodeError> {
         self.rows += 1;
-        if tables::of(key).is_some_and(TableInfo::is_hashed) {
-            self.sum = self.sum.plus(Sum::of_row(key, value));
-        }
+        self.sum = with_row(self.sum, key, value);
         let tag = keys::tag(key);
         if tag == Some(TUPLE.info.tag) {
             self.relationships += 1;

@@ -110,14 +110,14 @@ impl Reader {
     /// writable meanwhile.
     pub fn rewrite_tables(&self) -> Result<(), StoreError> {
         let reads = self.reads();
-        Ok(sst::rewrite(&reads.db)?)
+        Ok(sst::rewrite(&reads.db.rocks)?)
     }
 
     /// Records that this replica's files contain no data erased up to a revision. This is the only row that is written
     /// by anything but the store's owner, and only its writer reads it.
     pub fn mark_erasure_purged(&self, erased: Revision) -> Result<(), StoreError> {
         let reads = self.reads();
-        Ok(reads.db.put(PURGED.key(reads.keys, Global, ()).as_bytes(), row::encode(erased, &erased))?)
+        Ok(reads.db.put(PURGED.key(reads.keys, Global, ()), row::encode(erased, &erased))?)
     }
 }
 

@@ -14,14 +14,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use portcullis_fault::{Point, Points};
-use rocksdb::DB;
-
-use super::due_floors::DueFloors;
 
 const CURRENT: &str = "GENERATION";
 const INCOMING: &str = "incoming";
@@ -103,40 +99,6 @@ impl Folder {
     }
 }
 
-/// A database, with a guard that can delete its directory when it is dropped.
-pub(super) struct Database {
-    // Field order matters: the database must be closed before its directory is deleted.
-    db: DB,
-    removal: Removal,
-    pub(super) due_floors: DueFloors,
-    /// The number of open dumps, each of which keeps overwritten rows on disk.
-    pub(super) open_dumps: AtomicUsize,
-}
-
-impl Database {
-    pub(super) fn new(db: DB, path: PathBuf) -> Self {
-        Self {
-            db,
-            removal: Removal::new(path, false),
-            due_floors: DueFloors::default(),
-            open_dumps: AtomicUsize::new(0),
-        }
-    }
-
-    /// Marks the directory for deletion when the last user of the database drops it.
-    pub(super) fn mark_obsolete(&self) {
-        self.removal.armed.store(true, Ordering::Release);
-    }
-}
-
-impl Deref for Database {
-    type Target = DB;
-
-    fn deref(&self) -> &DB {
-        &self.db
-    }
-}
-
 /// Removes a folder when it is dropped, if it is armed.
 #[derive(Debug)]
 pub(super) struct Removal {
@@ -151,6 +113,10 @@ impl Removal {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    pub(super) fn arm(&self) {
+        self.armed.store(true, Ordering::Release);
     }
 
     /// Keeps the directory from being deleted.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use memchr::memmem;
 use portcullis_machine::Change;
 use portcullis_model::{Object, Revision, TenantId, Timestamp};
-use rocksdb::{Direction, IteratorMode, ReadOptions};
+use rocksdb::ReadOptions;
 use serde::de::DeserializeOwned;
 
 use super::cursor::{Cursor, Seekable};
@@ -28,6 +28,7 @@ use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::audit::NAMED;
 use super::tables::cluster::{CHANGE, ERASED, ERASING, HISTORY_FLOOR};
+use super::tables::grants::{GRANT, GRANT_BY_ROLE, listed_grants};
 use super::tables::relationships::{TUPLE, TUPLE_BY_SUBJECT, VERSION_BY_SUBJECT};
 use super::tables::tenants::TENANT;
 use super::time_position::TimeResets;
@@ -213,13 +214,13 @@ impl Frozen {
 
     /// When the last change up to the revision was made.
     fn stamp(&self, resets: &TimeResets) -> Result<Timestamp, StoreError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(CHANGE.prefix(self.keys(), Global).as_bytes());
-        let last = CHANGE.key(self.keys(), Global, self.revision);
-        let from = IteratorMode::From(last.as_bytes(), Direction::Reverse);
-        let Some(row) = self.snapshot.iterate(from, options).next() else { return Ok(Timestamp(0)) };
-        let (key, value) = row?;
-        Ok(resets.time_of(&decode::<Change>(&key, &value)?))
+        let first = CHANGE.prefix(self.keys(), Global);
+        let end = CHANGE.key(self.keys(), Global, self.revision).end_of_prefix();
+        let mut changes = self.snapshot.iterator(first.as_bytes(), &end, ReadOptions::default());
+        changes.seek_to_last();
+        changes.status()?;
+        let Some((key, value)) = changes.item() else { return Ok(Timestamp(0)) };
+        Ok(resets.time_of(&decode::<Change>(key, value)?))
     }
 
     /// Returns the rows with `prefix` as of the revision, in order and under their original keys, starting after the
@@ -349,6 +350,22 @@ impl Rows for Counted<'_> {
 
     fn of(&self, tenant: &TenantId, table: &TableInfo) -> impl Iterator<Item = Result<RawRow, HistoryError>> {
         self.count(self.frozen.rows(&Key::new(self.frozen.keys().group, Some(tenant), table.tag), None))
+    }
+
+    fn live_grants(
+        &self,
+        tenant: &TenantId,
+    ) -> Result<impl Iterator<Item = Result<RawRow, HistoryError>>, HistoryError> {
+        let keys = self.frozen.keys();
+        // A grant that was live at the revision is either live or has changed since.
+        let live = self.frozen.iterate(&GRANT_BY_ROLE.prefix(keys, tenant), None);
+        let listed = live.chain(self.frozen.gone(&GRANT.prefix(keys, tenant), None)).enumerate().map(|(count, row)| {
+            if (count + 1).is_multiple_of(ROWS_PER_DEADLINE_CHECK) && (self.is_late)() {
+                return Err(HistoryError::Late);
+            }
+            Ok(row?)
+        });
+        Ok(self.count(listed_grants(self.frozen, tenant, listed)?))
     }
 }
 

@@ -5,20 +5,20 @@ use std::io;
 use std::path::Path;
 
 use portcullis_fault::{Failed, Fault, Faults, Point, Points};
-use rocksdb::{DB, IngestExternalFileOptions, IteratorMode, Options as RocksOptions, SstFileWriter, WriteBatch};
+use rocksdb::{DB, DBCompressionType, IngestExternalFileOptions, SstFileWriter, WriteBatch};
 
 use super::folder::{Folder, Removal};
 use super::keys::{Keys, tag};
 use super::open::{Options, rocks_options};
 use super::reads::StoreError;
 use super::row;
-use super::snapshot::{Chunk, Header, Row, sum_of};
+use super::snapshot::{Chunk, Header, all_rows, sum_of, with_row};
 use super::sum::Sum;
 use super::table::Global;
 use super::tables::cluster::{APPLIED, MEMBERSHIP, META, STATE_HASH};
 use super::tables::idempotency::{IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_BY_AGE};
-use crate::codec::{self, DecodeError};
-use crate::wal;
+use crate::codec::DecodeError;
+use crate::{rocks, wal};
 
 /// The name of the row that identifies the snapshot being received.
 const MARK: &str = "incoming";
@@ -68,6 +68,8 @@ pub struct Incoming {
     keys: Keys,
     header: Header,
     last_key: Option<Vec<u8>>,
+    /// The state hash of the rows so far.
+    sum: Sum,
     folder: Folder,
     faults: Faults,
     points: Points,
@@ -82,7 +84,8 @@ pub struct Received {
 
 impl Inbox {
     /// Starts receiving a snapshot, or resumes if it is the one that was already being received. `sender` distinguishes
-    /// snapshots of the same entry from different nodes, which may split the rows into different chunks.
+    /// snapshots of the same entry from different nodes, which may split the rows into different chunks. Blocks while it
+    /// reads the rows that it already has.
     pub fn receive(&self, sender: u64, header: &Header) -> Result<Incoming, ReceiveError> {
         let path = self.folder.incoming();
         let keys = Keys { group: self.options.group };
@@ -102,9 +105,10 @@ impl Inbox {
         let points = self.options.points.clone();
         points.fail(Point::SnapshotReceiveBegun)?;
         let last_key = last_key(&db, keys)?;
+        let sum = sum_of(&db, keys)?;
         let folder = self.folder.clone();
         let faults = self.options.faults;
-        Ok(Incoming { db, keys, header: header.clone(), last_key, folder, faults, points })
+        Ok(Incoming { db, keys, header: header.clone(), last_key, sum, folder, faults, points })
     }
 
     /// Writes all chunks of a snapshot directly to compressed SST files. The caller must verify the state hash before it
@@ -152,35 +156,37 @@ impl Incoming {
         if chunk.after != self.last_key {
             return Err(ReceiveError::OutOfOrder);
         }
-        let rows: Vec<Row> = codec::decode(&chunk.rows)?;
-        let mut batch = WriteBatch::default();
-        let mut last = self.last_key.as_ref();
-        for (key, value) in &rows {
+        let mut batch = WriteBatch::with_capacity_bytes(2 * chunk.rows.len());
+        let mut last = self.last_key.as_deref();
+        let mut sum = self.sum;
+        for (key, value) in chunk.decode_rows()? {
             if last.is_some_and(|last| key <= last) {
                 return Err(ReceiveError::OutOfOrder);
             }
             batch.put(key, value);
+            sum = with_row(sum, key, value);
             last = Some(key);
         }
         self.points.fail(Point::SnapshotReceiveBeforeChunk)?;
         self.db.write(batch)?;
         self.points.fail(Point::SnapshotReceiveChunk)?;
-        self.last_key = last.cloned();
+        self.last_key = last.map(<[u8]>::to_vec);
+        self.sum = sum;
         Ok(())
     }
 
-    /// Verifies the complete snapshot and closes it. Blocks while it reads every row once.
+    /// Verifies the complete snapshot and closes it. Blocks on disk I/O.
     pub fn finish(self) -> Result<Received, ReceiveError> {
-        let Self { db, keys, header, folder, faults, points, .. } = self;
+        let Self { db, keys, header, sum, folder, faults, points, .. } = self;
         let path = folder.incoming();
-        if sum_of(&db, keys)? != Sum::from_bytes(header.sum) {
+        if sum != Sum::from_bytes(header.sum) {
             drop(db);
             clear(&path)?;
             return Err(ReceiveError::WrongSum);
         }
         points.fail(Point::SnapshotReceiveChecked)?;
         if faults.has(Fault::SnapshotForgetsOutcomes) {
-            forget_outcomes(&db)?;
+            forget_outcomes(&db, keys)?;
         }
         write_position(&db, keys, &header)?;
         drop(db);
@@ -207,26 +213,25 @@ fn write_position(db: &DB, keys: Keys, header: &Header) -> Result<(), rocksdb::E
 }
 
 /// Deletes the idempotency records after the state hash has been verified, for the `SnapshotForgetsOutcomes` mutant.
-fn forget_outcomes(db: &DB) -> Result<(), rocksdb::Error> {
+fn forget_outcomes(db: &DB, keys: Keys) -> Result<(), rocksdb::Error> {
     let is_outcome = |key: &[u8]| {
         tag(key).is_some_and(|tag| [IDEMPOTENCY_RECORDS.info.tag, IDEMPOTENCY_RECORDS_BY_AGE.info.tag].contains(&tag))
     };
-    for row in db.iterator(IteratorMode::Start) {
-        let (key, _) = row?;
-        if is_outcome(&key) {
-            db.delete(key)?;
+    let mut batch = WriteBatch::default();
+    rocks::visit(all_rows(db, keys), |key, _| {
+        if is_outcome(key) {
+            batch.delete(key);
         }
-    }
-    Ok(())
+        true
+    })?;
+    db.write(batch)
 }
 
 fn open(path: &Path, options: &Options, create: bool) -> Result<DB, rocksdb::Error> {
-    let mut rocks = RocksOptions::default();
+    let mut rocks = rocks_options(options);
     rocks.create_if_missing(create);
-    rocks.set_paranoid_checks(true);
-    rocks.set_write_buffer_size(options.write_buffer_bytes);
-    rocks.set_max_file_opening_threads(options.opening_threads.into());
-    wal::limit_preallocation(&mut rocks, options.wal_bytes);
+    // Rows arrive in order, so the flushed files move to the last level without being rewritten.
+    rocks.set_compression_per_level(&[DBCompressionType::Lz4]);
     DB::open(&rocks, path)
 }
 
@@ -237,13 +242,13 @@ fn marked(db: &DB, keys: Keys) -> Option<(u64, Header)> {
 
 fn last_key(db: &DB, keys: Keys) -> Result<Option<Vec<u8>>, ReceiveError> {
     let meta = META.prefix(keys, Global);
-    for row in db.iterator(IteratorMode::End) {
-        let (key, _) = row?;
-        if !key.starts_with(meta.as_bytes()) {
-            return Ok(Some(key.into_vec()));
-        }
+    let mut rows = all_rows(db, keys);
+    rows.seek_to_last();
+    while rows.key().is_some_and(|key| key.starts_with(meta.as_bytes())) {
+        rows.prev();
     }
-    Ok(None)
+    rows.status()?;
+    Ok(rows.key().map(<[u8]>::to_vec))
 }
 
 fn clear(path: &Path) -> io::Result<()> {

@@ -3,15 +3,15 @@
 //! INVARIANT: the rows and their reported revision come from the same database snapshot. Rows are written shortly
 //! before their version is published, so a revision from any other source could be older than some of them.
 
-use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use portcullis_model::Revision;
 use serde::de::DeserializeOwned;
 
-use super::cursor::{Cursor, Seekable};
+use super::cursor::{Cursor, Seekable, resume_after};
 use super::db_snapshot::DbSnapshot;
+use super::id_list::first_of_union;
 use super::keys::{Key, Keys, texts};
 use super::reader::Reader;
 use super::reads::StoreError;
@@ -62,7 +62,7 @@ impl LatestReader {
         // One extra entry shows whether there is another page.
         let batch_keys = max.max(BATCH_KEYS_MIN) + 1;
         loop {
-            let ends = self.first_ends(lists, after.as_deref(), batch_keys)?;
+            let ends = first_of_union(&self.rows, lists, &resume_after(after.as_deref()), batch_keys)?;
             let is_all = ends.len() < batch_keys;
             for end in ends {
                 let id = texts(&end, 0).first().and_then(|id| id.parse().ok());
@@ -80,24 +80,6 @@ impl LatestReader {
                 return Ok(Page { items, next: None });
             }
         }
-    }
-
-    /// Returns the first `max` key suffixes after `after`, across all the indexes.
-    fn first_ends(&self, lists: &[Key], after: Option<&[u8]>, max: usize) -> Result<BTreeSet<Vec<u8>>, StoreError> {
-        let mut ends = BTreeSet::new();
-        for list in lists {
-            for row in self.rows.snapshot.rows_from(list, &list.first_after(after)) {
-                let end = row?.0[list.as_bytes().len()..].to_vec();
-                if ends.len() == max && ends.last().is_some_and(|last| end >= *last) {
-                    break;
-                }
-                ends.insert(end);
-                if ends.len() > max {
-                    ends.pop_last();
-                }
-            }
-        }
-        Ok(ends)
     }
 }
 

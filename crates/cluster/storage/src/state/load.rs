@@ -14,7 +14,7 @@ use super::source::Source;
 use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::cluster::NOT_BEFORE;
-use super::tables::grants::GRANT;
+use super::tables::grants::{GRANT, GRANT_BY_ROLE, listed_grants};
 use super::tables::moves::TRANSIT;
 use super::tables::relationships::{SCHEMA, TUPLE, compiled};
 use super::tables::roles::ROLE;
@@ -36,6 +36,10 @@ pub(super) trait Rows {
 
     /// Returns the rows of a tenant's table, in order.
     fn of(&self, tenant: &TenantId, table: &TableInfo) -> impl Iterator<Item = Result<RawRow, Self::Error>>;
+
+    /// Returns rows of a tenant's grants that include all live ones, in order. Ended grants are kept for ever, so the
+    /// table is not scanned.
+    fn live_grants(&self, tenant: &TenantId) -> Result<impl Iterator<Item = Result<RawRow, Self::Error>>, Self::Error>;
 }
 
 impl Rows for Reads {
@@ -43,6 +47,10 @@ impl Rows for Reads {
 
     fn of(&self, tenant: &TenantId, table: &TableInfo) -> impl Iterator<Item = Result<RawRow, StoreError>> {
         self.rows(&Key::new(self.keys.group, Some(tenant), table.tag))
+    }
+
+    fn live_grants(&self, tenant: &TenantId) -> Result<impl Iterator<Item = Result<RawRow, StoreError>>, StoreError> {
+        listed_grants(self, tenant, self.of(tenant, &GRANT_BY_ROLE.info))
     }
 }
 
@@ -164,7 +172,7 @@ impl<'a, R: Rows> Loader<'a, R> {
             self.resident.put_schema(tenant, &compiled(&decode(&key, &value)?));
         }
         self.roles(tenant)?;
-        for row in self.rows.of(tenant, &GRANT.info) {
+        for row in self.rows.live_grants(tenant)? {
             let (key, value) = row?;
             let grant: Grant = decode(&key, &value)?;
             if grant.state.is_live() {

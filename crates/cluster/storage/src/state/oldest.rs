@@ -1,35 +1,64 @@
-//! Caches each tenant's oldest idempotency record, which every command reads and which seldom changes.
+//! Caches each tenant's oldest idempotency records. Every command reads the first, and after a day most evict it.
+//!
+//! INVARIANT: a tenant's cached records are its oldest ones, in order.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard};
 
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey};
-use portcullis_model::TenantId;
+use portcullis_model::{Revision, TenantId};
 
-/// The cached records, each kept until it changes.
+/// The cache is emptied once this many records have been added.
+const RECORDS_MAX: usize = 16_384;
+
+type Record = (IdempotencyRecordKey, IdempotencyRecord);
+
 #[derive(Default)]
-pub(super) struct Oldest {
-    read: Mutex<BTreeMap<TenantId, (IdempotencyRecordKey, IdempotencyRecord)>>,
+pub(super) struct Oldest(Mutex<Cached>);
+
+#[derive(Default)]
+struct Cached {
+    by_tenant: BTreeMap<TenantId, VecDeque<Record>>,
+    added: usize,
 }
 
 impl Oldest {
-    pub(super) fn get(&self, tenant: &TenantId) -> Option<(IdempotencyRecordKey, IdempotencyRecord)> {
-        self.read.lock().expect("INVARIANT: nothing panics while holding it").get(tenant).cloned()
+    /// Returns up to `max` records. The tenant may have more.
+    pub(super) fn get(&self, tenant: &TenantId, max: usize) -> Vec<Record> {
+        self.lock().by_tenant.get(tenant).into_iter().flatten().take(max).cloned().collect()
     }
 
-    pub(super) fn put(&self, tenant: &TenantId, oldest: (IdempotencyRecordKey, IdempotencyRecord)) {
-        self.read.lock().expect("INVARIANT: nothing panics while holding it").insert(tenant.clone(), oldest);
+    pub(super) fn put(&self, tenant: &TenantId, oldest: &[Record]) {
+        let mut cached = self.lock();
+        if cached.added > RECORDS_MAX {
+            *cached = Cached::default();
+        }
+        if !oldest.is_empty() {
+            cached.added += oldest.len();
+            cached.by_tenant.insert(tenant.clone(), oldest.iter().cloned().collect());
+        }
     }
 
-    /// Invalidates the cache when a record is deleted or replaced. New records are never older than existing ones.
-    pub(super) fn changes(&self, memory: &IdempotencyRecordKey) {
-        let mut read = self.read.lock().expect("INVARIANT: nothing panics while holding it");
-        if read.get(&memory.tenant).is_some_and(|(oldest, _)| oldest == memory) {
-            read.remove(&memory.tenant);
+    pub(super) fn removed(&self, record: &IdempotencyRecordKey) {
+        if let Some(oldest) = self.lock().by_tenant.get_mut(&record.tenant)
+            && let Some(position) = oldest.iter().position(|(key, _)| key == record)
+        {
+            oldest.remove(position);
+        }
+    }
+
+    /// Accounts for a new record. A move or an erasure writes records that are older than others.
+    pub(super) fn added(&self, tenant: &TenantId, revision: Revision) {
+        if let Some(oldest) = self.lock().by_tenant.get_mut(tenant) {
+            oldest.truncate(oldest.partition_point(|(_, record)| record.revision < revision));
         }
     }
 
     pub(super) fn drop_tenant(&self, tenant: &TenantId) {
-        self.read.lock().expect("INVARIANT: nothing panics while holding it").remove(tenant);
+        self.lock().by_tenant.remove(tenant);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Cached> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the records")
     }
 }

@@ -13,7 +13,8 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions,
 };
 
-use super::folder::{Database, Folder};
+use super::database::Database;
+use super::folder::Folder;
 use super::keys::Keys;
 use super::load;
 use super::reader::View;
@@ -38,6 +39,9 @@ const ZSTD_LEVEL: i32 = 1;
 const ZSTD_WINDOW_DEFAULT: i32 = -14;
 /// The number of level 0 files that triggers a compaction.
 const FRESH_TABLES: i32 = 8;
+/// A file is compacted at once if it has this many tombstones among twice as many consecutive rows. That is more than a write
+/// buffer's worth of evicted idempotency records, which would otherwise trigger a compaction with every flush.
+const MASS_DELETION_ROWS: usize = 40_000;
 /// The load factor of a data block's hash index.
 const BLOCK_HASH_RATIO: f64 = 0.75;
 
@@ -171,7 +175,7 @@ impl Loaded {
         }
         let db = DB::open(&rocks_options(options), path)
             .map_err(|source| OpenError::RocksDb { path: path.to_owned(), source })?;
-        let copy = Database::new(db, path.to_owned());
+        let copy = Database::new(db, path.to_owned(), options.faults);
         let reads = Reads::stored(Arc::new(copy), Keys { group: options.group });
         Self::load(reads, options.memory_budget_bytes, progress)
             .map_err(|source| OpenError::Store { path: path.to_owned(), source })
@@ -208,11 +212,9 @@ fn cut_damaged_wals(path: &Path) -> io::Result<Option<CorruptRecord>> {
 }
 
 pub(super) fn rocks_options(options: &Options) -> RocksOptions {
-    let mut rocks = RocksOptions::default();
+    let mut rocks = crate::rocks::options(options.opening_threads);
     rocks.create_if_missing(true);
-    rocks.set_paranoid_checks(true);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
-    rocks.set_max_file_opening_threads(options.opening_threads.into());
     wal::limit_preallocation(&mut rocks, options.wal_bytes);
     // Freshly flushed files are compacted soon, so they are compressed only then.
     let fresh = DBCompressionType::None;
@@ -223,8 +225,7 @@ pub(super) fn rocks_options(options: &Options) -> RocksOptions {
     // Each level 0 compaction rewrites the whole next level, so it pays to accumulate several files. Meanwhile, checks
     // on a spilled tenant must consult each of them. All other checks read from memory.
     rocks.set_level_zero_file_num_compaction_trigger(FRESH_TABLES);
-    rocks.set_max_background_jobs(2);
-    rocks.set_keep_log_file_num(4);
+    rocks.add_compact_on_deletion_collector_factory(2 * MASS_DELETION_ROWS, MASS_DELETION_ROWS, 0.0);
     // Most of a command's reads are for rows that do not exist yet, because IDs must be new.
     rocks.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     rocks.set_memtable_whole_key_filtering(true);

@@ -1,6 +1,6 @@
 //! Reading the published state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -135,7 +135,18 @@ impl Reader {
 
     /// Returns RocksDB's statistics for the current database generation.
     pub fn stats(&self) -> Stats {
-        Stats::of(&self.reads().db)
+        self.reads().db.stats()
+    }
+
+    /// Returns the number of rows and the retention of each table, by its name. Reads the whole state.
+    pub fn rows_by_table(&self) -> Result<BTreeMap<&'static str, (u64, super::Retention)>, StoreError> {
+        let reads = self.reads();
+        let mut counts = [0; 256];
+        crate::rocks::visit(super::snapshot::all_rows(&reads.db.rocks, reads.keys), |key, _| {
+            counts[usize::from(super::keys::tag(key).unwrap_or_default())] += 1;
+            true
+        })?;
+        Ok(super::tables::all().map(|table| (table.name, (counts[usize::from(table.tag)], table.retention))).collect())
     }
 
     /// The newest published version. Held for the length of one evaluation; it takes no lock.

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use portcullis_machine::Unreadable;
 use portcullis_model::{TenantId, Timestamp};
-use rocksdb::{Direction, IteratorMode, ReadOptions};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::cursor::{Cursor, Range, Seekable, count_visit};
-use super::folder::Database;
+use super::database::Database;
 use super::keys::{Key, Keys, texts};
 use super::oldest::Oldest;
 use super::pending::{Known, Pending, merged};
 use super::row;
 use super::row_cache::RowCache;
+use super::scan::Scan;
 use super::schemas::Schemas;
 use super::selection::ScanFloors;
 use super::source::{Page, Source, first_page};
@@ -30,7 +30,7 @@ use super::tables::shards::WITHHELD;
 use crate::codec::DecodeError;
 use crate::resident::{Resident, UsageDelta};
 
-/// The number of a tenant's rows that are read before a due index, which may begin with many tombstones.
+/// The number of a tenant's rows that are read before a due index, which all tenants share.
 const OWN_ROWS_FIRST: usize = 100;
 
 /// An error from reading or writing a row. The node must stop, because its replica cannot be trusted.
@@ -118,7 +118,7 @@ impl Reads {
     pub(super) fn raw(&self, key: &Key) -> Result<Option<Cow<'_, [u8]>>, StoreError> {
         count_visit();
         let Some(WriterState { pending, hot, .. }) = &self.ahead else {
-            return Ok(self.db.get(key.as_bytes())?.map(Cow::Owned));
+            return Ok(self.db.get(key)?.map(Cow::Owned));
         };
         match pending.get(key) {
             Known::Row(value) => return Ok(Some(Cow::Borrowed(value))),
@@ -130,7 +130,7 @@ impl Reads {
             Known::Absent => return Ok(None),
             Known::Unknown => {}
         }
-        let value = self.db.get(key.as_bytes())?;
+        let value = self.db.get(key)?;
         hot.put(key, value.as_deref());
         Ok(value.map(Cow::Owned))
     }
@@ -158,10 +158,7 @@ impl Reads {
     ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
         let first = prefix.first_after(after);
         let end = prefix.end_of_prefix();
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(end.clone());
-        let from = IteratorMode::From(&first, Direction::Forward);
-        let stored = self.db.iterator_opt(from, options).inspect(|_| count_visit()).map(|row| Ok(row?));
+        let stored = Scan::new(&self.db, None, end.clone()).rows_from(&first);
         merged(self.ahead.as_ref().map(|ahead| &ahead.pending), stored, &first, &end)
     }
 
@@ -200,26 +197,11 @@ impl Reads {
                 }
             })
         };
-        let keys = self.db.due_floors.scan(&prefix, &end, |from| {
-            let mut options = ReadOptions::default();
-            options.set_iterate_upper_bound(end.clone());
-            let rows = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options);
-            // The first row is the new floor, whether it is used or not.
-            let mut keys: Vec<Box<[u8]>> = Vec::new();
-            for row in rows {
-                let (key, _) = row?;
-                if keys.is_empty() || !is_held(&key)? {
-                    keys.push(key);
-                }
-                if keys.len() > max {
-                    break;
-                }
-            }
-            Ok::<_, StoreError>(keys)
-        })?;
-        let skipped = keys.first().map(|first| is_held(first)).transpose()?.map_or(0, usize::from);
         let mut due = Vec::new();
-        for key in keys.into_iter().skip(skipped).take(max) {
+        let rows = Scan::new(&self.db, None, end).rows_from(prefix.as_bytes());
+        let keys = rows.filter_map(|row| row.and_then(|(key, _)| Ok((!is_held(&key)?).then_some(key))).transpose());
+        for key in keys.take(max) {
+            let key = key?;
             let [tenant, id] = texts(&key, times_end)[..] else { return Err(StoreError::malformed(&key)) };
             let (Ok(tenant), Ok(id)) = (tenant.parse(), id.parse()) else { return Err(StoreError::malformed(&key)) };
             due.extend(find(tenant, id)?);
@@ -289,7 +271,7 @@ impl Seekable for Reads {
     }
 
     fn cursor(&self, prefix: &Key, end: Option<&[u8]>) -> Cursor<'_> {
-        let stored = Range::open(prefix.clone(), end, |options| self.db.raw_iterator_opt(options));
+        let stored = Range::open(prefix.clone(), end, |end| Scan::new(&self.db, None, end));
         match &self.ahead {
             Some(ahead) => Cursor::with_pending(stored, &ahead.pending, end),
             None => Cursor::stored(stored),

@@ -4,9 +4,9 @@
 //! a state that an older build wrote last, or that came from a snapshot or a backup.
 
 use portcullis_model::{AccessRequest, Grant, Revision, TenantId};
-use rocksdb::WriteBatch;
 
 use super::keys::Key;
+use super::pending::Pending;
 use super::reads::{Reads, StoreError, decode};
 use super::row;
 use super::source::Source;
@@ -42,28 +42,32 @@ pub(super) fn rebuild_if_stale(reads: &Reads, applied: Option<LogId>) -> Result<
     if reads.get(&MARK, Global, ())? == Some(mark) {
         return Ok(());
     }
-    for tenant in reads.all(&TENANT, Global)? {
-        let mut batch = WriteBatch::default();
+    let tenants = reads.all(&TENANT, Global)?;
+    // All ranges are deleted at once, because the first read after each deletion sorts all the earlier ones.
+    let mut batch = Pending::default();
+    for tenant in &tenants {
         for outdated in prefixes(reads, &tenant.id) {
             if reads.rows(&outdated).next().is_some() {
-                batch.delete_range(outdated.as_bytes(), &outdated.end_of_prefix());
                 // An older build leaves erased names in the indexes that it does not know, so purge the files again.
                 if outdated != REQUEST_LIST.prefix(reads.keys, &tenant.id) {
-                    batch.delete(PURGED.key(reads.keys, Global, ()).as_bytes());
+                    batch.put(PURGED.key(reads.keys, Global, ()), None);
                 }
+                batch.drop_all(outdated);
             }
         }
+    }
+    for tenant in &tenants {
         derive(reads, &tenant.id, &mut |key| {
-            batch.put(key.as_bytes(), b"");
-            if batch.size_in_bytes() > BATCH_BYTES {
-                reads.db.write(std::mem::take(&mut batch))?;
+            batch.put(key, Some(Vec::new()));
+            if batch.bytes() > BATCH_BYTES {
+                reads.db.write(&std::mem::take(&mut batch))?;
             }
             Ok(())
         })?;
-        reads.db.write(batch)?;
     }
+    reads.db.write(&batch)?;
     // The marker is written last, so a rebuild interrupted by a crash is repeated.
-    Ok(reads.db.put(key.as_bytes(), row::encode(Revision(index), &mark))?)
+    Ok(reads.db.put(key, row::encode(Revision(index), &mark))?)
 }
 
 /// Returns the key prefixes of a tenant's indexes.

@@ -11,22 +11,25 @@ use std::path::Path;
 use std::sync::Arc;
 
 use portcullis_model::Revision;
-use rocksdb::{DB, Direction, IteratorMode, Options as RocksOptions, ReadOptions};
+use rocksdb::{DB, ReadOptions};
 use serde::{Deserialize, Serialize};
+use serde_bytes::Bytes;
 
 use super::folder::Removal;
 use super::keys::{Key, Keys};
-use super::open::Options;
+use super::open::{Options, rocks_options};
 use super::reads::StoreError;
 use super::sum::Sum;
 use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::cluster::META;
-use crate::codec;
 use crate::log::LogId;
+use crate::{codec, rocks};
 
 /// The approximate size of a chunk, in bytes. One row always fits.
 const CHUNK_BYTES: usize = 1_024 * 1_024;
+/// The block cache of a checkpoint. It also limits the indexes of its files, which grow with the audit log.
+const CACHE_BYTES: usize = 1_024 * 1_024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
@@ -54,20 +57,12 @@ pub struct Chunk {
     /// The key after which the rows begin, or `None` for the first chunk.
     pub after: Option<Vec<u8>>,
     /// The rows, as [`codec`] writes a list of pairs.
+    #[serde(with = "serde_bytes")]
     pub rows: Vec<u8>,
     /// The CRC-32C of the rows.
     pub checksum: u32,
     /// Whether these are the last rows.
     pub last: bool,
-}
-
-pub(super) type Row = (Vec<u8>, Vec<u8>);
-
-impl Chunk {
-    fn new(after: Option<Vec<u8>>, rows: &[Row], last: bool) -> Self {
-        let rows = codec::encode(&rows);
-        Self { after, checksum: crc32c::crc32c(&rows), rows, last }
-    }
 }
 
 /// A database checkpoint. Cheap to clone; its directory is deleted with the last clone.
@@ -88,8 +83,8 @@ impl Snapshot {
     /// Opens a checkpoint and takes ownership of its directory.
     pub(super) fn open(header: Header, keys: Keys, path: &Path, options: &Options) -> Result<Self, StoreError> {
         let folder = Removal::new(path.to_owned(), true);
-        let mut rocks = RocksOptions::default();
-        rocks.set_max_file_opening_threads(options.opening_threads.into());
+        let mut rocks = rocks_options(&Options { block_cache_bytes: CACHE_BYTES, ..options.clone() });
+        rocks.create_if_missing(false);
         let db = DB::open_for_read_only(&rocks, path, false)?;
         Ok(Self { header, frozen: Arc::new(Frozen { db, keys, _folder: folder }) })
     }
@@ -100,41 +95,66 @@ impl Snapshot {
 
     /// Returns the chunk that begins after a key. Blocks on disk I/O.
     pub fn chunk(&self, after: Option<Vec<u8>>) -> Result<Chunk, StoreError> {
-        let Frozen { db, keys, .. } = &*self.frozen;
-        let group = Key::group(keys.group);
-        let first = after.as_ref().map_or_else(|| group.as_bytes().to_vec(), |after| [after, &[0][..]].concat());
-        let mut options = ReadOptions::default();
-        options.set_verify_checksums(true);
-        options.set_iterate_upper_bound(group.end_of_prefix());
-        let meta = META.prefix(*keys, Global);
-        let mut rows: Vec<Row> = Vec::new();
-        let mut bytes: usize = 0;
-        for row in db.iterator_opt(IteratorMode::From(&first, Direction::Forward), options) {
-            let (key, value) = row?;
-            if key.starts_with(meta.as_bytes()) {
-                continue;
-            }
-            bytes += key.len() + value.len();
-            if bytes > CHUNK_BYTES && !rows.is_empty() {
-                return Ok(Chunk::new(after, &rows, false));
-            }
-            rows.push((key.into_vec(), value.into_vec()));
-        }
-        Ok(Chunk::new(after, &rows, true))
+        Ok(self.chunk_and_end(after)?.0)
     }
+
+    /// Like [`Self::chunk`], and also returns the chunk's last key.
+    pub fn chunk_and_end(&self, after: Option<Vec<u8>>) -> Result<(Chunk, Option<Vec<u8>>), StoreError> {
+        let Frozen { db, keys, .. } = &*self.frozen;
+        read_chunk(*keys, after, |first, end, options| rocks::iterator(db, first, end, options))
+    }
+}
+
+/// Returns the chunk of replicated rows that begins after a key, and its last key if it has rows.
+pub(super) fn read_chunk<'a>(
+    keys: Keys,
+    after: Option<Vec<u8>>,
+    iterator: impl FnOnce(&[u8], &[u8], ReadOptions) -> rocks::Iterator<'a>,
+) -> Result<(Chunk, Option<Vec<u8>>), StoreError> {
+    let group = Key::group(keys.group);
+    let first = after.as_ref().map_or_else(|| group.as_bytes().to_vec(), |after| [after, &[0][..]].concat());
+    let mut options = ReadOptions::default();
+    // A scan of everything would evict the blocks that checks of spilled tenants need.
+    options.fill_cache(false);
+    let meta = META.prefix(keys, Global);
+    let mut bytes = Vec::with_capacity(CHUNK_BYTES);
+    let mut extents = Vec::new();
+    let is_last = rocks::visit(iterator(&first, &group.end_of_prefix(), options), |key, value| {
+        if key.starts_with(meta.as_bytes()) {
+            return true;
+        }
+        let middle = bytes.len() + key.len();
+        let fits = bytes.is_empty() || middle + value.len() <= CHUNK_BYTES;
+        if fits {
+            extents.push((bytes.len()..middle, middle..middle + value.len()));
+            bytes.extend_from_slice(key);
+            bytes.extend_from_slice(value);
+        }
+        fits
+    })?;
+    // Byte strings encode as lists of bytes do, but are copied at once.
+    let rows: Vec<_> =
+        extents.into_iter().map(|(key, value)| (Bytes::new(&bytes[key]), Bytes::new(&bytes[value]))).collect();
+    Ok((Chunk::of_encoded(after, codec::encode(&rows), is_last), rows.last().map(|(key, _)| key.to_vec())))
+}
+
+/// Returns an unpositioned iterator over all rows of a group.
+pub(super) fn all_rows(db: &DB, keys: Keys) -> rocks::Iterator<'_> {
+    let group = Key::group(keys.group);
+    rocks::iterator(db, group.as_bytes(), &group.end_of_prefix(), ReadOptions::default())
 }
 
 /// The sum of all rows of a database that are part of the state hash.
 pub(super) fn sum_of(db: &DB, keys: Keys) -> Result<Sum, StoreError> {
     let mut sum = Sum::default();
-    let mut options = ReadOptions::default();
-    options.set_iterate_upper_bound(Key::group(keys.group).end_of_prefix());
-    let from = Key::group(keys.group);
-    for row in db.iterator_opt(IteratorMode::From(from.as_bytes(), Direction::Forward), options) {
-        let (key, value) = row?;
-        if tables::of(&key).is_some_and(TableInfo::is_hashed) {
-            sum = sum.plus(Sum::of_row(&key, &value));
-        }
-    }
+    rocks::visit(all_rows(db, keys), |key, value| {
+        sum = with_row(sum, key, value);
+        true
+    })?;
     Ok(sum)
+}
+
+/// Adds a row to a state hash, if its table is part of it.
+pub(super) fn with_row(sum: Sum, key: &[u8], value: &[u8]) -> Sum {
+    if tables::of(key).is_some_and(TableInfo::is_hashed) { sum.plus(Sum::of_row(key, value)) } else { sum }
 }

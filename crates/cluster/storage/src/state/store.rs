@@ -277,11 +277,10 @@ impl Store {
         assert!(self.whole, "INVARIANT: nothing is written after a failure");
         let ahead = self.reads.ahead.as_mut().expect("INVARIANT: the store owns its rows");
         self.options.points.pass(Point::StateBatchBeforeWrite);
-        self.reads.db.write(ahead.pending.batch())?;
+        self.reads.db.write(&ahead.pending)?;
         self.options.points.pass(Point::StateBatchWritten);
         let written = std::mem::take(&mut ahead.pending);
         ahead.hot.settle(&written);
-        self.reads.db.due_floors.written(written.rows().filter_map(|(key, value)| value.and(Some(key))));
         Ok(())
     }
 
@@ -290,11 +289,11 @@ impl Store {
     pub fn snapshot(&mut self) -> Result<Snapshot, StoreError> {
         self.options.points.pass(Point::SnapshotBuildBegun);
         self.flush()?;
-        self.reads.db.flush_wal(true)?;
+        self.reads.db.rocks.flush_wal(true)?;
         self.options.points.pass(Point::SnapshotBuildSynced);
         self.snapshots += 1;
         let path = self.folder.snapshot(self.revision().0, self.snapshots);
-        Checkpoint::new(&self.reads.db)?.create_checkpoint(&path)?;
+        Checkpoint::new(&self.reads.db.rocks)?.create_checkpoint(&path)?;
         self.options.points.pass(Point::SnapshotBuildFrozen);
         let header = Header {
             applied: self.applied.map(|id| (id.term, id.index)),
@@ -307,15 +306,15 @@ impl Store {
     /// Makes everything applied so far durable.
     pub fn sync(&mut self) -> Result<(), StoreError> {
         self.flush()?;
-        self.reads.db.flush_wal(true)?;
-        Ok(self.reads.db.flush()?)
+        self.reads.db.rocks.flush_wal(true)?;
+        Ok(self.reads.db.rocks.flush()?)
     }
 
     /// Creates a state directory with a copy of the replica. It shares the SST files by hard links.
     pub fn copy_to(&mut self, root: &std::path::Path) -> io::Result<()> {
         self.flush().map_err(io::Error::other)?;
         let (folder, generation) = Folder::open(root, &self.options.points)?;
-        let checkpoint = Checkpoint::new(&self.reads.db).map_err(io::Error::other)?;
+        let checkpoint = Checkpoint::new(&self.reads.db.rocks).map_err(io::Error::other)?;
         checkpoint.create_checkpoint(folder.generation(generation)).map_err(io::Error::other)?;
         folder.sync()
     }
@@ -323,8 +322,8 @@ impl Store {
     /// Fully compacts the database, so that its steady-state size can be measured. Blocks until done.
     pub fn merge_tables(&mut self) -> Result<(), StoreError> {
         self.flush()?;
-        self.reads.db.flush()?;
-        self.reads.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+        self.reads.db.rocks.flush()?;
+        self.reads.db.rocks.compact_range(None::<&[u8]>, None::<&[u8]>);
         Ok(())
     }
 

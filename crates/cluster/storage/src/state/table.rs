@@ -19,10 +19,15 @@ use super::keys::{Key, Keys};
 use super::reads::StoreError;
 use crate::resident::{Resident, Usage};
 
-/// Declares a feature's tables, and lists them in its `TABLES` for the registry.
+/// Declares a feature's tables, each with its [`Retention`], and lists them in its `TABLES` for the registry.
 macro_rules! tables {
-    ($($(#[$doc:meta])* $name:ident: $kind:ty = $table:expr;)+) => {
-        $($(#[$doc])* pub(crate) static $name: $kind = $table;)+
+    ($($(#[doc = $doc:literal])* #[kept($($kept:tt)+)] $name:ident: $kind:ty = $table:expr;)+) => {
+        $($(#[doc = $doc])* pub(crate) static $name: $kind = {
+            let mut table: $kind = $table;
+            table.info.name = stringify!($name);
+            table.info.retention = $crate::state::table::Retention::$($kept)+;
+            table
+        };)+
         pub(super) static TABLES: &[&$crate::state::table::TableInfo] = &[$(&$name.info),+];
     };
 }
@@ -48,6 +53,8 @@ pub(super) type Single<V> = Table<Global, (), V>;
 pub(crate) struct TableInfo {
     /// The byte that identifies the table in keys. Tags are stored on disk and must never be reused.
     pub(super) tag: u8,
+    pub(super) name: &'static str,
+    pub(super) retention: Retention,
     pub(super) kind: Kind,
     #[cfg(test)]
     pub(super) is_per_tenant: bool,
@@ -62,6 +69,17 @@ pub(crate) struct TableInfo {
     pub(super) rename_value: EraseRow,
     pub(super) rename_key: Option<RenameKey>,
     pub(super) on_rename: Option<OnRename>,
+}
+
+/// What bounds the number of a table's rows. A tenant's rows are also deleted with the tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// A row is deleted when the thing that it describes ends.
+    Live,
+    /// The named setting or limit deletes old rows.
+    Limit(&'static str),
+    /// Rows are kept by design, for the given reason. No command, check or start may scan such a table if writes add to it.
+    Forever(&'static str),
 }
 
 /// Whether a table is part of the state hash, and whether it keeps history.
@@ -118,6 +136,8 @@ impl<S: Scope, K: KeyType, V: Serialize + DeserializeOwned> Table<S, K, V> {
     pub(super) const fn opaque(tag: u8, kind: Kind, erase: Erase) -> Self {
         let info = TableInfo {
             tag,
+            name: "",
+            retention: Retention::Live,
             kind,
             #[cfg(test)]
             is_per_tenant: S::IS_TENANT,

@@ -1,5 +1,6 @@
 //! Compares the state store with the in-memory reference state, and with the same state reached by other paths.
 
+mod age;
 mod audit;
 mod audit_records;
 mod batches;
@@ -9,6 +10,7 @@ mod costs;
 mod differential;
 mod erasures;
 mod exports;
+mod gaps;
 mod history;
 mod idp;
 mod lists;
@@ -191,7 +193,7 @@ fn rows(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 fn sum_of_all(store: &Store) -> Sum {
-    sum_of(&store.reads.db, KEYS).unwrap()
+    sum_of(&store.reads.db.rocks, KEYS).unwrap()
 }
 
 fn in_time() -> bool {
@@ -272,7 +274,7 @@ fn newer_row_format_is_distinguished_from_corruption() {
         if byte == 0 {
             value = whole[..9].to_vec();
         }
-        bench.store.reads.db.put(row.as_bytes(), value).unwrap();
+        bench.store.reads.db.rocks.put(row.as_bytes(), value).unwrap();
         let elsewhere = folder();
         drop(std::mem::replace(&mut bench.store, open(elsewhere.path())));
         let Err(refused) = Store::open(&path, &Options::new(GroupId::FIRST), &mut |_| {}) else { panic!("it opened") };

@@ -1,14 +1,18 @@
 //! Prefix scans over a database snapshot.
+//!
+//! A check makes many short scans, so they share iterators, which cannot have the bounds of each. Such an iterator gives up after a
+//! few deleted rows, and a [`Scan`] takes over.
 
 use std::cell::RefCell;
 
-use rocksdb::{DB, DBRawIteratorWithThreadMode};
+use rocksdb::{ErrorKind, ReadOptions};
 
+use crate::rocks::Iterator;
 use crate::state::db_snapshot::DbSnapshot;
+use crate::state::gaps::TOMBSTONES_MIN;
 use crate::state::keys::Key;
 use crate::state::reads::StoreError;
-
-type Iterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
+use crate::state::scan::Scan;
 
 /// A database snapshot and a pool of idle iterators. Creating an iterator costs as much as a typical scan.
 pub(super) struct Iterators<'a> {
@@ -22,7 +26,16 @@ impl<'a> Iterators<'a> {
     }
 
     pub(super) fn cursor(&self, range: Range) -> Cursor<'_, 'a> {
-        Cursor { iterators: self, range, rows: None, begun: false }
+        Cursor { iterators: self, range, rows: None, read: 0, scan: None }
+    }
+
+    fn take(&self) -> Iterator<'a> {
+        self.idle.borrow_mut().pop().unwrap_or_else(|| {
+            let group = Key::group(self.snapshot.keys.group);
+            let mut options = ReadOptions::default();
+            options.set_max_skippable_internal_keys(TOMBSTONES_MIN);
+            self.snapshot.iterator(group.as_bytes(), &group.end_of_prefix(), options)
+        })
     }
 }
 
@@ -59,25 +72,34 @@ pub(super) struct Cursor<'s, 'a> {
     range: Range,
     /// `None` before the first row and after the last.
     rows: Option<Iterator<'a>>,
-    begun: bool,
+    /// The number of calls of `next`.
+    read: usize,
+    scan: Option<Box<Scan<'a>>>,
 }
 
 impl Cursor<'_, '_> {
     pub(super) fn next(&mut self) -> Result<Option<EndAndValue<'_>>, StoreError> {
-        if self.begun {
-            let Some(rows) = &mut self.rows else { return Ok(None) };
+        let prefix = &self.range.prefix;
+        if let Some(scan) = &mut self.scan {
+            scan.step()?;
+        } else if let Some(rows) = &mut self.rows {
             rows.next();
-        } else {
-            self.begun = true;
-            let idle = self.iterators.idle.borrow_mut().pop();
-            let rows = self.rows.insert(idle.unwrap_or_else(|| self.iterators.snapshot.rows()));
-            rows.seek(self.range.prefix.as_bytes());
+        } else if self.read == 0 {
+            self.rows.insert(self.iterators.take()).seek(prefix.as_bytes());
         }
-        let is_in = |rows: &Iterator<'_>| rows.key().is_some_and(|key| key.starts_with(self.range.prefix.as_bytes()));
-        if !self.rows.as_ref().is_some_and(is_in) {
-            return self.end().map(|()| None);
+        let gave_up = |rows: &mut Iterator<'_>| {
+            !rows.valid() && rows.status().is_err_and(|error| error.kind() == ErrorKind::Incomplete)
+        };
+        if self.rows.take_if(gave_up).is_some() {
+            let scan = self.scan.insert(Box::new(self.iterators.snapshot.scan(prefix.end_of_prefix())));
+            scan.seek(prefix.as_bytes())?;
+            (0..self.read).try_for_each(|_| scan.step())?;
         }
-        let row = self.rows.as_ref().and_then(|rows| rows.item());
+        self.read += 1;
+        if !self.rows.as_ref().and_then(Iterator::key).is_some_and(|key| key.starts_with(prefix.as_bytes())) {
+            self.end()?;
+        }
+        let row = self.rows.as_ref().and_then(Iterator::item).or_else(|| self.scan.as_ref()?.item());
         Ok(row.map(|(key, value)| (&key[self.range.skip..], value)))
     }
 

@@ -13,11 +13,15 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, tables};
 
 tables! {
+    #[kept(Forever("closed reviews are evidence"))]
     ACCESS_REVIEW: Table<TenantId, AccessReviewId, AccessReview> =
         Table::new(0x6c, Kind::Versioned, Erase::With(erase));
+    #[kept(Live)]
     OPEN_ACCESS_REVIEW: Index<AccessReviewId> = Table::index(0x6d);
+    #[kept(Live)]
     ACCESS_REVIEW_DUE: DueIndex<AccessReviewId> = Table::index(0x0e);
     /// The grants that access reviews cover, by review.
+    #[kept(Forever("closed reviews are evidence"))]
     REVIEWED_GRANT: Table<TenantId, (AccessReviewId, GrantId), ReviewedGrant> =
         Table::new(0x6e, Kind::Versioned, Erase::With(erase_decision)).erase_versions_with(erase_decision);
 }

@@ -18,18 +18,25 @@ use crate::state::time_position::TimeResets;
 
 tables! {
     /// This replica's position and local metadata, by name. These are the only rows that differ between nodes.
+    #[kept(Live)]
     META: Table<Global, String, ()> = Table::new(0x01, Kind::Unhashed, Erase::Skip);
     /// Retired node IDs, which cannot be reused.
+    #[kept(Forever("node IDs are not reused"))]
     RETIRED_NODE: Table<Global, NodeId, ()> = Table::new(0x03, Kind::Hashed, Erase::Skip);
+    #[kept(Limit("change-retention-s"))]
     CHANGE: Table<Global, Revision, Change> =
         Table::new(0x04, Kind::Hashed, Erase::With(review_reasons::erase_change)).written_once();
     /// Replicated single values for the cluster or for a tenant, by name.
+    #[kept(Live)]
     CLUSTER: Table<Global, String, ()> = Table::new(0x05, Kind::Hashed, Erase::Skip).cached();
+    #[kept(Forever("node IDs are not reused"))]
     ADMITTED_NODE: Table<Global, NodeId, ()> = Table::new(0x08, Kind::Hashed, Erase::Skip);
     /// Not-before times, which invalidate earlier credentials, by caller.
+    #[kept(Forever("older credentials must stay invalid"))]
     NOT_BEFORE: Table<Global, Object, Timestamp> = Table::new(0x0a, Kind::Hashed, Erase::With(erase_not_before));
     /// Earlier versions of the rows of other tables, under the keys that `Key::version` returns. They are not hashed,
     /// because the change records and the history floor determine them.
+    #[kept(Limit("history-retention-s"))]
     HISTORY: Table<TenantId, (), ()> = Table::new(HISTORY_TAG, Kind::Unhashed, Erase::With(erasure::erase_version));
 }
 

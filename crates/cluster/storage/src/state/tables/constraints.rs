@@ -16,14 +16,19 @@ use crate::state::table::{Erase, Index, Kind, Table, key_type, tables};
 
 tables! {
     /// Grant constraints other than the time window, by grant.
+    #[kept(Forever("ended grants are evidence"))]
     TERMS: Table<TenantId, GrantId, Terms> = Table::new(0x65, Kind::Versioned, Erase::Skip);
     /// Live grants by entitlement, session and tag.
+    #[kept(Live)]
     GRANT_BY_GROUP: Index<(Group, GrantId)> = Table::index(0x66);
     /// End times of grants from an entitlement, by holder, latest first.
+    #[kept(Forever("ended grants are evidence"))]
     GRANT_END_BY_HOLDER: Index<((EntitlementId, Object), (LatestFirst, GrantId))> =
         Table::new(0x67, Kind::Unhashed, Erase::With(erase_grant_end));
+    #[kept(Live)]
     SEPARATION: Table<TenantId, SeparationId, Separation> = Table::new(0x68, Kind::Versioned, Erase::Skip);
     /// Roles that apply only when granted through an access request.
+    #[kept(Live)]
     ELEVATED_ONLY: Table<TenantId, RoleId, ()> = Table::new(0x69, Kind::Versioned, Erase::Skip);
 }
 

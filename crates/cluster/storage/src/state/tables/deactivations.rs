@@ -13,10 +13,12 @@ use crate::state::table::{Erase, Kind, Table, tables};
 
 tables! {
     /// Deactivations by subject. They are not metered, because they must be possible when a tenant is over its quota.
+    #[kept(Live)]
     DEACTIVATION: Table<TenantId, Object, Deactivation> = Table::new(0x26, Kind::Versioned, Erase::With(erase))
         .key_renamed_by(rename_object_key)
         .loaded_by(load);
     /// The owners of deactivations. An erasure lifts the deactivation first, which deletes the row.
+    #[kept(Live)]
     DEACTIVATION_OWNER: Table<TenantId, Object, Ownership> =
         Table::new(0xab, Kind::Hashed, Erase::With(|_| Ok(ErasureAction::Stays)));
 }

@@ -15,8 +15,10 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Index, Kind, Table, tables};
 
 tables! {
+    #[kept(Live)]
     ENTITLEMENT: Table<TenantId, EntitlementId, Entitlement> = Table::new(0x60, Kind::Versioned, Erase::With(erase));
     /// Entitlements by the subjects that may request them.
+    #[kept(Live)]
     ENTITLEMENT_BY_WHO: Index<(Subject, EntitlementId)> = Table::index(0x61);
 }
 

@@ -10,8 +10,10 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Index, Kind, Table, tables};
 
 tables! {
+    #[kept(Live)]
     EXTERNAL: Table<TenantId, Object, External> =
         Table::new(0x6a, Kind::Versioned, Erase::With(erase)).key_renamed_by(rename_object_key);
+    #[kept(Live)]
     EXTERNAL_BY_SPONSOR: Index<(Object, Object)> = Table::index(0x6b);
 }
 

@@ -13,7 +13,7 @@ use portcullis_model::{Grant, GrantFilter, GrantId, Object, RoleId, Subject, Ten
 use super::constraints::{GRANT_BY_GROUP, TERMS};
 use super::grants::{GRANT, GRANT_BY_ROLE, GRANT_BY_SCOPE, GRANT_BY_SUBJECT};
 use crate::state::cursor::{Seekable, after_all};
-use crate::state::id_list::IdList;
+use crate::state::id_list::{BatchedUnion, IdList};
 use crate::state::keys::{Key, Keys};
 use crate::state::reads::{StoreError, decode};
 use crate::state::source::{Page, Source, TableReader};
@@ -21,10 +21,11 @@ use crate::state::table::{Index, Table, key_type, tables};
 
 tables! {
     /// Ended grants by subject, scope, role, session and tag.
+    #[kept(Forever("ended grants are evidence"))]
     ENDED_GRANT: Index<(GrantList<'static>, GrantId)> = Table::index(0x91);
 }
 
-/// The number of roles up to which all live grants are listed by merging the index of each role.
+/// The number of roles up to which all live grants are listed with a cursor for each role.
 const MERGED_ROLES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
@@ -120,10 +121,13 @@ impl GrantSelection<'_> {
         // A grant that was live at an earlier revision is either live or has changed since.
         let changed = rows.changed(&table).map(IdList::of);
         if lists.is_empty() {
-            return Ok(match granted_roles(rows, tenant)? {
-                Some(roles) => IdList::Any(roles.into_iter().map(index).chain(changed).collect()),
-                None => index(table),
-            });
+            let roles = granted_roles(rows, tenant)?;
+            let live = if roles.len() > MERGED_ROLES_MAX {
+                vec![IdList::Batched(BatchedUnion::new(rows, roles))]
+            } else {
+                roles.into_iter().map(index).collect()
+            };
+            return Ok(IdList::Any(live.into_iter().chain(changed).collect()));
         }
         let live = IdList::All(lists.iter().map(|list| index(list.live(keys, tenant))).collect());
         let ended = lists.iter().map(|list| index(ENDED_GRANT.under(keys, tenant, *list)));
@@ -147,21 +151,18 @@ impl GrantList<'_> {
     }
 }
 
-/// Returns the key prefix of each role that has live grants, or `None` if there are too many.
-fn granted_roles(rows: &dyn Seekable, tenant: &TenantId) -> Result<Option<Vec<Key>>, StoreError> {
+/// Returns the key prefix of each role that has live grants.
+fn granted_roles(rows: &dyn Seekable, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
     let index = GRANT_BY_ROLE.prefix(rows.key_space(), tenant);
     let mut cursor = rows.cursor(&index, None);
     let mut roles = Vec::new();
     let mut target = Vec::new();
     while let Some(suffix) = cursor.advance(&target)? {
-        if roles.len() == MERGED_ROLES_MAX {
-            return Ok(None);
-        }
         let role = suffix.split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
         roles.push(index.clone().bytes(role));
         target = after_all(role);
     }
-    Ok(Some(roles))
+    Ok(roles)
 }
 
 /// Returns the index keys of a grant by its subject, scope and role. A live grant has none.

@@ -7,25 +7,32 @@ use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, Object, RoleId, 
 use super::InUse;
 use super::grant_lists::{GrantSelection, ended_keys};
 use crate::state::batch::Batch;
+use crate::state::cursor::Seekable;
 use crate::state::erasure::{ErasureAction, Row};
-use crate::state::keys::Key;
-use crate::state::reads::{Reads, StoreError, decode};
+use crate::state::keys::{Key, suffix};
+use crate::state::reads::{RawRow, Reads, StoreError, decode};
 use crate::state::row;
 use crate::state::source::{Source, TableReader};
 use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Meter, Table, tables};
 
 tables! {
+    #[kept(Forever("ended grants are evidence"))]
     GRANT: Table<TenantId, GrantId, Grant> =
         Table::new(0x20, Kind::Versioned, Erase::With(erase)).metered(Meter::LiveGrant).on_rename(renamed);
     /// Live grants by subject.
+    #[kept(Live)]
     GRANT_BY_SUBJECT: Index<(Subject, GrantId)> = Table::index(0x21);
     /// Live grants by scope.
+    #[kept(Live)]
     GRANT_BY_SCOPE: Index<(Object, GrantId)> = Table::index(0x22);
     /// Live grants by role.
+    #[kept(Live)]
     GRANT_BY_ROLE: Index<(RoleId, GrantId)> = Table::index(0x23);
     /// Scheduled grants, by start time.
+    #[kept(Live)]
     START_DUE: DueIndex<GrantId> = Table::index(0x06);
     /// Live grants that expire, by end time.
+    #[kept(Live)]
     END_DUE: DueIndex<GrantId> = Table::index(0x07);
 }
 
@@ -132,6 +139,30 @@ impl Batch<'_> {
         self.count(tenant, &GRANT.info, &key, removed, added);
         self.replace(Some(tenant), &GRANT.info, key, old.as_deref(), Some(new))
     }
+}
+
+/// Returns the rows of the grants whose IDs end the keys in `listed`, in order.
+pub(in crate::state) fn listed_grants<E>(
+    rows: &dyn Seekable,
+    tenant: &TenantId,
+    listed: impl Iterator<Item = Result<RawRow, E>>,
+) -> Result<impl Iterator<Item = Result<RawRow, StoreError>>, E> {
+    let mut ids: Vec<Box<[u8]>> = Vec::new();
+    for row in listed {
+        ids.extend(suffix(&row?.0).split_inclusive(|byte| *byte == 0).next_back().map(Box::from));
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    let table = GRANT.prefix(rows.key_space(), tenant);
+    // A cursor steps to a grant that is near, which costs much less than a lookup.
+    let mut cursor = rows.cursor(&table, None);
+    let mut read = move |id: &[u8]| {
+        if cursor.advance(id)? != Some(id) {
+            return Ok(None);
+        }
+        Ok(cursor.value()?.map(|value| ([table.as_bytes(), id].concat().into(), value.into())))
+    };
+    Ok(ids.into_iter().filter_map(move |id| read(&id).transpose()))
 }
 
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {

@@ -16,9 +16,11 @@ use crate::state::source::Source;
 use crate::state::table::{Erase, Global, Index, Kind, Table, tables};
 
 tables! {
+    #[kept(Limit("a day, and a million keys for each tenant"))]
     IDEMPOTENCY_RECORDS: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
         Table::new(0x40, Kind::Hashed, Erase::With(erase)).on_rename(invalidate_oldest);
     /// Idempotency records by revision.
+    #[kept(Limit("a day, and a million keys for each tenant"))]
     IDEMPOTENCY_RECORDS_BY_AGE: Index<(Revision, Subject, IdempotencyKey)> = Table::index(0x41);
 }
 
@@ -42,20 +44,26 @@ impl Reads {
         max: usize,
     ) -> Result<Vec<(IdempotencyRecordKey, IdempotencyRecord)>, StoreError> {
         let cache = self.ahead.as_ref().map(|ahead| &ahead.oldest);
-        if max == 1
-            && let Some(oldest) = cache.and_then(|cache| cache.get(tenant))
-        {
-            return Ok(vec![oldest]);
+        let mut oldest = cache.map(|cache| cache.get(tenant, max)).unwrap_or_default();
+        if oldest.len() == max {
+            return Ok(oldest);
         }
-        let mut oldest = Vec::new();
-        for row in self.rows(&IDEMPOTENCY_RECORDS_BY_AGE.prefix(self.keys, tenant)).take(max) {
-            let record = record_key(tenant, &row?.0, size_of::<Revision>())?;
+        // Once evictions have begun, the next commands will ask for the following records.
+        let wanted = if max > 1 { max.saturating_mul(2) } else { max };
+        let by_age = self.rows(&IDEMPOTENCY_RECORDS_BY_AGE.prefix(self.keys, tenant));
+        for (position, row) in by_age.take(wanted).enumerate() {
+            let (key, _) = row?;
+            if position < oldest.len() {
+                continue;
+            }
+            let record = record_key(tenant, &key, size_of::<Revision>())?;
             let idempotency_record = self.require(&IDEMPOTENCY_RECORDS, tenant, (&record.caller, &record.key))?;
             oldest.push((record, idempotency_record));
         }
-        if let Some((cache, first)) = cache.zip(oldest.first()) {
-            cache.put(tenant, first.clone());
+        if let Some(cache) = cache {
+            cache.put(tenant, &oldest);
         }
+        oldest.truncate(max);
         Ok(oldest)
     }
 }
@@ -71,7 +79,6 @@ impl Batch<'_> {
         let old = self.reads.raw(&key)?.map(Cow::into_owned);
         match &old {
             Some(old) => {
-                self.ahead().oldest.changes(record);
                 self.index_age(record, decode::<IdempotencyRecord>(key.as_bytes(), old)?.revision, false);
             }
             None => self.totals(tenant)?.idempotency_record += 1,
@@ -87,7 +94,6 @@ impl Batch<'_> {
     }
 
     pub(super) fn forget(&mut self, record: &IdempotencyRecordKey, revision: Revision) -> Result<(), StoreError> {
-        self.ahead().oldest.changes(record);
         self.index_age(record, revision, false);
         let totals = self.totals(&record.tenant)?;
         totals.idempotency_record = totals.idempotency_record.saturating_sub(1);
@@ -101,15 +107,17 @@ impl Batch<'_> {
 
     /// Stores an idempotency record, given its row.
     pub(crate) fn remember_row(&mut self, tenant: &TenantId, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let record = record_key(tenant, key, 0)?;
-        // It may be older than the cached oldest one.
-        self.ahead().oldest.drop_tenant(tenant);
-        self.remember(&record, &decode(key, value)?)
+        self.remember(&record_key(tenant, key, 0)?, &decode(key, value)?)
     }
 
     fn index_age(&mut self, record: &IdempotencyRecordKey, revision: Revision, present: bool) {
         let key = IDEMPOTENCY_RECORDS_BY_AGE.key(self.keys, &record.tenant, (revision, &record.caller, &record.key));
         self.index(key, present);
+        if present {
+            self.ahead().oldest.added(&record.tenant, revision);
+        } else {
+            self.ahead().oldest.removed(record);
+        }
     }
 }
 
@@ -143,12 +151,8 @@ fn erased_key(key: &IdempotencyKey) -> IdempotencyKey {
     format!("~erased-{:x}", Sha256::digest(key.as_str())).parse().expect("INVARIANT: the key matches the grammar")
 }
 
-fn invalidate_oldest(
-    batch: &mut Batch<'_>,
-    tenant: &TenantId,
-    key: &Key,
-    _: &[u8],
-    _: &[u8],
-) -> Result<(), StoreError> {
-    record_key(tenant, key.as_bytes(), 0).map(|record| batch.ahead().oldest.changes(&record))
+#[expect(clippy::unnecessary_wraps, reason = "the table's declaration fixes the signature")]
+fn invalidate_oldest(batch: &mut Batch<'_>, tenant: &TenantId, _: &Key, _: &[u8], _: &[u8]) -> Result<(), StoreError> {
+    batch.ahead().oldest.drop_tenant(tenant);
+    Ok(())
 }

@@ -24,28 +24,39 @@ use crate::state::table::{Erase, Index, Kind, Meter, Table, key_type, tables};
 
 tables! {
     /// A tenant's SCIM settings, while SCIM is enabled.
+    #[kept(Live)]
     SCIM_SETTINGS: Table<TenantId, (), ScimSettings> = Table::new(0xa0, Kind::Hashed, Erase::Skip);
     /// Users and groups by ID.
+    #[kept(Live)]
     SCIM_ENTRY: Table<TenantId, (EntryKind, Label), Entry> =
         Table::new(0xa1, Kind::Hashed, Erase::With(erase)).metered(Meter::Bytes)
         // Only tables that are loaded are measured at startup.
         .loaded_by(|_, _, _, _| Ok(()));
     /// Users and groups by object, name, external ID and email address.
+    #[kept(Live)]
     SCIM_LOOKUP: Index<((EntryKind, Lookup), Label)> = Table::index(0xa2);
     /// The ID at each position.
+    #[kept(Live)]
     SCIM_ORDER: Table<TenantId, (EntryKind, u64), Label> = Table::new(0xa3, Kind::Hashed, Erase::Skip);
     /// The position of each ID.
+    #[kept(Live)]
     SCIM_POSITION: Table<TenantId, (EntryKind, Label), u64> = Table::new(0xa4, Kind::Hashed, Erase::Skip);
     /// The number of users and of groups.
+    #[kept(Live)]
     SCIM_COUNT: Table<TenantId, EntryKind, u64> = Table::new(0xa5, Kind::Hashed, Erase::Skip);
+    #[kept(Live)]
     TRANSMITTER: Table<TenantId, Label, Transmitter> = Table::new(0xa6, Kind::Hashed, Erase::Skip);
     /// Applied events. They are not metered, because they must be accepted when a tenant is over its quota.
+    #[kept(Limit("the greatest age of an accepted event"))]
     RECEIVED: Table<TenantId, EventHash, ()> = Table::new(0xa7, Kind::Hashed, Erase::Skip);
     /// Applied events by the time at which they were issued.
+    #[kept(Limit("the greatest age of an accepted event"))]
     RECEIVED_BY_AGE: Table<TenantId, (Timestamp, EventHash), Received> = Table::new(0xa8, Kind::Hashed, Erase::Skip);
     /// The other names of users. They are not metered, because a deactivation adds them.
+    #[kept(Live)]
     SCIM_ALIAS: Table<TenantId, Object, Alias> = Table::new(0xa9, Kind::Hashed, Erase::With(erase_alias));
     /// The same aliases by user.
+    #[kept(Live)]
     SCIM_ALIAS_BY_USER: Table<TenantId, (Label, Object), Alias> = Table::new(0xaa, Kind::Hashed, Erase::With(erase_alias));
 }
 

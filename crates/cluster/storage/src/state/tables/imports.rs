@@ -10,6 +10,7 @@ use crate::state::table::{Erase, Kind, Table, tables};
 
 tables! {
     /// The progress of a tenant's import. Every command reads it.
+    #[kept(Live)]
     IMPORT: Table<TenantId, (), Progress> = Table::new(0x44, Kind::Versioned, Erase::Skip).cached().loaded_by(load);
 }
 

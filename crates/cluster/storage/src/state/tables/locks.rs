@@ -14,9 +14,11 @@ use crate::state::table::{DueIndex, Erase, Global, Kind, Table, tables};
 
 tables! {
     /// Locks by ID. They are not metered: they are few, and must be possible even when a tenant is over its quota.
+    #[kept(Live)]
     LOCK: Table<TenantId, LockId, Lock> =
         Table::new(0x24, Kind::Versioned, Erase::With(erase)).loaded_by(load).on_rename(reload);
     /// Locks that expire, by end time.
+    #[kept(Live)]
     LOCK_DUE: DueIndex<LockId> = Table::index(0x0b);
 }
 

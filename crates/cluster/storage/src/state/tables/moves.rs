@@ -15,9 +15,12 @@ use crate::state::table::{Erase, Global, Kind, Table, tables};
 
 tables! {
     /// In the root, the last move of each tenant.
+    #[kept(Forever("the last move of each tenant name fences earlier ones"))]
     LISTED_MOVE: Table<Global, TenantId, ListedMove> = Table::new(0x15, Kind::Hashed, Erase::Skip);
+    #[kept(Forever("the last move of each tenant name fences earlier ones"))]
     TRANSIT: Table<Global, TenantId, Transit> =
         Table::new(0x16, Kind::Hashed, Erase::With(rename_value::<Transit>)).cached();
+    #[kept(Live)]
     ARRIVAL: Table<TenantId, (), Arrival> = Table::new(0x45, Kind::Hashed, Erase::Skip).loaded_by(load_arrival);
 }
 

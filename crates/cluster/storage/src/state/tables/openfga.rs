@@ -16,13 +16,17 @@ use crate::state::source::Source;
 use crate::state::table::{Erase, Global, Kind, Meter, Table, key_type, tables};
 
 tables! {
+    #[kept(Live)]
     STORE: Table<TenantId, (), Store> = Table::new(0xc0, Kind::Versioned, Erase::Skip).cached().loaded_by(load_store);
+    #[kept(Forever("OpenFGA cannot delete a model"))]
     MODEL: Table<TenantId, Ulid, Model> =
         Table::new(0xc1, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).loaded_by(load_model);
+    #[kept(Forever("OpenFGA cannot delete a model"))]
     ASSERTIONS: Table<TenantId, Ulid, WriteAssertions> =
         Table::new(0xc2, Kind::Versioned, Erase::With(rename_value::<WriteAssertions>)).metered(Meter::Bytes);
     /// The revisions that changed a store's tuples, with their times. Without it, each poll for changes would read those of
     /// all tenants. The row of [`BEGINNING`] says that the list is complete: a store that moved here has none.
+    #[kept(Forever("a tuple reports when it was written"))]
     STORE_CHANGE: Table<TenantId, Revision, (Revision, Timestamp)> = Table::opaque(0xc3, Kind::Unhashed, Erase::Skip);
 }
 

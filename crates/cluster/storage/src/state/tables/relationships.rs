@@ -23,13 +23,18 @@ use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Meter, Table, ke
 
 tables! {
     /// Relationships by resource. The value of an unconditional relationship is empty, so [`qualifier`] decodes it.
+    #[kept(Live)]
     TUPLE: Table<TenantId, ByResource, Qualifier> =
         Table::new(0x30, Kind::Versioned, Erase::With(erase)).key_renamed_by(rename_key).metered(Meter::Relationship);
+    #[kept(Live)]
     TUPLE_BY_SUBJECT: Index<BySubject> = Table::index(0x31);
     /// Earlier versions of relationships by subject. Each key ends with the lifetime of its history row.
+    #[kept(Limit("history-retention-s"))]
     VERSION_BY_SUBJECT: Index<BySubject> = Table::index(0x90);
     /// Relationships that expire, by expiry time.
+    #[kept(Live)]
     TUPLE_DUE: DueIndex<Relationship> = Table::index(0x09);
+    #[kept(Live)]
     SCHEMA: Table<TenantId, (), StoredSchema> =
         Table::new(0x32, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).cached();
 }

@@ -29,21 +29,29 @@ use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, key_type,
 
 tables! {
     /// The keep-alive intervals that pending requests asked for, in milliseconds.
+    #[kept(Forever("closed requests are evidence"))]
     REQUEST_KEEP_ALIVE: Table<TenantId, RequestId, u64> = Table::new(0xb2, Kind::Versioned, Erase::Skip);
     /// The terms that requests keep after a review was removed or their entitlement was changed.
+    #[kept(Forever("closed requests are evidence"))]
     REQUEST_TERMS: Table<TenantId, RequestId, RequestTerms> = Table::new(0x5c, Kind::Versioned, Erase::With(erase_terms));
     /// The token groups of those who acted on a request, while it is open.
+    #[kept(Forever("closed requests are evidence"))]
     REQUEST_GROUPS: Table<TenantId, RequestId, RequestGroups> =
         Table::new(0x5d, Kind::Versioned, Erase::With(erase_groups));
+    #[kept(Forever("closed requests are evidence"))]
     ACCESS_REQUEST: Table<TenantId, RequestId, AccessRequest> =
         Table::new(0x62, Kind::Versioned, Erase::With(erase)).on_rename(relist);
     /// Access requests that await approval, or review of their emergency use.
+    #[kept(Live)]
     OPEN_REQUEST: Index<RequestId> = Table::index(0x63);
     /// Emergency access that awaits review of its use, by holder.
+    #[kept(Live)]
     UNREVIEWED_USE: Index<(Object, RequestId)> = Table::index(0x64);
     /// Pending access requests, by expiry time.
+    #[kept(Live)]
     REQUEST_DUE: DueIndex<RequestId> = Table::index(0x0f);
     /// Access requests by requester or beneficiary, by reviewer, and by entitlement.
+    #[kept(Forever("closed requests are evidence"))]
     REQUEST_LIST: Index<(List<'static>, RequestId)> = Table::index(0x6f);
 }
 

@@ -10,6 +10,7 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Kind, Meter, Table, tables};
 
 tables! {
+    #[kept(Live)]
     RISK: Table<TenantId, Object, Risk> = Table::new(0x25, Kind::Versioned, Erase::With(erase))
         .key_renamed_by(rename_object_key)
         .metered(Meter::Bytes)

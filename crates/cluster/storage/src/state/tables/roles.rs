@@ -8,8 +8,10 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Index, Kind, Meter, Table, tables};
 
 tables! {
+    #[kept(Live)]
     ROLE: Table<TenantId, RoleId, Role> = Table::new(0x10, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).cached();
     /// The roles that inherit a role.
+    #[kept(Live)]
     ROLE_HEIR: Index<(RoleId, RoleId)> = Table::index(0x11);
 }
 

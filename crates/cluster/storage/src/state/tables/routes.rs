@@ -9,6 +9,7 @@ use crate::state::table::{Erase, Kind, Meter, Table, key_type, tables};
 
 tables! {
     /// Route rules by ID. Like a schema, a rule is configuration, which an erasure does not rewrite.
+    #[kept(Live)]
     ROUTE: Table<TenantId, RouteId, Route> =
         Table::new(0x98, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).loaded_by(load);
 }

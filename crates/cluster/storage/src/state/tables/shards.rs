@@ -31,13 +31,18 @@ use crate::state::table::{Erase, Global, Kind, Single, Table, tables};
 const CHANGES_MAX: usize = 1_000;
 
 tables! {
+    #[kept(Forever("shard IDs are not reused"))]
     SHARD: Table<Global, u64, Shard> = Table::new(0x12, Kind::Hashed, Erase::Skip);
     /// In the root, the tenants of all other shards. In another shard, its own.
+    #[kept(Live)]
     PLACEMENT: Table<Global, TenantId, Placement> = Table::new(0x13, Kind::Hashed, Erase::Skip);
+    #[kept(Forever("node IDs are not reused"))]
     REGISTRATION: Table<Global, NodeId, Registration> = Table::new(0x14, Kind::Hashed, Erase::Skip);
     /// In a shard other than the root, the shard and the generation of every tenant.
+    #[kept(Live)]
     OWNER: Table<Global, TenantId, Placement> = Table::new(0x17, Kind::Hashed, Erase::Skip);
     /// The disputed tenants that this shard withholds.
+    #[kept(Live)]
     WITHHELD: Table<Global, TenantId, TenantId> = Table::new(0x18, Kind::Hashed, Erase::Skip).cached();
 }
 

@@ -10,8 +10,10 @@ use crate::state::table::{Erase, Kind, Table, tables};
 
 tables! {
     /// The strict entitlements, each with its ID and role.
+    #[kept(Live)]
     STRICT: Table<TenantId, EntitlementId, (EntitlementId, RoleId)> = Table::new(0x5a, Kind::Versioned, Erase::Skip).loaded_by(load);
     /// The additional state of requests under strict entitlements.
+    #[kept(Forever("closed requests are evidence"))]
     STRICT_REQUEST: Table<TenantId, RequestId, StrictRequest> = Table::new(0x5b, Kind::Versioned, Erase::Skip);
 }
 

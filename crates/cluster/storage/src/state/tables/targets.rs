@@ -9,9 +9,11 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Kind, Table, key_type, tables};
 
 tables! {
+    #[kept(Live)]
     TARGET: Table<TenantId, Label, Target> =
         Table::new(0xb0, Kind::Versioned, Erase::With(rename_value::<Target>)).erased_since(DECLARED_ERASURE);
     /// The progress of grants, by target and grant.
+    #[kept(Live)]
     MIRROR: Table<TenantId, (Label, GrantId), Mirror> =
         Table::new(0xb1, Kind::Versioned, Erase::With(rename_value::<Mirror>)).erased_since(DECLARED_ERASURE);
 }

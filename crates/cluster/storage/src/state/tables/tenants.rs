@@ -12,8 +12,11 @@ use crate::state::sum::Sum;
 use crate::state::table::{Erase, Global, Kind, Table, tables};
 
 tables! {
+    #[kept(Live)]
     TENANT: Table<Global, TenantId, Tenant> = Table::new(0x02, Kind::Hashed, Erase::Skip).cached();
+    #[kept(Live)]
     TOTALS: Table<TenantId, (), Totals> = Table::opaque(0x42, Kind::Unhashed, Erase::Skip).cached();
+    #[kept(Live)]
     QUOTAS: Table<TenantId, (), Quotas> = Table::new(0x43, Kind::Hashed, Erase::Skip).loaded_by(load_quotas);
 }
 

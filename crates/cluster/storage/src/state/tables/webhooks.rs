@@ -11,11 +11,15 @@ use crate::state::source::{Page, Source};
 use crate::state::table::{Erase, Kind, Table, key_type, tables};
 
 tables! {
+    #[kept(Live)]
     WEBHOOK: Table<TenantId, WebhookId, Webhook> = Table::new(0x70, Kind::Hashed, Erase::Skip).loaded_by(load);
+    #[kept(Live)]
     WEBHOOK_PROGRESS: Table<TenantId, WebhookId, WebhookProgress> = Table::new(0x71, Kind::Hashed, Erase::Skip);
     /// Dead-lettered events, by webhook and event position.
+    #[kept(Limit("the latest 1,000 of each webhook"))]
     DEAD_LETTER: Table<TenantId, (WebhookId, EventPlace), DeadLetter> = Table::new(0x72, Kind::Hashed, Erase::Skip);
     /// The ranges of revisions whose grant events may have been discarded, by webhook and first revision.
+    #[kept(Forever("a discarded grant must never count as confirmed"))]
     DISCARDED: Table<TenantId, (WebhookId, Revision), (Revision, Revision)> = Table::new(0x73, Kind::Hashed, Erase::Skip);
 }
 

@@ -23,6 +23,19 @@ impl Costs {
         self.0.push((name.into(), VISITS.get()));
         result
     }
+
+    /// Counts rows and tombstones, in all runs but the first, which may step over the tombstones once.
+    pub(super) fn repeated(&mut self, name: &str, bench: &mut Bench, mut operation: impl FnMut(&mut Bench)) {
+        operation(bench);
+        let before = work(bench);
+        (0..8).for_each(|_| operation(bench));
+        self.0.push((name.to_owned(), work(bench) - before));
+    }
+}
+
+pub(super) fn work(bench: &Bench) -> u64 {
+    let stats = bench.store.reader().stats();
+    stats.rows_read + stats.tombstones_skipped
 }
 
 pub(super) fn assert_flat(measure: fn(usize) -> Costs, size: usize) {
@@ -31,7 +44,7 @@ pub(super) fn assert_flat(measure: fn(usize) -> Costs, size: usize) {
     assert!(grown.is_empty(), "{grown:#?}");
 }
 
-fn command(command: Command) -> Envelope {
+pub(super) fn command(command: Command) -> Envelope {
     Envelope { version: VERSION_SUPPORTED, ..envelope(&tenant("t"), command) }
 }
 
@@ -39,7 +52,7 @@ fn schema(text: &str) -> Envelope {
     command(Command::WriteSchema(WriteSchema { text: text.to_owned() }))
 }
 
-fn delete(filter: &str, max: u64) -> Envelope {
+pub(super) fn delete(filter: &str, max: u64) -> Envelope {
     command(Command::DeleteTuples(DeleteTuples { filter: filter.parse().unwrap(), max, partly: true }))
 }
 
@@ -158,14 +171,14 @@ fn a_repeated_deletion_resumes_and_still_sees_new_rows() {
     assert!(costs.0[0].1 > 1_000 && costs.0[1].1 < 50, "{:?}", costs.0);
 }
 
-fn grant(id: &str, subject: &str, granted: &str, scope: &str, tag: &str) -> Envelope {
+pub(super) fn grant(id: &str, subject: &str, granted: &str, scope: &str, tag: &str) -> Envelope {
     let (subject, scope) = (subject.parse().unwrap(), scope.parse().unwrap());
     let grant = CreateGrant { id: grant_id(id), subject, role: role(granted), scope, start: None, end: End::Never };
     let labelled = GrantLabelled { grant, session: None, tags: [tag.parse().unwrap()].into() };
     command(Command::Elevate(Elevation::Grant(Box::new(labelled))))
 }
 
-fn grant_filter(subject: &str, role: &str, scope: &str) -> GrantFilter {
+pub(super) fn grant_filter(subject: &str, role: &str, scope: &str) -> GrantFilter {
     GrantFilter { subject: subject.parse().ok(), role: role.parse().ok(), scope: scope.parse().ok() }
 }
 

@@ -215,7 +215,7 @@ fn stale_request_indexes_are_rebuilt() {
     let expected = rows(&bench.store);
     let key = MARK.key(KEYS, Global, ());
     for left in [None, Some(mark(1))] {
-        let db = &bench.store.reads.db;
+        let db = &bench.store.reads.db.rocks;
         for (nth, (row, _)) in expected.iter().enumerate() {
             if nth % 2 == 0 && tag(row) == Some(REQUEST_LIST.info.tag) {
                 db.delete(row).unwrap();

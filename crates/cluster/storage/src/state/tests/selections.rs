@@ -162,12 +162,12 @@ fn grant_filters_select_what_a_full_scan_would_and_indexes_are_rebuilt() {
         let keys: Vec<_> = expected.iter().filter(|(key, _)| tag(key) == Some(derived)).collect();
         assert!(!keys.is_empty(), "{derived:#x}");
         for (key, _) in keys {
-            bench.store.reads.db.delete(key).unwrap();
+            bench.store.reads.db.rocks.delete(key).unwrap();
         }
     }
     // The first release marks its own layout as current.
     let mark = crate::state::row::encode(Revision(1), &(1_u32, bench.next - 1));
-    bench.store.reads.db.put(MARK.key(KEYS, Global, ()).as_bytes(), mark).unwrap();
+    bench.store.reads.db.rocks.put(MARK.key(KEYS, Global, ()).as_bytes(), mark).unwrap();
     bench.reopen();
     assert!(rows(&bench.store) == expected, "the rows differ");
 }
