@@ -152,14 +152,14 @@ pub const ALL: &[Mutant] = &[
     },
     Mutant {
         name: "read-index",
-        fault: "ReadIndexOfRaft",
-        what: "leadership is confirmed by openraft's read index, and entries are streamed",
+        fault: "UnconfirmedReadIndex",
+        what: "a leader serves reads without a Confirm round while its replies are stalled",
         hunt: Detection::Scene(Scenario::Stalled),
     },
     Mutant {
         name: "lease-read",
-        fault: "LeaseReadOfRaft",
-        what: "leadership is confirmed by openraft's lease, and a restarted node votes immediately",
+        fault: "UnconfirmedReadIndex",
+        what: "a leader serves reads without a Confirm round after a voter has restarted",
         hunt: Detection::Scene(Scenario::Forgetful),
     },
     Mutant {

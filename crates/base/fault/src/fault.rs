@@ -146,10 +146,8 @@ faults! {
     FilterByTaker,
     /// A watcher misses the change immediately after a new leader's first entry.
     WatchSkipsFailover,
-    /// Reads use openraft's read index instead of a Confirm round, with pipelined appends.
-    ReadIndexOfRaft,
-    /// Reads use openraft's leader lease, and a restarted node votes immediately.
-    LeaseReadOfRaft,
+    /// A leader returns its read index without a Confirm round.
+    UnconfirmedReadIndex,
     /// A lease expires by its holder's wall clock alone.
     LeaseByWallClock,
     /// The state hash depends on which entries were written together.

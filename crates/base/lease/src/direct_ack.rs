@@ -24,7 +24,9 @@
 //! later, just as it may when it commits the entry itself. If the membership is joint by then, that only requires more
 //! acknowledgements. If the new set alone votes by then, the joint membership is committed. An entry before the joint
 //! membership is committed with it, and an entry after it is safe, because any leader elected from then on needs a
-//! majority of the new set. The leader must not read the membership before the append.
+//! majority of the new set. A change of one voter has no joint membership, and needs none: every majority of the new set
+//! overlaps every majority of the old one, and a further change waits until this one is committed. The leader must not
+//! read the membership before the append.
 //!
 //! A direct acknowledgement declares nothing visible; only the leader does that. However, the leader may then be
 //! unaware that an entry already acknowledged to a client is committed. Its read index therefore covers every entry

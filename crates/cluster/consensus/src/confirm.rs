@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::ServerState;
-use portcullis_fault::Point;
+use portcullis_fault::{Fault, Point};
 use portcullis_lease::round::is_majority;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
@@ -21,9 +21,9 @@ use portcullis_storage::codec;
 use crate::clock::Clock;
 use crate::convert::wire_vote;
 use crate::error::ReadError;
+use crate::leadership::{self, Leadership};
 use crate::leases::Leases;
 use crate::peer::{Confirm, ConfirmAnswer, Request, Response, WireVote};
-use crate::raft_read;
 use crate::state_machine::Raft;
 use crate::transport::Transport;
 use crate::types::Membership;
@@ -31,6 +31,7 @@ use crate::types::Membership;
 pub(crate) struct Confirmer {
     pub(crate) me: u64,
     pub(crate) raft: Raft,
+    pub(crate) leadership: Leadership,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) leases: Arc<Leases>,
@@ -56,13 +57,22 @@ impl Confirmer {
         clock: Arc<dyn Clock>,
         leases: Arc<Leases>,
     ) -> Arc<Self> {
-        Arc::new(Self { me, raft, transport, clock, leases, rounds: AtomicU64::new(1), confirmed: AtomicU64::new(0) })
+        Arc::new(Self {
+            me,
+            leadership: leadership::follow(&raft),
+            raft,
+            transport,
+            clock,
+            leases,
+            rounds: AtomicU64::new(1),
+            confirmed: AtomicU64::new(0),
+        })
     }
 
     /// Confirms leadership and returns an index that covers all writes acknowledged before the call.
     pub(crate) async fn read_index(&self, timeout: Duration) -> Result<u64, ReadError> {
-        if let Some(policy) = raft_read::policy(self.leases.faults()) {
-            return raft_read::read_index(&self.raft, policy).await;
+        if self.leases.faults().has(Fault::UnconfirmedReadIndex) {
+            return self.start().await?.index.ok_or(ReadError::LeaderTooNew);
         }
         self.prove(timeout).await?.ok_or(ReadError::LeaderTooNew)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use portcullis_storage::codec::{self, DecodeError};
 
 use crate::peer::{Append, AppendAnswer, Ballot, BallotAnswer, Payload, Position, WireEntry, WireMembership, WireVote};
@@ -70,7 +70,7 @@ pub(crate) fn wire_append(request: &AppendEntriesRequest<Types>) -> Append {
         vote: wire_vote(&request.vote),
         previous: request.prev_log_id.as_ref().map(position),
         entries: request.entries.iter().map(wire_entry).collect(),
-        // A stream of an earlier term can read the commit index of a later one, which does not apply to the stream's entries.
+        // The commit index of a later term would not apply to this stream's entries.
         committed: request.leader_commit.as_ref().map(position).filter(|id| id.term <= request.vote.leader_id.term),
     }
 }
@@ -85,21 +85,31 @@ pub(crate) fn append(wire: &Append) -> Result<AppendEntriesRequest<Types>, Conve
     })
 }
 
-pub(crate) fn wire_append_answer(answer: &AppendEntriesResponse<Types>) -> AppendAnswer {
+/// Returns the entry up to which the logs match if a request succeeds.
+pub(crate) fn last_id(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    request.entries.last().map_or(request.prev_log_id, |entry| Some(entry.log_id))
+}
+
+pub(crate) fn wire_append_answer(answer: &AppendResult<Types>, last: Option<LogId>) -> AppendAnswer {
     match answer {
-        AppendEntriesResponse::Success => AppendAnswer::Success,
-        AppendEntriesResponse::PartialSuccess(last) => AppendAnswer::Partial(last.as_ref().map(position)),
-        AppendEntriesResponse::Conflict => AppendAnswer::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => AppendAnswer::HigherVote(wire_vote(vote)),
+        Ok(matched) if *matched == last => AppendAnswer::Success,
+        Ok(matched) => AppendAnswer::Partial(matched.as_ref().map(position)),
+        Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+        Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(wire_vote(vote)),
     }
 }
 
-pub(crate) fn append_answer(wire: &AppendAnswer) -> AppendEntriesResponse<Types> {
+/// Completes an answer with the bounds of its request. Returns `None` for an answer that no node gives to that request.
+pub(crate) fn append_result(
+    wire: &AppendAnswer,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Option<AppendResult<Types>> {
     match wire {
-        AppendAnswer::Success => AppendEntriesResponse::Success,
-        AppendAnswer::Partial(last) => AppendEntriesResponse::PartialSuccess((*last).map(log_id)),
-        AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
-        AppendAnswer::HigherVote(higher) => AppendEntriesResponse::HigherVote(vote(*higher)),
+        AppendAnswer::Success => Some(Ok(last)),
+        AppendAnswer::Partial(_) => None,
+        AppendAnswer::Conflict => Some(Err(AppendError::Conflict { log_id: previous?, hint: None })),
+        AppendAnswer::HigherVote(higher) => Some(Err(AppendError::HigherVote(vote(*higher)))),
     }
 }
 
@@ -107,14 +117,12 @@ pub(crate) fn ballot(request: &VoteRequest<Types>) -> Ballot {
     Ballot {
         vote: wire_vote(&request.vote),
         last: request.last_log_id.as_ref().map(position),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
 pub(crate) fn vote_request(wire: &Ballot) -> VoteRequest<Types> {
-    let mut request = VoteRequest::new(vote(wire.vote), wire.last.map(log_id));
-    request.leadership_transfer = wire.transfer;
-    request
+    VoteRequest::new(vote(wire.vote), wire.last.map(log_id))
 }
 
 pub(crate) fn ballot_answer(answer: &VoteResponse<Types>, silent: Duration) -> BallotAnswer {

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use openraft::errors::RaftError;
 use openraft::{Config, SnapshotPolicy};
 use portcullis_fault::{Point, Points};
 use portcullis_lease::read::{Began, NotLeased};
@@ -134,8 +133,8 @@ impl Group {
             } else {
                 Arc::new(BackstepGuard::new(clock))
             };
-            let votes_at_once = log.is_pristine() || faults.has(Fault::LeaseReadOfRaft);
-            let gate = ElectionHoldOff::new(Arc::clone(&clock), votes_at_once, options.timing.election_max, locked_for);
+            let gate =
+                ElectionHoldOff::new(Arc::clone(&clock), log.is_pristine(), options.timing.election_max, locked_for);
             let gate = Arc::new(gate);
             let config = config(&options).validate().map_err(|error| StartError::Timing(error.to_string()))?;
             let (published, shown) = watch::channel(store.applied().map_or(0, |id| id.index));
@@ -162,9 +161,9 @@ impl Group {
             let raft = Raft::build(me, Arc::new(config), network, log_store, machine).await;
             let raft = raft.map_err(|error| StartError::Raft(error.to_string()))?;
             hold_elections(&raft, Arc::clone(&gate));
-            routes.follow(&raft);
-            raft.run();
             let confirmer = Confirmer::new(me, raft.clone(), transport, clock, Arc::clone(&leases));
+            routes.follow(confirmer.leadership.clone());
+            raft.run();
             watchdog::start(&confirmer, &followers, options.timing);
             drive::start(&leases, &confirmer, options.timing.election_max);
             let read_index = ReadIndex::start(Arc::clone(&confirmer), options.timing.election_max);
@@ -302,12 +301,21 @@ impl Group {
             let response = match request {
                 Request::Append(append) => {
                     self.leases.helps();
-                    let answer = self.raft.append_entries(convert::append(&append)?).await.map_err(stopped)?;
-                    Response::Append(convert::wire_append_answer(&answer))
+                    let request = convert::append(&append)?;
+                    let last = convert::last_id(&request);
+                    let answer = self.raft.append_entries(request).await.map_err(stopped)?;
+                    Response::Append(convert::wire_append_answer(&answer, last))
                 }
                 Request::Vote(ballot) => {
                     self.check_gate()?;
-                    let answer = self.raft.vote(convert::vote_request(&ballot)).await.map_err(stopped)?;
+                    let mut request = convert::vote_request(&ballot);
+                    if ballot.transfer {
+                        // The ballot does not name the leader that handed over, but each term has only one.
+                        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+                        let is_predecessor = own.committed && own.leader_id.term + 1 == ballot.vote.term;
+                        request.leadership_transfer_from = is_predecessor.then_some(own);
+                    }
+                    let answer = self.raft.vote(request).await.map_err(stopped)?;
                     // Read after the vote is on disk, from which point this node no longer supports any older leader.
                     Response::Vote(convert::ballot_answer(&answer, self.leases.silent()))
                 }
@@ -405,7 +413,8 @@ impl Group {
 
     /// Waits until the presumed leader is a node other than `than`.
     pub fn until_other_leader(&self, than: NodeId) -> BoxFuture<'static, ()> {
-        read_index::until_other_leader(self.confirmer.raft.clone(), than.0).boxed()
+        let mut leadership = self.confirmer.leadership.clone();
+        async move { drop(leadership.wait_for(|seen| seen.current_leader.is_some_and(|leader| leader != than.0)).await) }.boxed()
     }
 
     pub fn status(&self) -> Status {
@@ -459,9 +468,8 @@ impl Group {
     pub fn failed(&self) -> BoxFuture<'_, String> {
         async move {
             use openraft::async_runtime::watch::WatchReceiver;
-            // Server metrics change only with leadership and close when consensus ends. The full metrics change with
-            // every entry.
-            let mut seldom = self.raft.server_metrics();
+            // The full metrics change with every entry.
+            let mut seldom = self.confirmer.leadership.clone();
             loop {
                 let ended = seldom.changed().await.is_err();
                 let state = self.raft.metrics().borrow_watched().running_state.clone();
@@ -531,7 +539,7 @@ pub(crate) fn application_reply(reply: Result<Vec<u8>, TransportError>) -> Resul
     }
 }
 
-fn stopped<E>(_: RaftError<Types, E>) -> AnswerError {
+fn stopped<E>(_: E) -> AnswerError {
     AnswerError::Stopped
 }
 
@@ -560,7 +568,7 @@ fn config(options: &Options) -> Config {
         election_timeout_max: ms(timing.election_max),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         // Three equal steps keep the pause constant; a single one would double with each failure.
-        backoff: format!("{0}ms {0}ms {0}ms", ms(UNREACHABLE_PAUSE)),
+        backoff: Some(format!("{0}ms {0}ms {0}ms", ms(UNREACHABLE_PAUSE))),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         max_in_snapshot_log_to_keep: options.snapshot_every,
         replication_lag_threshold: options.snapshot_every,

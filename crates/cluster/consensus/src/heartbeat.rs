@@ -1,8 +1,8 @@
 //! Heartbeats whose replies may take longer than the interval between them.
 //!
-//! openraft waits one interval for each reply, and refuses writes while a majority has not replied. On a link with a longer round
-//! trip, no reply would ever be in time. So a heartbeat stays in flight after openraft has stopped waiting, and its reply stands in
-//! for a later one. That only affects liveness: reads and leases rest on Confirm rounds, not on heartbeats.
+//! openraft sends a follower no heartbeat while it waits for a reply, so one lost reply could start an election. A heartbeat
+//! therefore stays in flight after its call has returned, and its reply stands in for a later one.
+//! That only affects liveness: reads and leases rest on Confirm rounds, not on heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft::RPCTypes;
 use openraft::errors::RPCError;
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use crate::types::Types;
 /// How long a heartbeat stays in flight.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-type Reply = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+type Reply = Result<AppendAnswer, RPCError<Types>>;
 
 /// The heartbeats in flight to one follower, all of one term.
 #[derive(Default)]
@@ -69,5 +69,5 @@ async fn exchange(link: Arc<Link>, term: u64, heartbeat: Request) -> Reply {
         follower.replied(sent_at, Instant::now());
         follower.is_reverted = is_reverted;
     });
-    if is_reverted { Err(link.reverted()) } else { Ok(convert::append_answer(&answer)) }
+    if is_reverted { Err(link.reverted()) } else { Ok(answer) }
 }

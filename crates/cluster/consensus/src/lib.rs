@@ -1,8 +1,7 @@
 //! One Raft group, its membership, and proof that a read is fresh. This is the only crate that depends on openraft.
 //!
 //! This crate connects the state machine in `machine`, the stores in `storage`, and the network behind [`Transport`].
-//! Reads never use openraft's own read index or leader lease, which serve stale reads over a pipelined stream or after
-//! a restart; see [`read_index`].
+//! Reads never use openraft's own read index or leader lease; see [`read_index`].
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -20,6 +19,7 @@ mod followers;
 mod group;
 mod heartbeat;
 mod hold_off;
+mod leadership;
 mod leases;
 mod link;
 mod log_sizes;
@@ -33,7 +33,6 @@ pub mod peer;
 mod pipeline;
 mod propose;
 mod purge;
-mod raft_read;
 pub mod read_index;
 mod replication;
 mod routes;

@@ -38,7 +38,9 @@ pub(crate) async fn initialise(raft: &Raft, me: u64, peer: Peer) -> Result<(), M
     match raft.initialize(BTreeMap::from([(me, peer)])).await {
         Ok(()) => Ok(()),
         Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Err(MembershipError::Initialised),
-        Err(RaftError::APIError(InitializeError::NotInMembers(_))) => Err(MembershipError::NotMember(NodeId(me))),
+        Err(RaftError::APIError(InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_))) => {
+            Err(MembershipError::NotMember(NodeId(me)))
+        }
         Err(RaftError::Fatal(_)) => Err(MembershipError::Stopped),
     }
 }

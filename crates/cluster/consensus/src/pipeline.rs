@@ -2,8 +2,7 @@
 //!
 //! Requests have no deadline. The transport fails them when the link stops making progress, so an entry of any size gets through.
 //!
-//! Replies are never proof of leadership at a point in time. openraft's read index takes them for that, and is stale over a
-//! pipeline; see [`crate::confirm`] for what is used instead.
+//! Replies are never proof of leadership at a point in time; see [`crate::confirm`] for what is.
 
 use std::sync::Arc;
 
@@ -12,14 +11,14 @@ use futures::stream::{self, BoxStream, Fuse, FuturesOrdered};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::RPCTypes;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use portcullis_fault::Point;
 use portcullis_storage::codec;
 
 use crate::convert;
 use crate::link::Link;
 use crate::log_store::{LogStore, READ_BYTES_MAX};
-use crate::peer::{Append, Request, Response};
+use crate::peer::{Append, AppendAnswer, Request, Response};
 use crate::types::{Types, Vote};
 
 /// Bounds on the requests in flight. Between them, one is allowed for each millisecond of the round trip: enough that a write need
@@ -35,7 +34,7 @@ const PROBE_DISTANCES: [u64; 10] = [1, 2, 4, 16, 64, 256, 1_024, 4_096, 16_384, 
 const SEARCHED_ENTRIES_MIN: u64 = 16;
 
 type AppendRequest = AppendEntriesRequest<Types>;
-type Reply = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Reply = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// A follower's replies, in the order of the requests.
 pub(crate) type Replies = BoxStream<'static, Reply>;
@@ -101,7 +100,7 @@ impl Pipeline {
         let link = Arc::clone(&self.link);
         let term = request.vote.leader_id.term;
         let previous = request.prev_log_id;
-        let last = request.entries.last().map_or(previous, |entry| Some(entry.log_id));
+        let last = convert::last_id(request);
         let (acknowledged, round_trip) = link.follower(term, |follower| (follower.acknowledged, follower.round_trip()));
         let round_trip_ms = round_trip.map_or(0, |time| usize::try_from(time.as_millis()).unwrap_or(DEPTH_MAX));
         self.depth = round_trip_ms.clamp(DEPTH_MIN, DEPTH_MAX);
@@ -124,22 +123,21 @@ impl Pipeline {
         }
         let reply = async move {
             match sent.await? {
-                AppendEntriesResponse::Conflict if previous.map(|id| id.index) <= acknowledged => {
+                AppendAnswer::Conflict if previous.map(|id| id.index) <= acknowledged => {
                     link.follower(term, |follower| follower.is_reverted = true);
                     Err(link.reverted())
                 }
                 // The previous request succeeded, or this reply would not be read. openraft would treat the conflict as
                 // a reverted log.
-                AppendEntriesResponse::Conflict if !is_first => Err(link.unusable("received entries out of order")),
-                AppendEntriesResponse::PartialSuccess(_) => Err(link.unexpected_reply()),
-                AppendEntriesResponse::Success => {
+                AppendAnswer::Conflict if !is_first => Err(link.unusable("received entries out of order")),
+                AppendAnswer::Success => {
                     link.follower(term, |follower| {
                         follower.acknowledged = follower.acknowledged.max(last.map(|id| id.index));
                     });
                     Ok(Ok(last))
                 }
-                refused @ (AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_)) => {
-                    Ok(refused.into_stream_result(previous, last))
+                refused @ (AppendAnswer::Conflict | AppendAnswer::HigherVote(_) | AppendAnswer::Partial(_)) => {
+                    convert::append_result(&refused, previous, last).ok_or_else(|| link.unexpected_reply())
                 }
             }
         };
@@ -149,7 +147,7 @@ impl Pipeline {
 
 /// Finds, once in a term and in one round trip, a recent entry that the follower has.
 ///
-/// openraft's binary search starts at the beginning of the log and takes a round trip for each step, during which a new leader
+/// If the follower lacks the last entry, openraft's binary search takes a round trip for each step, during which a new leader
 /// commits nothing and the follower cannot use a lease.
 async fn locate(link: &Arc<Link>, log: &LogStore, vote: Vote) -> Result<(), RPCError<Types>> {
     let term = vote.leader_id.term;
@@ -168,7 +166,7 @@ async fn locate(link: &Arc<Link>, log: &LogStore, vote: Vote) -> Result<(), RPCE
     let probes: Vec<_> = positions.into_iter().map(probe).collect();
     let mut found = None;
     for (position, reply) in probes {
-        if matches!(reply.await?, AppendEntriesResponse::Success) {
+        if matches!(reply.await?, AppendAnswer::Success) {
             found = Some(position.index);
             break;
         }
@@ -184,12 +182,12 @@ async fn locate(link: &Arc<Link>, log: &LogStore, vote: Vote) -> Result<(), RPCE
 fn append(
     link: &Arc<Link>,
     message: Vec<u8>,
-) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + Send + use<> {
+) -> impl Future<Output = Result<AppendAnswer, RPCError<Types>>> + Send + use<> {
     let sent = link.enqueue(message);
     let link = Arc::clone(link);
     async move {
         if let Response::Append(answer) = sent.await.map_err(|error| link.failed(RPCTypes::AppendEntries, &error))? {
-            Ok(convert::append_answer(&answer))
+            Ok(answer)
         } else {
             Err(link.unexpected_reply())
         }

@@ -15,7 +15,6 @@ use tokio::sync::{mpsc, oneshot};
 use crate::confirm::Confirmer;
 use crate::error::{ReadError, WAITING_MAX};
 use crate::peer::{ReadIndexAnswer, Request, Response};
-use crate::state_machine::Raft;
 use crate::types::Peer;
 
 type Waiter = oneshot::Sender<Result<u64, ReadError>>;
@@ -80,22 +79,9 @@ async fn ask(confirmer: &Confirmer, timeout: Duration) -> Result<u64, ReadError>
     }
 }
 
-/// Waits until the presumed leader is a node other than `than`, or consensus has stopped.
-pub(crate) async fn until_other_leader(raft: Raft, than: u64) {
-    use openraft::async_runtime::watch::WatchReceiver;
-    let mut metrics = raft.server_metrics();
-    loop {
-        let leader = metrics.borrow_watched().current_leader;
-        if leader.is_some_and(|leader| leader != than) || metrics.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
 /// Returns the presumed leader and its address. This is a hint, not proof of leadership.
 pub(crate) fn leader(confirmer: &Confirmer) -> Option<(u64, Peer)> {
-    let metrics = confirmer.raft.server_metrics();
-    let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics).clone();
+    let metrics = confirmer.leadership.borrow();
     let leader = metrics.current_leader?;
     let peer = metrics.membership_config.get_node(&leader)?.clone();
     Some((leader, peer))

@@ -8,10 +8,9 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
 
-use crate::state_machine::Raft;
+use crate::leadership::Leadership;
 use crate::transport::{Traffic, Transport, TransportError};
 
 type Reply = BoxFuture<'static, Result<Vec<u8>, TransportError>>;
@@ -28,19 +27,18 @@ impl Routes {
     }
 
     /// Applies each change of a member's peer address, until consensus stops.
-    pub(crate) fn follow(self: &Arc<Self>, raft: &Raft) {
+    pub(crate) fn follow(self: &Arc<Self>, mut leadership: Leadership) {
         let routes = Arc::clone(self);
-        let mut metrics = raft.server_metrics();
         tokio::spawn(async move {
             let mut known = BTreeMap::new();
             loop {
-                let membership = metrics.borrow_watched().membership_config.clone();
+                let membership = leadership.borrow().membership_config.clone();
                 for (id, peer) in membership.nodes() {
                     if known.insert(*id, peer.peer.clone()).is_some_and(|before| before != peer.peer) {
                         routes.set(NodeId(*id), &peer.peer);
                     }
                 }
-                if metrics.changed().await.is_err() {
+                if leadership.changed().await.is_err() {
                     return;
                 }
             }

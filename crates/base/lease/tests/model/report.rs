@@ -157,8 +157,7 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::OutcomeBeforeVisible
         | Fault::FilterByTaker
         | Fault::WatchSkipsFailover
-        | Fault::ReadIndexOfRaft
-        | Fault::LeaseReadOfRaft
+        | Fault::UnconfirmedReadIndex
         | Fault::LeaseByWallClock
         | Fault::HashByBatch
         | Fault::ScanTombstones

@@ -16,7 +16,7 @@ const LONGEST: Duration = Duration::from_millis(1_600);
 
 /// Returns all slices.
 pub(crate) fn all(deep: bool) -> Vec<Slice> {
-    [elections(deep), starts(deep), rules(deep), clocks(deep), changes(deep), direct(deep)].concat()
+    [elections(deep), starts(deep), rules(deep), clocks(deep), changes(deep), direct(deep), single_steps()].concat()
 }
 
 /// Slices with leader changes.
@@ -179,6 +179,38 @@ fn changes(deep: bool) -> Vec<Slice> {
             ..unread
         },
     ]
+}
+
+/// Slices in which the voters change one at a time, without a joint membership. In the end, a majority excludes the first leader.
+fn single_steps() -> Vec<Slice> {
+    let added = Slice {
+        voters: 1,
+        learners: 2,
+        candidates: &[1],
+        holders: &[0],
+        readers: &[],
+        reads: 0,
+        writes: 0,
+        changes: &[EntryKind::Voters(&[&[0, 1]]), EntryKind::Voters(&[&[0, 1, 2]])],
+        ..Slice::base("voters added")
+    };
+    let removed = Slice {
+        name: "voters removed",
+        voters: 3,
+        learners: 0,
+        changes: &[EntryKind::Voters(&[&[0, 1]]), EntryKind::Voters(&[&[1]])],
+        ..added.clone()
+    };
+    let direct = |name, slice: &Slice| Slice {
+        name,
+        direct: true,
+        hears: true,
+        writes: 1,
+        holders: &[],
+        rounds: 0,
+        ..slice.clone()
+    };
+    vec![direct("direct, voters added", &added), direct("direct, voters removed", &removed), added, removed]
 }
 
 /// Slices with direct acknowledgement by the forwarder.

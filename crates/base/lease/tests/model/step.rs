@@ -181,7 +181,7 @@ impl Rules<'_> {
     /// Nodes that never hold leases lose nothing by reporting immediately that they have dropped older ones.
     fn drop_at_once(&self, state: &mut ModelState) {
         let others = |id: &usize| !self.slice.holders.contains(id);
-        for leader in 0..self.slice.voters {
+        for leader in 0..self.slice.nodes() {
             let fenced = state.nodes[leader].leads.as_ref().filter(|leads| leads.rules.is_fenced(&NOW));
             let Some(epoch) = fenced.map(|leads| leads.epoch) else { continue };
             for from in
@@ -345,9 +345,10 @@ impl Rules<'_> {
         let acknowledged = state.acknowledged();
         let node = state.node(leader);
         let known = node.position(node.applied);
+        let voters = self.voters(node);
         let leads = node.leads.as_mut().expect("leads");
         leads.rounds += 1;
-        let round = leads.rules.begin_round(NOW, vec![self.slice.voter_ids()]);
+        let round = leads.rules.begin_round(NOW, voters);
         let epoch = leads.epoch;
         // The read index is the higher of the known commit index and the last index listed for a forwarder.
         if known.epoch.0 == epoch && known.index.max(leads.rules.answerable()) < acknowledged {

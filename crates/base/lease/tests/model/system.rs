@@ -76,7 +76,9 @@ impl System {
             steps.extend(own.chain([last + 1]).map(|index| Step::List { leader: id, index }));
         }
         if leads.rounds < self.slice.rounds {
-            let voters = (0..self.slice.voters).filter(|voter| state.nodes[*voter].vote == leads.epoch);
+            let sets = self.rules().voters(&state.nodes[id]);
+            let voters = (0..self.slice.nodes()).filter(|voter| sets.iter().any(|set| set.contains(&(*voter as u64))));
+            let voters = voters.filter(|voter| state.nodes[*voter].vote == leads.epoch);
             steps.extend(voters.map(|voter| Step::BeginRound { leader: id, voter }));
         }
         for (to, other) in state.nodes.iter().enumerate().filter(|(to, _)| *to != id) {

@@ -6,12 +6,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
 
 use super::{Leases, Members};
 use crate::confirm::Confirmer;
-use crate::state_machine::Raft;
+use crate::leadership::Leadership;
 use crate::types::Peer;
 
 /// How often the leader checks whether the sessions that block a commit have expired.
@@ -25,8 +24,8 @@ const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the background tasks. They end with the group.
 pub(crate) fn start(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_timeout: Duration) {
-    let raft = confirmer.raft.clone();
-    tokio::spawn(follow_leadership(Arc::downgrade(leases), raft, Arc::downgrade(confirmer), round_timeout));
+    let leadership = confirmer.leadership.clone();
+    tokio::spawn(follow_leadership(Arc::downgrade(leases), leadership, Arc::downgrade(confirmer), round_timeout));
     tokio::spawn(renew(Arc::downgrade(leases)));
     tokio::spawn(prove(Arc::downgrade(leases), Arc::downgrade(confirmer), round_timeout));
     tokio::spawn(declare_late(Arc::downgrade(leases)));
@@ -35,11 +34,15 @@ pub(crate) fn start(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_time
 }
 
 /// Tracks changes of leadership and membership.
-async fn follow_leadership(leases: Weak<Leases>, raft: Raft, confirmer: Weak<Confirmer>, round_timeout: Duration) {
-    let mut metrics = raft.server_metrics();
+async fn follow_leadership(
+    leases: Weak<Leases>,
+    mut leadership: Leadership,
+    confirmer: Weak<Confirmer>,
+    round_timeout: Duration,
+) {
     loop {
-        // Cloned so that the channel's lock, which Raft needs to publish metrics, is released at once.
-        let seen = metrics.borrow_watched().clone();
+        // Cloned so that the channel's lock is released at once.
+        let seen = leadership.borrow().clone();
         // The strong reference ends before the wait below, or this task would keep the leases alive.
         {
             let Some(leases) = leases.upgrade() else { return };
@@ -57,7 +60,7 @@ async fn follow_leadership(leases: Weak<Leases>, raft: Raft, confirmer: Weak<Con
                 leases.step_down();
             }
         }
-        if metrics.changed().await.is_err() {
+        if leadership.changed().await.is_err() {
             return;
         }
     }

@@ -1,10 +1,10 @@
-//! Runs the execution in which openraft's own read index serves a stale read against our Confirm rounds.
+//! Tests that replies to appends do not confirm a read.
 //!
 //! Nodes 2 and 3 acknowledge entry A of leader 1, but their replies stall. Node 1 is partitioned; node 2 or 3 is
 //! elected and acknowledges a newer write. A read starts on node 1. Then node 3's old reply arrives, so node 1 commits
 //! A and notifies node 2, and then node 2's old reply arrives. A reply sent before the read began does not prove that
-//! node 1 was still the leader when it began, so node 1 must refuse the read. As a control, nodes that use openraft's
-//! read index must serve it.
+//! node 1 was still the leader when it began, so node 1 must refuse the read. As a control, nodes that skip the Confirm
+//! round must serve it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,8 +76,8 @@ async fn replies_from_before_a_read_do_not_confirm_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openrafts_read_index_accepts_stale_replies_as_confirmation() {
-    let cluster = Cluster::start_electing(Faults::plant(Fault::ReadIndexOfRaft)).await;
+async fn the_read_is_stale_without_a_confirm_round() {
+    let cluster = Cluster::start_electing(Faults::plant(Fault::UnconfirmedReadIndex)).await;
     let (served, b) = read_while_answers_stall(&cluster).await;
     assert!(served.is_ok(), "the old leader refused: {served:?}");
     assert!(cluster.nodes[&1].status().applied < Some(b), "the old leader's state is not stale");
