@@ -4,6 +4,9 @@
 //! both archive during a leader change. Their segments may overlap, but a name always stands for the same records, so
 //! no order of writes leaves a gap. The file `head` holds a revision that has been archived. It spares a new leader
 //! the listing, and reveals a missing end and a cluster that has taken another course.
+//!
+//! An archive can gain a file every second for years, so only the segments since a backup are listed. The older ones are
+//! visited, without being kept in memory, to delete them or after damage.
 
 mod chain;
 mod head;
@@ -33,7 +36,7 @@ pub struct Archive {
 }
 
 /// The revisions of a segment. The field order is that of the names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Range {
     upto: Revision,
     after: Revision,
@@ -66,7 +69,7 @@ impl Archive {
     pub fn end(&self) -> Result<Revision, StoreError> {
         match self.head()? {
             Some(head) => Ok(head.revision),
-            None => Ok(self.ranges()?.last().map(|range| range.upto).unwrap_or_default()),
+            None => Ok(self.last_two_before(Revision(u64::MAX))?.last().map(|range| range.upto).unwrap_or_default()),
         }
     }
 
@@ -75,7 +78,10 @@ impl Archive {
         if let Some(head) = self.head()? {
             return Ok(Some(head));
         }
-        let head = self.ranges()?.last().map(|range| Head { revision: range.upto, ..Head::default() });
+        let head = self
+            .last_two_before(Revision(u64::MAX))?
+            .last()
+            .map(|range| Head { revision: range.upto, ..Head::default() });
         match &head {
             Some(head) => self.store.put(&self.head_name(), &head.encode())?,
             None if self.store.exists(&self.head_name())? => self.store.delete(&self.head_name())?,
@@ -112,7 +118,7 @@ impl Archive {
     pub fn is_unchanged(&self, from: &Head, to: &Head) -> Result<bool, StoreError> {
         let mut written = Vec::new();
         let mut reached = to.revision;
-        for range in self.ranges()?.into_iter().rev().filter(|range| range.upto > from.revision) {
+        for range in self.tail(from.revision)?.into_iter().rev().filter(|range| range.upto > from.revision) {
             if range.upto == reached {
                 written.push(self.name(range));
                 reached = range.after;
@@ -128,25 +134,55 @@ impl Archive {
     /// Deletes the segments that a backup at `revision` and later ones do not need. The last of them stays, because it shows
     /// that the archive continues that backup.
     pub fn prune(&self, revision: Revision) -> Result<(), StoreError> {
-        let mut unneeded = self.ranges()?;
-        unneeded.retain(|range| range.upto <= revision);
+        let mut unneeded = Vec::new();
+        self.visit(Revision(0), &mut |range| unneeded.extend((range.upto <= revision).then_some(range)))?;
+        unneeded.sort_unstable();
         unneeded.pop();
         unneeded.into_iter().try_for_each(|range| self.store.delete(&self.name(range)))
+    }
+
+    /// Deletes the partial files that killed leaders left in the archive, and among its backups and receipts.
+    pub fn remove_abandoned(&self) -> Result<(), StoreError> {
+        ["", crate::receipt::FOLDER, &self.prefix()]
+            .into_iter()
+            .try_for_each(|folder| self.store.remove_abandoned(folder))
     }
 
     pub(crate) fn clusters(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
         Ok(store.folders("archive/")?.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// Lists the segments by their last revision.
-    fn ranges(&self) -> Result<Vec<Range>, StoreError> {
-        let prefix = self.prefix();
-        let parse = |name: &str| {
-            let (upto, after) = name.strip_prefix(&prefix)?.strip_suffix(".changes")?.split_once('-')?;
-            let range = Range { upto: Revision(upto.parse().ok()?), after: Revision(after.parse().ok()?) };
-            (self.name(range) == name).then_some(range)
-        };
-        Ok(self.store.list(&prefix)?.iter().filter_map(|entry| parse(&entry.name)).collect())
+    /// Lists the segments that end at `from` or later, in order.
+    fn tail(&self, from: Revision) -> Result<Vec<Range>, StoreError> {
+        let mut ranges = Vec::new();
+        self.visit(from, &mut |range| ranges.push(range))?;
+        ranges.sort_unstable();
+        Ok(ranges)
+    }
+
+    /// Returns the last two segments that end before `end`, in order. Visits the whole archive.
+    fn last_two_before(&self, end: Revision) -> Result<Vec<Range>, StoreError> {
+        let mut last = [None; 2];
+        self.visit(Revision(0), &mut |range| {
+            if range.upto < end && last[0] < Some(range) {
+                last[0] = Some(range);
+                last.sort_unstable();
+            }
+        })?;
+        Ok(last.into_iter().flatten().collect())
+    }
+
+    /// Visits the segments that end at `from` or later, in any order.
+    fn visit(&self, from: Revision, visit: &mut dyn FnMut(Range)) -> Result<(), StoreError> {
+        let revision =
+            |digits: &str| digits.parse().ok().filter(|_| digits.len() == 20 && !digits.starts_with('+')).map(Revision);
+        self.store.names_after(&self.prefix(), &format!("{:020}", from.0), &mut |name| {
+            if let Some((upto, after)) = name.strip_suffix(".changes").and_then(|name| name.split_once('-'))
+                && let (Some(upto), Some(after)) = (revision(upto), revision(after))
+            {
+                visit(Range { upto, after });
+            }
+        })
     }
 
     fn prefix(&self) -> String {

@@ -14,7 +14,7 @@ use crate::archive::{Archive, Head};
 use crate::checksum::{Checksum, sealed, unreadable, unsealed};
 use crate::{Identities, Store, StoreError, catalog};
 
-const FOLDER: &str = "clusters/";
+pub(crate) const FOLDER: &str = "clusters/";
 const RECEIPT_BYTES_MAX: u64 = 1_024 * 1_024;
 
 /// The newest scheduled backup of a cluster.

@@ -167,6 +167,21 @@ impl Store {
         Ok(entries)
     }
 
+    /// Visits the names in `folder`, which ends with `/`, that sort after `after`, in any order and in constant memory. Neither
+    /// they nor `after` include the folder. A bucket sends no earlier names, but a file system has to read them.
+    pub fn names_after(&self, folder: &str, after: &str, visit: &mut dyn FnMut(&str)) -> Result<(), StoreError> {
+        // Some services ignore the start of a listing.
+        let mut visit = |name: &str| {
+            if name > after {
+                visit(name);
+            }
+        };
+        match &self.0 {
+            Backend::Folder(root) => folder::names(&root.join(folder), &mut visit),
+            Backend::Bucket(bucket) => bucket.names_after(folder, after, &mut visit),
+        }
+    }
+
     /// Lists the immediate subfolders of `prefix`, which is empty or ends with `/`, in order. The names have neither the
     /// prefix nor a slash. A missing folder has none.
     pub fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
@@ -187,9 +202,9 @@ impl Store {
         }
     }
 
-    /// Deletes what killed processes left in a folder. In a bucket, that is the job of a lifecycle rule.
-    pub fn remove_abandoned(&self) -> Result<(), StoreError> {
-        self.folder().map_or(Ok(()), folder::remove_abandoned)
+    /// Deletes what killed processes left in `folder`, but not below it. In a bucket, that is the job of a lifecycle rule.
+    pub fn remove_abandoned(&self, folder: &str) -> Result<(), StoreError> {
+        self.folder().map_or(Ok(()), |root| folder::remove_abandoned(&root.join(folder)))
     }
 
     /// Returns the path or URL of a file.

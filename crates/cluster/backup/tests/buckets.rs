@@ -12,9 +12,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{env, fs, thread};
 
 use age::secrecy::ExposeSecret;
+use portcullis_backup::archive::Archive;
 use portcullis_backup::{
     Format, FrameReader, FrameWriter, Identities, KeyError, Recipients, Store, StoreError, generate_identity,
 };
+use portcullis_model::{ClusterId, Revision};
 
 const S3: &str = "AWS_ENDPOINT_URL=http://MOCK";
 const KEYS: &str = "AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=secret AWS_SESSION_TOKEN=hidden";
@@ -46,6 +48,30 @@ fn keys_are_verbatim_and_listings_are_narrow() {
     assert!(matches!(store.get("backup-1"), Err(StoreError::NotFound(_))));
     store.put("empty", b"").unwrap();
     assert!(store.exists("empty").unwrap() && read(&store, "empty").is_empty());
+}
+
+#[test]
+fn only_the_tail_of_an_archive_is_listed() {
+    let Some(mock) = Mock::start(&[S3, KEYS]) else { return };
+    let cluster = ClusterId([1; 16]);
+    let archive = Archive::new(Store::open("s3://bucket/prefix").unwrap(), cluster);
+    let name = |upto: u64| format!("prefix/archive/{cluster}/{upto:020}-{:020}.changes", upto - 1);
+    let head = format!("prefix/archive/{cluster}/head");
+    mock.state().objects.extend((1..=30).map(|upto| (name(upto), vec![0])));
+    mock.state().objects.insert(head.clone(), b"30\n".to_vec());
+    let end = |start| {
+        let chain = archive.chain(Revision(start), &Identities::default()).unwrap().unwrap();
+        chain.check_complete().ok().map(|()| chain.end().0)
+    };
+    assert_eq!([end(28), end(35)], [Some(30), Some(35)]);
+    assert!(mock.state().seen.len() <= 10, "a page has one name");
+
+    mock.fault(|request| request.query.contains_key("start-after").then(|| error(400, "InvalidRequest")));
+    assert_eq!(end(28), Some(30));
+    mock.state().objects.remove(&name(29));
+    assert_eq!([end(28), end(29)], [None, Some(30)]);
+    mock.state().objects.remove(&head);
+    assert_eq!((end(35), archive.end().unwrap()), (None, Revision(30)));
 }
 
 #[test]
@@ -378,6 +404,8 @@ impl State {
             })
         };
         let at = parameter(if is_azure { "marker" } else { "continuation-token" }).parse().unwrap_or(0);
+        let skipped = self.objects.keys().filter(|key| key.as_str() <= parameter("start-after")).filter_map(row);
+        let at = skipped.count().max(at);
         let row = self.objects.keys().filter_map(row).nth(at).unwrap_or_default();
         let mut page = if is_azure { format!("<Blobs>{row}</Blobs>") } else { row.clone() };
         if !row.is_empty() {

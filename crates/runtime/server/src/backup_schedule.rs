@@ -343,7 +343,7 @@ impl Scheduler {
             if prunes_archive && let Some(oldest) = kept.first() {
                 archive.prune(oldest.revision.min(receipt.archive.revision))?;
             }
-            store.remove_abandoned()
+            archive.remove_abandoned()
         });
         Ok(expired?.await??)
     }

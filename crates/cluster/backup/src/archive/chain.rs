@@ -67,7 +67,12 @@ impl Archive {
     pub fn chain(&self, start: Revision, identities: &Identities) -> Result<Option<Chain>, StoreError> {
         // The head is written after its segment, so it must be read first.
         let head = self.head()?.map(|head| head.revision);
-        let all = self.ranges()?;
+        let from = head.map_or(start, |head| head.min(start));
+        let mut all = self.tail(from)?;
+        // Only after damage can the joint, or the sign that the archive is not new, lie before the tail.
+        if head.is_none() || all.iter().all(|range| range.after >= start) {
+            all.splice(..0, self.last_two_before(from)?);
+        }
         // A new archive has no head until its first segment is complete.
         let is_headless = head.is_none() && (all.len() > 1 || self.store.exists(&self.head_name())?);
         let end = head.max(all.last().map(|range| range.upto));

@@ -112,7 +112,7 @@ impl Prefix {
 
     pub(super) fn list(&self, prefix: &str) -> Result<Vec<Entry>, StoreError> {
         let mut entries = Vec::new();
-        self.pages(prefix, None, |page| {
+        self.pages(prefix, PaginatedListOptions::default(), |page| {
             entries.extend(page.objects.iter().filter_map(|object| {
                 let name = object.location.as_ref().strip_prefix(&self.path)?;
                 Some(Entry { name: name.to_owned(), bytes: object.size })
@@ -121,11 +121,22 @@ impl Prefix {
         Ok(entries)
     }
 
+    pub(super) fn names_after(&self, folder: &str, after: &str, visit: &mut dyn FnMut(&str)) -> Result<(), StoreError> {
+        let parent = format!("{}{folder}", self.path);
+        let options = PaginatedListOptions { offset: Some(format!("{parent}{after}")), ..Default::default() };
+        self.pages(folder, options, |page| {
+            page.objects
+                .iter()
+                .filter_map(|object| object.location.as_ref().strip_prefix(&parent))
+                .for_each(&mut *visit);
+        })
+    }
+
     /// Lists subfolders, possibly with duplicates.
     pub(super) fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let parent = format!("{}{prefix}", self.path);
         let mut names = Vec::new();
-        self.pages(prefix, Some("/"), |page| {
+        self.pages(prefix, PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() }, |page| {
             let folders = page.common_prefixes.iter().filter_map(|folder| folder.as_ref().strip_prefix(&parent));
             // A service that ignores the delimiter lists the files instead.
             let files = page.objects.iter().filter_map(|object| object.location.as_ref().strip_prefix(&parent));
@@ -137,14 +148,18 @@ impl Prefix {
     fn pages(
         &self,
         prefix: &str,
-        delimiter: Option<&'static str>,
+        mut options: PaginatedListOptions,
         mut visit: impl FnMut(&ListResult),
     ) -> Result<(), StoreError> {
         let start = Some(format!("{}{prefix}", self.path)).filter(|start| !start.is_empty());
-        let mut options = PaginatedListOptions { delimiter: delimiter.map(Into::into), ..Default::default() };
         loop {
             let page =
-                self.send("list", prefix, || self.clients.main.list_paginated(start.as_deref(), options.clone()))?;
+                self.send("list", prefix, || self.clients.main.list_paginated(start.as_deref(), options.clone()));
+            // Only the first request needs the offset. A service that refuses it, such as S3 Express, lists everything.
+            let page = match (page, options.offset.take()) {
+                (Err(StoreError::Refused { status: 400 | 501, .. }), Some(_)) => continue,
+                (page, _) => page?,
+            };
             visit(&page.result);
             options.page_token = page.page_token.filter(|token| !token.is_empty());
             if options.page_token.is_none() {

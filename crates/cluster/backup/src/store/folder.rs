@@ -100,7 +100,7 @@ pub(super) fn list(root: &Path, prefix: &str) -> Result<Vec<Entry>, StoreError> 
     let mut folders = vec![prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)].to_owned()];
     while let Some(folder) = folders.pop() {
         let path = root.join(&folder);
-        for (child, metadata) in children(&path).map_err(|cause| failed("list", &path, cause))? {
+        for (child, metadata) in children(&path, "")? {
             let name = format!("{folder}{child}");
             if child.starts_with(PARTIAL_PREFIX) || !name.starts_with(prefix) {
                 continue;
@@ -116,30 +116,38 @@ pub(super) fn list(root: &Path, prefix: &str) -> Result<Vec<Entry>, StoreError> 
 }
 
 pub(super) fn remove_abandoned(root: &Path) -> Result<(), StoreError> {
-    for (name, metadata) in children(root).map_err(|cause| failed("list", root, cause))? {
+    for (name, metadata) in children(root, PARTIAL_PREFIX)? {
         let age = metadata.modified().ok().and_then(|modified| modified.elapsed().ok());
-        if name.starts_with(PARTIAL_PREFIX) && age.is_some_and(|age| age > ABANDONED_AFTER) {
+        if age.is_some_and(|age| age > ABANDONED_AFTER) {
             delete(&root.join(name))?;
         }
     }
     Ok(())
 }
 
-/// Lists a folder, and skips files that are deleted meanwhile.
 pub(super) fn folders(path: &Path) -> Result<Vec<String>, StoreError> {
-    let children = children(path).map_err(|cause| failed("list", path, cause))?;
-    Ok(children.into_iter().filter(|(_, metadata)| metadata.is_dir()).map(|(name, _)| name).collect())
+    Ok(children(path, "")?.into_iter().filter(|(_, metadata)| metadata.is_dir()).map(|(name, _)| name).collect())
 }
 
-fn children(folder: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
-    let mut children = Vec::new();
-    for child in unless_missing(fs::read_dir(folder))?.into_iter().flatten() {
-        let child = child?;
-        if let (Ok(name), Some(metadata)) =
-            (child.file_name().into_string(), unless_missing(fs::metadata(child.path()))?)
-        {
-            children.push((name, metadata));
+pub(super) fn names(folder: &Path, visit: &mut dyn FnMut(&str)) -> Result<(), StoreError> {
+    let failed = |cause| failed("list", folder, cause);
+    for child in unless_missing(fs::read_dir(folder)).map_err(failed)?.into_iter().flatten() {
+        if let Some(name) = child.map_err(failed)?.file_name().to_str() {
+            visit(name);
         }
+    }
+    Ok(())
+}
+
+/// Lists the entries whose names start with `prefix`, and skips those that are deleted meanwhile.
+fn children(folder: &Path, prefix: &str) -> Result<Vec<(String, fs::Metadata)>, StoreError> {
+    let mut selected = Vec::new();
+    names(folder, &mut |name| selected.extend(name.starts_with(prefix).then(|| name.to_owned())))?;
+    let mut children = Vec::new();
+    for name in selected {
+        let metadata =
+            unless_missing(fs::metadata(folder.join(&name))).map_err(|cause| failed("list", folder, cause))?;
+        children.extend(metadata.map(|metadata| (name, metadata)));
     }
     Ok(children)
 }
