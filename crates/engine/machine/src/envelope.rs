@@ -175,6 +175,8 @@ pub mod since {
     pub const TRANSPARENT_MOVES: u32 = 11;
     /// The older models of a store count for its locks, and for imported relationships. An import checks their order.
     pub const OLDER_MODELS: u32 = 11;
+    /// Only unused join tokens count towards their limit.
+    pub const UNUSED_JOIN_TOKENS: u32 = 11;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.
