@@ -64,5 +64,17 @@ async fn reports_are_exact_at_one_revision() -> anyhow::Result<()> {
     assert!(access.contains(&format!("user:alice,view,{by}\n")), "{access}");
     assert!(run("--tenant system report unused").await?.contains("UNUSED"));
     run_in(&environment, &["report", "access"]).await?.assert_refused(&["--subject"]);
+
+    // The latest request of an entitlement is on neither its first page nor its last.
+    for id in ["a", "b", "d", "e", "f", "c"] {
+        run(&format!("--as user:carol request create stuck --id {id}")).await?;
+        run(&format!("--as user:carol request cancel {id}")).await?;
+    }
+    let request = portcullis_client::v1::GetAccessRequestRequest { id: "c".to_owned(), ..Default::default() };
+    let latest = cluster.client(1).get_access_request(request).await?.request.and_then(|request| request.requested_at);
+    let latest = latest.unwrap_or_default().to_string();
+    let unused = run("report unused --for 1ms -o json").await?;
+    assert!(unused.contains(&latest) && unused.matches("never been requested").count() == 1, "{latest}: {unused}");
+    assert_eq!(column("unused", "id").await?, ["owner", "spare", "idle"]);
     cluster.finish()
 }

@@ -136,11 +136,14 @@ fn grant_source(
                 && request.requested_at >= first.requested_at
                 && grant.window.end.is_none_or(|end| request.requested_at <= end)
         };
-        for request in
-            reads.access_requests(source, tenant, (&filter, None), &may_renew, None, limit::PAGE_MAX)?.found.items
-        {
-            if reads.renewed_by(source, tenant, &request.id)?.as_ref() == Some(id) {
-                requests.push(request);
+        // The search reads all of the holder's requests for the entitlement, because renewals of earlier releases are not linked.
+        if reads.has_renewal(source, tenant, id)? {
+            for request in
+                reads.access_requests(source, tenant, (&filter, None), &may_renew, None, limit::PAGE_MAX)?.found.items
+            {
+                if reads.renewed_by(source, tenant, &request.id)?.as_ref() == Some(id) {
+                    requests.push(request);
+                }
             }
         }
         requests.sort_by_key(|request| request.requested_at);

@@ -106,14 +106,6 @@ impl TenantSnapshot {
         )
     }
 
-    pub(super) async fn requests(&self) -> Result<Vec<v1::AccessRequest>, Error> {
-        let (tenant, consistency) = self.scope();
-        all!(
-            self.list_access_requests(v1::ListAccessRequestsRequest { tenant, consistency, ..Default::default() })
-                .requests
-        )
-    }
-
     pub(super) async fn external_subjects(&self) -> Result<Vec<v1::ExternalSubject>, Error> {
         let (tenant, consistency) = self.scope();
         let request = v1::ListExternalSubjectsRequest { tenant, consistency, ..Default::default() };

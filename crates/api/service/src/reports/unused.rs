@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::Timestamp;
+use portcullis_model::{RequestFilter, Timestamp, limit};
 use portcullis_wire::v1::{self, ReportFinding};
-use portcullis_wire::{timestamp, wire_timestamp};
+use portcullis_wire::{field, timestamp, wire_timestamp};
 
 use super::finding;
 use super::snapshot::TenantSnapshot;
@@ -25,8 +25,11 @@ pub(super) async fn records(then: &TenantSnapshot, since: Timestamp) -> Result<V
         grants.extend(then.grant_of(&role.id).await?);
     }
     let entitlements = then.entitlements().await?;
-    let requests = then.requests().await?;
-    Ok([roles_unused(&roles, &grants, &entitlements), entitlements_unused(&entitlements, &requests, since)].concat())
+    let mut findings = roles_unused(&roles, &grants, &entitlements);
+    for entitlement in &entitlements {
+        findings.extend(entitlement_unused(then, &entitlement.id, since).await?);
+    }
+    Ok(findings)
 }
 
 fn row(kind: &str, id: &str, last: Option<Timestamp>, why: &str) -> ReportFinding {
@@ -55,24 +58,31 @@ fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::En
     unused.map(|role| row("role", &role.id, None, "no grant, role or entitlement uses it")).collect()
 }
 
-/// Returns the entitlements without a request since the given time.
-fn entitlements_unused(
-    entitlements: &[v1::Entitlement],
-    requests: &[v1::AccessRequest],
-    since: Timestamp,
-) -> Vec<ReportFinding> {
-    let mut last_requested: BTreeMap<&str, Timestamp> = BTreeMap::new();
-    for request in requests {
-        let at = request.requested_at.as_ref().and_then(|at| timestamp("requested_at", at).ok()).unwrap_or_default();
-        let last = last_requested.entry(&request.entitlement).or_default();
-        *last = at.max(*last);
+/// Returns a finding unless the entitlement has a request since the given time.
+///
+/// The search ends at the first such request. Generated ids are random, so for an entitlement in use that is among the first few.
+async fn entitlement_unused(then: &TenantSnapshot, id: &str, since: Timestamp) -> Result<Option<ReportFinding>, Error> {
+    let filter = RequestFilter { entitlement: Some(field("entitlement", id)?), ..RequestFilter::default() };
+    let mut last = None;
+    let mut after = None;
+    let mut max = 1;
+    loop {
+        let reads = then.call.node.reads();
+        let page =
+            reads.access_requests(&then.source, &then.tenant, (&filter, None), &|_| true, after.as_deref(), max)?.found;
+        then.pause().await?;
+        last = page.items.iter().map(|request| request.requested_at).max().max(last);
+        if last >= Some(since) {
+            return Ok(None);
+        }
+        if page.next.is_none() {
+            let why =
+                if last.is_some() { "it was not requested in this period" } else { "it has never been requested" };
+            return Ok(Some(row("entitlement", id, last, why)));
+        }
+        after = page.next;
+        max = (4 * max).min(limit::PAGE_DEFAULT);
     }
-    let last = |entitlement: &v1::Entitlement| last_requested.get(entitlement.id.as_str()).copied();
-    let unused = entitlements.iter().filter(|entitlement| last(entitlement).is_none_or(|last| last < since));
-    let why = |last: Option<Timestamp>| {
-        if last.is_some() { "it was not requested in this period" } else { "it has never been requested" }
-    };
-    unused.map(|entitlement| row("entitlement", &entitlement.id, last(entitlement), why(last(entitlement)))).collect()
 }
 
 #[cfg(test)]
@@ -106,17 +116,5 @@ mod tests {
         };
         let secrets = [secret("a", Some(1_000)), secret("a", Some(3_000)), secret("b", Some(1_000)), secret("c", None)];
         assert_eq!(described(keys_unused(&secrets, Timestamp(2_000))), ["key b 1970-01-01T00:00:01Z", "key c -"]);
-
-        let request = |entitlement: &str, at| v1::AccessRequest {
-            entitlement: entitlement.to_owned(),
-            requested_at: Some(wire_timestamp(Timestamp(at))),
-            ..v1::AccessRequest::default()
-        };
-        let entitlement = |id: &str| v1::Entitlement { id: id.to_owned(), ..v1::Entitlement::default() };
-        let entitlements = ["new", "old", "never"].map(entitlement);
-        let requests = [request("new", 3_000), request("new", 1_000), request("old", 1_000)];
-        let unused = entitlements_unused(&entitlements, &requests, Timestamp(2_000));
-        assert!(unused.iter().all(|row| row.problem.contains("never") == (row.id == "never")));
-        assert_eq!(described(unused), ["entitlement old 1970-01-01T00:00:01Z", "entitlement never -"]);
     }
 }

@@ -151,6 +151,11 @@ impl Reads<'_> {
         Ok(strict_request(source, tenant, id)?.and_then(|state| state.renews))
     }
 
+    /// Returns whether a renewal of a grant has ever been requested.
+    pub fn has_renewal(self, source: &Source, tenant: &TenantId, id: &GrantId) -> Result<bool, ViewError> {
+        Ok(strict_request(source, tenant, id)?.is_some_and(|state| state.renewal.is_some()))
+    }
+
     pub fn request_terms(
         self,
         source: &Source,
@@ -241,7 +246,7 @@ impl Reads<'_> {
     ) -> Result<Listed<Page<AccessRequest>>, ViewError> {
         let groups = reviewer.map(|reviewer| &reviewer.groups);
         let predicate = |request: &AccessRequest| {
-            predicate(request) && reviewer.is_none_or(|reviewer| reviewer.is_awaited_by(request))
+            reviewer.is_none_or(|reviewer| reviewer.is_awaited_by(request)) && predicate(request)
         };
         source.read(
             |past| past.access_requests(tenant, filter, &predicate, after, max),
