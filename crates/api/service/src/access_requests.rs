@@ -19,7 +19,7 @@ use portcullis_wire::{self as wire, v1};
 use crate::auth::hide_existence::LOCKED;
 use crate::call::{Call, CallContext, check_dry_run, position};
 use crate::{Error, Request, Service, credentials, entitlements, error, paging, reason};
-pub(crate) use details::detailed;
+pub(crate) use details::Details;
 use queue::Selection;
 
 /// The default of `CreateAccessRequestWithKeepAliveRequest.keep_alive`.
@@ -80,7 +80,10 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
         let position = Some(wire::position(call.node.group_id(), source.revision()));
-        Ok(v1::GetAccessRequestResponse { request: Some(detailed(&call.node, &source, &tenant, &found)?), position })
+        Ok(v1::GetAccessRequestResponse {
+            request: Some(Details::new(&call.node, &source, &tenant).of(&found)?),
+            position,
+        })
     }
 
     pub async fn list_access_requests(
@@ -89,12 +92,9 @@ impl Service {
     ) -> Result<v1::ListAccessRequestsResponse, Error> {
         let call = Call::new(self, request).await?;
         let Page { tenant, source, requests, next_page_token } = page(&call).await?;
+        let mut details = Details::new(&call.node, &source, &tenant);
         let show = |request: &AccessRequest| {
-            if call.message.to_review {
-                detailed(&call.node, &source, &tenant, request)
-            } else {
-                Ok(wire::wire_access_request(request))
-            }
+            if call.message.to_review { details.of(request) } else { Ok(wire::wire_access_request(request)) }
         };
         Ok(v1::ListAccessRequestsResponse {
             requests: requests.iter().map(show).collect::<Result<_, _>>()?,

@@ -1,62 +1,91 @@
 //! What a reviewer needs to know about a request, besides its stored fields.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+
 use portcullis_machine::elevation::{RequestTerms, effective_permissions};
-use portcullis_model::{AccessRequest, GrantId, Review, TenantId};
+use portcullis_model::{AccessRequest, Entitlement, EntitlementId, GrantId, Review, RoleId, TenantId};
 use portcullis_node::{Node, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use crate::Error;
 
-/// Converts a request to its wire form, with the role's permissions and the longest possible total.
-pub(crate) fn detailed(
-    node: &Node,
-    source: &Source,
-    tenant: &TenantId,
-    request: &AccessRequest,
-) -> Result<v1::AccessRequest, Error> {
-    let read = || -> Result<v1::AccessRequest, ViewError> {
-        let permissions = effective_permissions(&request.role, |role| {
-            node.reads().role(source, tenant, role).map(|role| role.found)
-        })?;
+/// Reads the details of the requests of one response, and each of their roles and entitlements only once.
+pub(crate) struct Details<'a> {
+    pub(super) node: &'a Node,
+    pub(super) source: &'a Source,
+    pub(super) tenant: &'a TenantId,
+    permissions: BTreeMap<RoleId, Vec<String>>,
+    /// Each with whether it is strict.
+    entitlements: BTreeMap<EntitlementId, (Option<Entitlement>, bool)>,
+}
+
+impl<'a> Details<'a> {
+    pub(crate) fn new(node: &'a Node, source: &'a Source, tenant: &'a TenantId) -> Self {
+        Self { node, source, tenant, permissions: BTreeMap::new(), entitlements: BTreeMap::new() }
+    }
+
+    /// Converts a request to its wire form, with the role's permissions and the longest possible total.
+    pub(crate) fn of(&mut self, request: &AccessRequest) -> Result<v1::AccessRequest, Error> {
+        let Self { node, source, tenant, .. } = *self;
+        let role_permissions = match self.permissions.entry(request.role.clone()) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(entry) => {
+                let read = |role: &RoleId| node.reads().role(source, tenant, role).map(|role| role.found);
+                entry
+                    .insert(effective_permissions(&request.role, read)?.iter().map(ToString::to_string).collect())
+                    .clone()
+            }
+        };
         let renews = node.reads().renewed_by(source, tenant, &request.id)?;
         Ok(v1::AccessRequest {
-            max_total: total_ms(node, source, tenant, request, renews.as_ref())?.map(wire::wire_duration),
-            role_permissions: permissions.iter().map(ToString::to_string).collect(),
+            max_total: self.total_ms(request, renews.as_ref())?.map(wire::wire_duration),
+            role_permissions,
             renews: renews.map(|grant| grant.to_string()).unwrap_or_default(),
             ..wire::wire_access_request(request)
         })
-    };
-    Ok(read()?)
-}
-
-/// Returns an upper bound on the time for which the role can be held without another review.
-fn total_ms(
-    node: &Node,
-    source: &Source,
-    tenant: &TenantId,
-    request: &AccessRequest,
-    renews: Option<&GrantId>,
-) -> Result<Option<u64>, ViewError> {
-    let entitlement = node.reads().entitlement(source, tenant, &request.entitlement)?.found;
-    let Some(entitlement) = entitlement.filter(|found| found.modified == request.entitlement_version) else {
-        return Ok(None);
-    };
-    let policy = &entitlement.policy;
-    let is_always_reviewed = !policy.steps.is_empty() && policy.approve_if.is_none() && !policy.emergency;
-    let terms =
-        node.reads().request_terms(source, tenant, &request.id)?.unwrap_or_else(|| RequestTerms::none(&request.id));
-    let is_fixed = is_always_reviewed && node.reads().is_strict(source, tenant, &entitlement.id)?;
-    if !is_fixed {
-        let limit_ms = terms.limit_ms(request).filter(|_| renews.is_none());
-        return Ok(Some(limit_ms.map_or(policy.total_ms, |limit_ms| limit_ms.min(policy.total_ms))));
     }
-    let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };
-    // A renewal runs from its approval, which may come as late as the request's deadline.
-    let elapsed_ms =
-        node.reads().grant(source, tenant, grant)?.found.map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
-    Ok(elapsed_ms.map(|elapsed_ms| {
-        elapsed_ms.saturating_add(request.duration_ms).min(policy.total_ms).next_multiple_of(1_000).min(policy.total_ms)
-    }))
+
+    /// Returns an upper bound on the time for which the role can be held without another review.
+    fn total_ms(&mut self, request: &AccessRequest, renews: Option<&GrantId>) -> Result<Option<u64>, ViewError> {
+        let Self { node, source, tenant, .. } = *self;
+        let id = &request.entitlement;
+        let (entitlement, is_strict) = match self.entitlements.entry(id.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(entry) => entry.insert((
+                node.reads().entitlement(source, tenant, id)?.found,
+                node.reads().is_strict(source, tenant, id)?,
+            )),
+        };
+        let Some(entitlement) = entitlement.as_ref().filter(|found| found.modified == request.entitlement_version)
+        else {
+            return Ok(None);
+        };
+        let policy = &entitlement.policy;
+        let is_always_reviewed = !policy.steps.is_empty() && policy.approve_if.is_none() && !policy.emergency;
+        let is_fixed = is_always_reviewed && *is_strict;
+        if !is_fixed {
+            let terms = node
+                .reads()
+                .request_terms(source, tenant, &request.id)?
+                .unwrap_or_else(|| RequestTerms::none(&request.id));
+            let limit_ms = terms.limit_ms(request).filter(|_| renews.is_none());
+            return Ok(Some(limit_ms.map_or(policy.total_ms, |limit_ms| limit_ms.min(policy.total_ms))));
+        }
+        let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };
+        // A renewal runs from its approval, which may come as late as the request's deadline.
+        let elapsed_ms = node
+            .reads()
+            .grant(source, tenant, grant)?
+            .found
+            .map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
+        Ok(elapsed_ms.map(|elapsed_ms| {
+            elapsed_ms
+                .saturating_add(request.duration_ms)
+                .min(policy.total_ms)
+                .next_multiple_of(1_000)
+                .min(policy.total_ms)
+        }))
+    }
 }
 
 /// Names the approvals that a review discarded.

@@ -5,7 +5,7 @@ use portcullis_node::{Concern, Node, Right, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::shown::permissions_digest;
-use super::{Page, detailed, page, readable};
+use super::{Details, Page, page, readable};
 use crate::{Call, CallContext, Error, Request, Service, error, grants};
 
 /// The maximum number of requests that are sorted for one page.
@@ -64,7 +64,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
         Ok(v1::GetApprovalStatusResponse {
-            status: Some(status(&call.node, &source, &tenant, &found, false)?.into()),
+            status: Some(status(&mut Details::new(&call.node, &source, &tenant), &found, false)?.into()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }
@@ -75,7 +75,8 @@ impl Service {
     ) -> Result<v1::ListApprovalStatusesResponse, Error> {
         let call = Call::new(self, request).await?;
         let Page { tenant, source, requests, next_page_token } = page(&call).await?;
-        let statuses = requests.iter().map(|one| status(&call.node, &source, &tenant, one, false).map(Into::into));
+        let mut details = Details::new(&call.node, &source, &tenant);
+        let statuses = requests.iter().map(|one| status(&mut details, one, false).map(Into::into));
         Ok(v1::ListApprovalStatusesResponse {
             statuses: statuses.collect::<Result<_, _>>()?,
             next_page_token,
@@ -108,7 +109,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
         let awaits_caller = call.node.reads().reviewer(&tenant, call.admission.actor.person())?.is_awaited_by(&found);
-        status(&call.node, &source, &tenant, &found, awaits_caller)
+        status(&mut Details::new(&call.node, &source, &tenant), &found, awaits_caller)
     }
 
     /// Like [`Service::list_access_requests`], but ordered by age across all pages. Returns `page_size` requests after the first
@@ -139,7 +140,8 @@ impl Service {
             found.reverse();
         }
         let page = found.iter().skip(skip).take(call.message.page_size as usize);
-        let requests = page.map(|request| status(&call.node, &source, &tenant, request, selection.to_review));
+        let mut details = Details::new(&call.node, &source, &tenant);
+        let requests = page.map(|request| status(&mut details, request, selection.to_review));
         Ok(RequestPage { requests: requests.collect::<Result<_, _>>()?, total: found.len() })
     }
 }
@@ -214,16 +216,10 @@ impl From<ApprovalStatus> for v1::ApprovalStatus {
     }
 }
 
-fn status(
-    node: &Node,
-    source: &Source,
-    tenant: &TenantId,
-    request: &AccessRequest,
-    awaits_caller: bool,
-) -> Result<ApprovalStatus, Error> {
-    let obstacle = obstacle(node, source, tenant, request)?;
+fn status(details: &mut Details<'_>, request: &AccessRequest, awaits_caller: bool) -> Result<ApprovalStatus, Error> {
+    let obstacle = obstacle(details.node, details.source, details.tenant, request)?;
     let awaits_caller = awaits_caller && !obstacle.is_some_and(Obstacle::is_final);
-    Ok(ApprovalStatus { request: detailed(node, source, tenant, request)?, obstacle, awaits_caller })
+    Ok(ApprovalStatus { request: details.of(request)?, obstacle, awaits_caller })
 }
 
 fn obstacle(

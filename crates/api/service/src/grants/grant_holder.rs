@@ -8,7 +8,7 @@ use portcullis_node::{Concern, Right, Written};
 use portcullis_wire::{self as wire, v1};
 
 use super::{Derived, readable};
-use crate::access_requests::{detailed, state_only};
+use crate::access_requests::{Details, state_only};
 use crate::call::{CallContext, position};
 use crate::{Error, reason};
 
@@ -100,7 +100,7 @@ async fn changed(
         GrantOrRequest::Grant(grant) => (Some(*grant), None),
         GrantOrRequest::Request(request) => {
             let grant = source.as_ref().and_then(|source| call.node.reads().grant(source, tenant, id).ok()?.found);
-            let details = source.as_ref().and_then(|source| detailed(&call.node, source, tenant, &request).ok());
+            let details = source.as_ref().and_then(|source| Details::new(&call.node, source, tenant).of(&request).ok());
             (grant, Some(details.unwrap_or_else(|| wire::wire_access_request(&request))))
         }
     };
