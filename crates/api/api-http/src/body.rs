@@ -21,7 +21,7 @@ use gzip::Compressed;
 
 /// A body up to this size is not charged to the budget, so large requests cannot crowd out checks. It is also converted
 /// on the thread that serves the connection.
-const SMALL_BYTES_MAX: usize = 16 * 1_024;
+pub(crate) const SMALL_BYTES_MAX: usize = 16 * 1_024;
 /// The total size of the larger bodies of all requests in progress.
 const BUDGET_BYTES: usize = 64 * 1_024 * 1_024;
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,7 +1,8 @@
 //! The HTTP adapters: the JSON API by the Connect protocol, the routes of SpiceDB's gateway and of OpenFGA, and AuthZEN.
 //!
 //! This crate is internal to Portcullis and has no stable API. The first three adapters are derived from the protobuf
-//! descriptors and call the gRPC services in process, so a new RPC needs no code here. AuthZEN calls the service layer.
+//! descriptors and call the gRPC services in process, so a new RPC needs no code here. AuthZEN and the usual
+//! `Check` call the service layer.
 //!
 //! INVARIANT: a converted response keeps the extensions of the gRPC response, which hold its revalidation, and a
 //! streamed message leaves in the poll that produced it.
@@ -115,6 +116,10 @@ async fn respond(api: &Api, request: Request) -> Response {
 }
 
 impl Api {
+    fn backend(&self) -> transcode::Backend<'_> {
+        transcode::Backend { grpc: &self.grpc, budget: &self.budget, service: Some(&self.service) }
+    }
+
     async fn answer(&self, route: Route, mut request: Request) -> Result<Response, Failure> {
         if let Target::ForwardAuth(endpoint) = route.target {
             return Ok(Box::pin(forward_auth::call(self, endpoint, route.tenant.as_ref(), request)).await);
@@ -139,9 +144,7 @@ impl Api {
         }
         route.prepare(&mut request)?;
         match route.target {
-            Target::Method(method, style) => {
-                Box::pin(transcode::call(&self.grpc, &self.budget, method, style, request)).await
-            }
+            Target::Method(method, style) => Box::pin(transcode::call(self.backend(), method, style, request)).await,
             Target::Authzen(endpoint) => {
                 let measured = MeasuredCall::begin(endpoint.path(), request.headers());
                 measured.run(pin!(authzen::call(self, endpoint, request)), Failure::code_of).await

@@ -59,7 +59,7 @@ pub(crate) fn serves(path: &str) -> bool {
 
 pub(crate) async fn call(api: &Api, request: Request) -> Result<Response, Failure> {
     let (rpc, fields, status) = route(&request)?;
-    let called = transcode::call_with(&api.grpc, &api.budget, rpc, Style::OpenFga, Some(fields), request).await;
+    let called = transcode::call_with(api.backend(), rpc, Style::OpenFga, Some(fields), request).await;
     let mut response = called.map_err(|failure| match failure.code() {
         Code::Unimplemented => failure.with_http(StatusCode::NOT_FOUND),
         _ => failure,

@@ -1,5 +1,6 @@
 //! Serves an HTTP call by calling the gRPC service of the same node.
 
+mod check;
 pub(crate) mod lookup;
 
 use std::convert::Infallible;
@@ -14,7 +15,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future, stream};
 use http_body_util::BodyExt;
-use portcullis_service::{TENANT_HEADER, error};
+use portcullis_service::{Service, TENANT_HEADER, error};
 use portcullis_transport::MeasuredCall;
 use prost_reflect::MethodDescriptor;
 use tonic::service::Routes;
@@ -29,20 +30,26 @@ use crate::methods;
 
 const CONNECT_TIMEOUT: &str = "connect-timeout-ms";
 
+#[derive(Clone, Copy)]
+pub(crate) struct Backend<'a> {
+    pub(crate) grpc: &'a Routes,
+    pub(crate) budget: &'a Budget,
+    /// The service behind `grpc`, for the shorter route of [`check`].
+    pub(crate) service: Option<&'a Service>,
+}
+
 pub(crate) async fn call(
-    grpc: &Routes,
-    budget: &Budget,
+    backend: Backend<'_>,
     method: &'static MethodDescriptor,
     style: Style,
     request: Request,
 ) -> Result<Response, Failure> {
-    call_with(grpc, budget, method, style, None, request).await
+    call_with(backend, method, style, None, request).await
 }
 
 /// Like [`call`]. With `fields`, the request is one of OpenFGA's, whose path and query have these fields.
 pub(crate) async fn call_with(
-    grpc: &Routes,
-    budget: &Budget,
+    backend: Backend<'_>,
     method: &'static MethodDescriptor,
     style: Style,
     fields: Option<crate::openfga::Fields>,
@@ -52,7 +59,7 @@ pub(crate) async fn call_with(
     let measured = MeasuredCall::begin(&methods::grpc_path(method), request.headers());
     let mut is_converted = false;
     let answered =
-        measured.run(pin!(converted(grpc, budget, codec, fields, request, &mut is_converted)), Failure::code_of).await;
+        measured.run(pin!(converted(backend, codec, fields, request, &mut is_converted)), Failure::code_of).await;
     match answered {
         // Connect's streams report every error in their last envelope.
         Err(failure) if codec.is_enveloped() => Ok(response(codec, codec.end(Some(&failure)).into())),
@@ -79,16 +86,21 @@ pub(crate) fn convert_timeout(headers: &mut HeaderMap) -> Result<(), Failure> {
 
 /// Converts the request, sets `is_converted`, calls the method and converts its response.
 async fn converted(
-    grpc: &Routes,
-    budget: &Budget,
+    backend: Backend<'_>,
     codec: Codec,
     fields: Option<crate::openfga::Fields>,
     request: Request,
     is_converted: &mut bool,
 ) -> Result<Response, Failure> {
+    let Backend { grpc, budget, service } = backend;
     let (mut head, body) = request.into_parts();
     convert_timeout(&mut head.headers)?;
     let (body, _charge) = budget.read(&head.headers, body).await?;
+    if let Some(service) = service
+        && let Some(message) = check::parse(codec, &head.headers, &body)
+    {
+        return check::call(service, head, message).await;
+    }
     let tenant = head.headers.get(TENANT_HEADER).cloned();
     let size = body.len();
     let convert = move || match fields {
@@ -215,7 +227,9 @@ mod tests {
             http_stream(stream::repeat_with(next))
         }));
         let router = Router::new().fallback(move |request: Request| async move {
-            call(&grpc, &Budget::default(), method, Style::Connect, request).await.unwrap()
+            call(Backend { grpc: &grpc, budget: &Budget::default(), service: None }, method, Style::Connect, request)
+                .await
+                .unwrap()
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -262,7 +276,10 @@ mod tests {
         }));
         let method = methods::at("/portcullis.v1.Authorization/LookupResources").unwrap();
         let request = Request::post("/").header(CONTENT_TYPE, crate::JSON).body(r#"{"pageSize":3}"#.into()).unwrap();
-        let response = call(&grpc, &Budget::default(), method, Style::Connect, request).await.unwrap();
+        let response =
+            call(Backend { grpc: &grpc, budget: &Budget::default(), service: None }, method, Style::Connect, request)
+                .await
+                .unwrap();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         let lines = serde_json::Deserializer::from_slice(&body).into_iter::<serde_json::Value>();
         let ids: Vec<_> = lines.map(|line| line.unwrap()["result"]["resources"][0]["resource"].take()).collect();
