@@ -149,6 +149,26 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 70m
         exp_samples: [{ labels: '{alertname="PortcullisDiskFilling"}', value: 1 }]
+  - name: PortcullisDiskFullInAWeek
+    interval: 4m
+    input_series:
+      - series: 'portcullis_ready{job="healthy",instance="z"}'
+        values: 1x400
+      # Six days are left, and both shards report the same disk.
+      - series: 'portcullis_disk_free_bytes{job="portcullis",instance="a",group="0"}'
+        values: 2550-1x400
+      - series: 'portcullis_disk_free_bytes{job="portcullis",instance="a",group="1"}'
+        values: 2550-1x400
+      # Eight days are left.
+      - series: 'portcullis_disk_free_bytes{job="portcullis",instance="b"}'
+        values: 3270-1x400
+      # The node is new.
+      - series: 'portcullis_disk_free_bytes{job="portcullis",instance="c"}'
+        values: _x300 2000-1x100
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 26h
+        exp_samples: [{ labels: '{alertname="PortcullisDiskFullInAWeek"}', value: 1 }]
   - name: PortcullisFileDescriptors
     interval: 1m
     input_series:

@@ -127,6 +127,17 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day at the current rate."
           runbook: "docs/runbook.md#portcullisdiskfilling"
+      - alert: PortcullisDiskFullInAWeek
+        # Two days even out compactions and the daily load. A node needs a day of samples, or its first snapshot would look like a trend.
+        expr: >-
+          min by (job, instance) (predict_linear(portcullis_disk_free_bytes[2d], 7 * 24 * 3600)
+          and last_over_time(portcullis_disk_free_bytes[1d] offset 1d) and portcullis_disk_free_bytes) < 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a week at the current rate."
+          runbook: "docs/runbook.md#portcullisdiskfullinaweek"
       - alert: PortcullisFileDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) portcullis_build_info
         for: 10m
