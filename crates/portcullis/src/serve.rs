@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use portcullis_bootstrap::address::{self, Addresses};
 use portcullis_bootstrap::{Bootstrap, advertise, lineage};
 use portcullis_cli::{hardening, output};
@@ -25,6 +24,7 @@ use portcullis_model::{ClusterId, NodeId};
 use portcullis_node::{ClockSync, Config, Dependencies, Node};
 use portcullis_pki::NodeCredentials;
 use portcullis_pki::tls::Credentials;
+use portcullis_server::monitoring::install_recorder;
 use portcullis_server::{Detection, GrpcTransport, Listeners, Serving, Webhooks, check_insecure, renew};
 use portcullis_settings::{Flags, Settings, memory};
 use portcullis_webhook::{Allowed, Range};
@@ -67,7 +67,8 @@ async fn serve(
     let gateway_users = callers::gateway_users(&settings, &callers)?;
     // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for
     // that time.
-    let metrics = install_recorder()?;
+    let metrics = install_recorder().context("cannot start the metrics recorder")?;
+    logging::export_dropped_lines();
     let listeners = open_listeners(&settings).await?;
     let bootstrap = start_bootstrap(&settings, &listeners).await?;
     let config = config(&settings, &listeners, bootstrap.as_ref(), &memory)?;
@@ -196,22 +197,6 @@ fn confine(settings: &Settings) -> anyhow::Result<()> {
     }
     hardening::open_many_files()?;
     settings.data_dir.value.as_deref().map_or(Ok(()), hardening::check_folder)
-}
-
-/// Installs the metrics recorder. It keeps every histogram sample until a scrape or its upkeep, so a node that nothing
-/// scrapes would grow with each write.
-fn install_recorder() -> anyhow::Result<PrometheusHandle> {
-    const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-    let handle = PrometheusBuilder::new().install_recorder().context("cannot start the metrics recorder")?;
-    logging::export_dropped_lines();
-    let recorder = handle.clone();
-    tokio::spawn(async move {
-        loop {
-            tokio::time::sleep(UPKEEP_INTERVAL).await;
-            recorder.run_upkeep();
-        }
-    });
-    Ok(handle)
 }
 
 /// Warns of settings that have no effect in combination with the others.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use crate::monitoring::{Monitoring, help, resources, status};
+use crate::monitoring::{Monitoring, help, recorder, resources, status};
 use crate::{ready, replication, tenant_metrics};
 
 /// Timeout for authorizing a request.
@@ -27,6 +27,7 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Watched {
     pub(crate) node: TypeErased<Arc<Node>>,
     pub(crate) service: Service,
+    /// From [`recorder::install_recorder`]. Another recorder would keep the series of shards that the node has left.
     pub(crate) recorded: PrometheusHandle,
     pub(crate) monitoring: Monitoring,
     /// The result of the last readiness check.
@@ -134,10 +135,13 @@ impl Watched {
         Ok(spawn_blocking(move || watched.render(with_tenants)).await?)
     }
 
+    pub(crate) fn forget_left_shards(&self) {
+        recorder::retain(|group| self.node.process().replica(group).is_some());
+    }
+
     fn render(&self, with_tenants: bool) -> String {
         let node: &Node = &self.node;
-        let group = node.group_id().to_string();
-        metrics::gauge!("portcullis_ready", "group" => group.clone()).set(u8::from(*self.ready.borrow()));
+        metrics::gauge!("portcullis_ready", "group" => node.group_id().to_string()).set(u8::from(*self.ready.borrow()));
         metrics::gauge!("portcullis_build_info", "id" => node.id().to_string(), "version" => env!("CARGO_PKG_VERSION"))
             .set(1);
         let mut replicas = node.process().replicas();
@@ -152,12 +156,11 @@ impl Watched {
             [metrics(replica), alarms, resources::render_databases(replica, &group), tenants.unwrap_or_default()]
                 .concat()
         };
-        let of_replicas = merge_families(&replicas.iter().map(of_replica).collect::<String>());
-        let groups: Vec<String> =
-            replicas.iter().map(|replica| replica.group_id().to_string()).chain([group]).collect();
+        let of_replicas: String = replicas.iter().map(of_replica).collect();
+        // The workers of a replica may record once more after it has left.
+        self.forget_left_shards();
         let parts = [
-            of_groups(&self.recorded.render(), &groups),
-            of_replicas,
+            merge_families(&(recorder::render(&self.recorded) + &of_replicas)),
             status::render_shards(node),
             portcullis_transport::render_calls(),
             resources::render_process(self.monitoring.started),
@@ -166,20 +169,11 @@ impl Watched {
     }
 }
 
-/// Drops the samples of other groups. The recorder keeps those of a shard that this node has left.
-fn of_groups(text: &str, groups: &[String]) -> String {
-    let is_kept = |line: &&str| {
-        let label = line.split(['{', ',']).find_map(|label| label.strip_prefix("group=\""));
-        label.and_then(|label| label.split_once('"')).is_none_or(|(group, _)| groups.iter().any(|kept| kept == group))
-    };
-    text.split_inclusive('\n').filter(is_kept).collect()
-}
-
 /// Gathers the samples of each metric under one `# TYPE` line, as the text format requires.
 fn merge_families(text: &str) -> String {
     let mut families: Vec<(&str, String)> = Vec::new();
     let mut current = 0;
-    for line in text.split_inclusive('\n') {
+    for line in text.split_inclusive('\n').filter(|line| *line != "\n") {
         if line.starts_with("# TYPE ") {
             current = families.iter().position(|(head, _)| *head == line).unwrap_or(families.len());
             if current == families.len() {
@@ -220,11 +214,12 @@ fn metrics(node: &Node) -> String {
     }
     gauge("portcullis_watchers", node.watches().watchers() as u64);
     gauge("portcullis_visible_revision", node.visible().0);
-    show_lease_metrics(node, &group);
-    report.map(|report| replication::render(&group, &report)).unwrap_or_default()
+    lease_metrics(node, &group) + &report.map(|report| replication::render(&group, &report)).unwrap_or_default()
 }
 
-fn show_lease_metrics(node: &Node, group: &str) {
+/// Records the metrics of leases, and renders those of single holders, which the recorder would keep after their removal.
+fn lease_metrics(node: &Node, group: &str) -> String {
+    const STALLS: &str = "portcullis_lease_stalls_total";
     let LeaseStatus { left, visible, registered, fenced_for, sessions, counts, .. } = node.lease_status();
     let gauge = |name: &'static str, value: f64| metrics::gauge!(name, "group" => group.to_owned()).set(value);
     #[expect(clippy::cast_precision_loss, reason = "a gauge is a float, and exact up to 2^53")]
@@ -246,8 +241,9 @@ fn show_lease_metrics(node: &Node, group: &str) {
     ] {
         counter("portcullis_leases_refused_total", reason, refused);
     }
-    for (node, stalls) in counts.stalls {
-        let labels = [("group", group.to_owned()), ("holder", node.to_string())];
-        metrics::counter!("portcullis_lease_stalls_total", &labels).absolute(stalls);
-    }
+    let members = node.group_status().nodes.into_iter().map(|member| member.id);
+    let series: String = members
+        .filter_map(|id| Some(format!("{STALLS}{{group=\"{group}\",holder=\"{id}\"}} {}\n", counts.stalls.get(&id.0)?)))
+        .collect();
+    if series.is_empty() { series } else { format!("# TYPE {STALLS} counter\n{series}") }
 }

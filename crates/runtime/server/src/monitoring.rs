@@ -6,6 +6,7 @@
 
 pub(crate) mod help;
 pub mod local;
+pub(crate) mod recorder;
 pub(crate) mod resources;
 pub(crate) mod status;
 mod token;
@@ -13,6 +14,7 @@ mod token;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+pub use recorder::install_recorder;
 pub use token::{TokenError, TokenFile};
 
 #[derive(Clone, Debug)]

@@ -41,6 +41,7 @@ pub(crate) struct Shared {
 pub(crate) struct Hosted {
     this: Weak<Self>,
     shared: Shared,
+    /// The root and the hosted shards.
     served: RwLock<BTreeMap<GroupId, Served>>,
 }
 
@@ -110,6 +111,7 @@ impl Hosted {
             }
             stays
         });
+        watched.forget_left_shards();
         for replica in &replicas {
             if served.contains_key(&replica.group_id()) {
                 continue;
