@@ -3,12 +3,12 @@
 //! Each kind of traffic has its own connection to a peer, so that none waits behind another in a socket buffer. The control
 //! connection carries heartbeats, votes, Confirm rounds, lease messages and forwarded revocations. The others are [`Queue`]s.
 
+mod by_peer;
 mod queue;
 
-use std::collections::HashMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -31,6 +31,7 @@ use crate::dispatch::forward;
 use crate::peer::sender;
 use crate::serving::PEER_MESSAGE_BYTES_MAX;
 use crate::{meter, peer, tls};
+use by_peer::ByPeer;
 use queue::{Channels, Queue};
 
 /// Keepalive interval, which detects idle connections that died in a partition.
@@ -51,8 +52,8 @@ pub struct GrpcTransport {
     group: GroupId,
     links: Arc<Links>,
     /// Each group has streams of its own, so that a slow one delays no other.
-    posts: Mutex<HashMap<(NodeId, String), Post>>,
-    queues: Mutex<HashMap<(NodeId, String, Traffic), Arc<Queue>>>,
+    posts: ByPeer<Option<Post>>,
+    queues: ByPeer<Vec<(Traffic, Arc<Queue>)>>,
 }
 
 /// The connections, which all groups of a node share.
@@ -63,11 +64,10 @@ struct Links {
     way: Connector,
     node: OnceLock<Weak<Node>>,
     is_muted: AtomicBool,
-    /// Keyed by node as well as address, because TLS verifies the peer's node id.
-    channels: Mutex<HashMap<(NodeId, String, Purpose), Channel>>,
+    channels: ByPeer<Vec<(Purpose, Channel)>>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Control,
     Stream(Traffic),
@@ -121,13 +121,13 @@ impl GrpcTransport {
             way,
             node: OnceLock::new(),
             is_muted: AtomicBool::new(false),
-            channels: Mutex::default(),
+            channels: ByPeer::default(),
         };
         Self::of(ROOT_GROUP, Arc::new(links))
     }
 
     fn of(group: GroupId, links: Arc<Links>) -> Arc<Self> {
-        Arc::new(Self { group, links, posts: Mutex::default(), queues: Mutex::default() })
+        Arc::new(Self { group, links, posts: ByPeer::default(), queues: ByPeer::default() })
     }
 
     /// Returns a client for the calls that this node forwards to another.
@@ -172,31 +172,31 @@ impl GrpcTransport {
 
     /// Returns a connection, also while the transport is muted.
     fn channel_for(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Channel, ConnectError> {
-        let key = (node, address.to_owned(), purpose);
-        let mut channels = self.links.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
-        if let Some(channel) = channels.get(&key) {
-            return Ok(channel.clone());
-        }
-        let channel = self.new_channel(node, address, purpose)?;
-        channels.insert(key, channel.clone());
-        Ok(channel)
+        self.links.channels.with(node, address, |channels| {
+            if let Some((_, channel)) = channels.iter().find(|(known, _)| *known == purpose) {
+                return Ok(channel.clone());
+            }
+            let channel = self.new_channel(node, address, purpose)?;
+            channels.push((purpose, channel.clone()));
+            Ok(channel)
+        })
     }
 
     fn queue(&self, node: NodeId, address: &str, traffic: Traffic) -> Result<Arc<Queue>, ConnectError> {
         self.check_unmuted(node)?;
-        let key = (node, address.to_owned(), traffic);
-        let mut queues = self.queues.lock().expect("INVARIANT: nothing panics while holding the queues");
-        if let Some(queue) = queues.get(&key) {
-            return Ok(Arc::clone(queue));
-        }
-        let channels = Channels {
-            stream: self.channel_for(node, address, Purpose::Stream(traffic))?,
-            control: self.channel(node, address)?,
-            patient: self.channel_for(node, address, Purpose::Patient(traffic))?,
-        };
-        let queue = Arc::new(Queue::start(&self.links.runtime, channels, traffic));
-        queues.insert(key, Arc::clone(&queue));
-        Ok(queue)
+        self.queues.with(node, address, |queues| {
+            if let Some((_, queue)) = queues.iter().find(|(known, _)| *known == traffic) {
+                return Ok(Arc::clone(queue));
+            }
+            let channels = Channels {
+                stream: self.channel_for(node, address, Purpose::Stream(traffic))?,
+                control: self.channel(node, address)?,
+                patient: self.channel_for(node, address, Purpose::Patient(traffic))?,
+            };
+            let queue = Arc::new(Queue::start(&self.links.runtime, channels, traffic));
+            queues.push((traffic, Arc::clone(&queue)));
+            Ok(queue)
+        })
     }
 
     fn new_channel(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Channel, ConnectError> {
@@ -264,21 +264,22 @@ impl GrpcTransport {
     /// Returns the queue of one-way messages to a peer, opening the stream if necessary.
     fn post(&self, node: NodeId, address: &str) -> Option<mpsc::Sender<CallRequest>> {
         self.check_unmuted(node).ok()?;
-        let mut posts = self.posts.lock().expect("INVARIANT: nothing panics while holding the posts");
-        if let Some(post) = posts.get(&(node, address.to_owned())) {
-            if !post.notes.is_closed() {
-                return Some(post.notes.clone());
+        self.posts.with(node, address, |current| {
+            if let Some(post) = current {
+                if !post.notes.is_closed() {
+                    return Some(post.notes.clone());
+                }
+                // A stream that failed immediately is likely to fail again, so back off.
+                if post.begun.elapsed() < POST_AGAIN_AFTER {
+                    return None;
+                }
             }
-            // A stream that failed immediately is likely to fail again, so back off.
-            if post.begun.elapsed() < POST_AGAIN_AFTER {
-                return None;
-            }
-        }
-        let channel = self.channel(node, address).ok()?;
-        let (post, notes) = mpsc::channel(NOTES_MAX);
-        self.links.runtime.spawn(carry(channel, notes));
-        posts.insert((node, address.to_owned()), Post { notes: post.clone(), begun: Instant::now() });
-        Some(post)
+            let channel = self.channel(node, address).ok()?;
+            let (post, notes) = mpsc::channel(NOTES_MAX);
+            self.links.runtime.spawn(carry(channel, notes));
+            *current = Some(Post { notes: post.clone(), begun: Instant::now() });
+            Some(post)
+        })
     }
 }
 
@@ -339,6 +340,8 @@ impl Transport for GrpcTransport {
     }
 
     fn connect(&self, to: NodeId, address: &str) {
+        // Open streams do not count as a use of their connections, which the next vote needs.
+        self.links.channels.with(to, address, |_| ());
         // The one-way stream keeps the control connection open. An unusable address is reported by later calls to it.
         self.post(to, address);
         if let Ok(queue) = self.queue(to, address, Traffic::Log) {

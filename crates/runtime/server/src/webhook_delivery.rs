@@ -40,7 +40,7 @@ const UNDER_WAY_MAX: usize = 4_096;
 
 type Key = (TenantId, WebhookId);
 
-/// Delivery progress that has not been stored yet.
+/// Delivery progress that has not been stored yet. It has at most one entry for each webhook.
 type Noted = Arc<Mutex<BTreeMap<Key, Deliveries>>>;
 
 /// A pending event: its change, and the erasures that this copy reflects.

@@ -70,9 +70,9 @@ impl Detector {
         raised.into_iter().map(|alert| Raised { tenant: denial.tenant.clone(), alert }).collect()
     }
 
-    /// Forgets the counts of a deleted tenant, so that they do not add to those of a later one with its name.
-    pub fn forget(&mut self, tenant: &TenantId) {
-        self.forget_counts(&|(of, _)| of == tenant);
+    /// Forgets the counts of deleted tenants, so that they do not add to those of later ones with their names.
+    pub fn forget(&mut self, is_deleted: &dyn Fn(&TenantId) -> bool) {
+        self.forget_counts(&|(tenant, _)| is_deleted(tenant));
     }
 
     /// Forgets erased subjects. A later subject with the same name is another person.

@@ -37,6 +37,7 @@ pub struct Source(u128);
 #[derive(Clone, Debug)]
 pub struct Limiter {
     tolerance: FailureLimits,
+    /// At most [`FailureLimits::sources`].
     forgiven: BTreeMap<Source, Duration>,
     /// INVARIANT: holds the same pairs as `forgiven`, ordered by time.
     order: BTreeSet<(Duration, Source)>,

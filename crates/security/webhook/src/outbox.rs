@@ -35,7 +35,7 @@ pub struct Waiting<E> {
 #[derive(Debug)]
 pub struct Outbox<E> {
     attempts_max: u32,
-    /// Events in log order.
+    /// Events in log order. More are read only when it is empty.
     waiting: VecDeque<Waiting<E>>,
     /// Dead letters whose redelivery was requested.
     again: VecDeque<Waiting<E>>,

@@ -56,7 +56,7 @@ pub(crate) struct Kubernetes {
     token: Option<SecretFile>,
     /// The fixed beginnings of the user name templates that start with [`RESERVED`].
     reserved_prefixes: Vec<String>,
-    /// The path and the UID of each binding that was listed or added.
+    /// The path and the UID of each binding that was listed or added. An entry ends with the deletion of its binding.
     bindings: BTreeMap<Key, (String, Value)>,
 }
 

@@ -69,6 +69,7 @@ pub(crate) struct Postgres {
     /// The server as it was just before the last list.
     server: Server,
     /// The roles that were listed or added. Access still has to end if someone drops its role.
+    /// An entry ends with the removal of its access.
     known: BTreeMap<Key, Role>,
     /// The roles whose access has been removed, until they are dropped. `None` stands for one that cannot be.
     spent: BTreeMap<Key, Option<Role>>,

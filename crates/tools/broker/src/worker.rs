@@ -50,10 +50,10 @@ pub(crate) struct Worker {
     record: Option<Record>,
     /// When both are read again.
     reconcile_at: Option<Instant>,
-    /// The grants that could not be added, and when each is tried again.
+    /// The grants that could not be added, and when each is tried again. An entry ends with its grant.
     failed: BTreeMap<String, (Failure, Instant)>,
     removals: Removals,
-    /// The ended grants that were reported again because their access had come back.
+    /// The ended grants that were reported again because their access had come back. Each complete report replaces the set.
     returned: BTreeSet<String>,
     /// The access that the first record listed, by grant, until the grant ends. Someone may have deleted its object while no broker ran.
     inherited: Option<BTreeMap<String, Vec<Access>>>,

@@ -25,7 +25,7 @@ const TEXT_BYTES_MAX: usize = 512;
 /// The maximum size of given keys, in bytes. A list of a tenant's transmitters must fit in a message.
 const JWKS_BYTES_MAX: usize = 64 * 1_024;
 
-/// The receivers that have been used.
+/// The receivers that have been used. The map is emptied when it has [`KEPT_MAX`].
 #[derive(Clone, Default)]
 pub(crate) struct Receivers(Arc<Mutex<ByName>>);
 

@@ -21,6 +21,7 @@ pub(crate) struct ConnectionTable {
 #[derive(Default)]
 struct Inside {
     next: u64,
+    /// One for each open connection.
     accounts: HashMap<u64, Arc<Account>>,
 }
 

@@ -73,6 +73,7 @@ pub(crate) enum Verdict {
 }
 
 /// The latest address that each member has announced. Nodes that have all moved find each other through these.
+/// Each announcement removes those of former members.
 #[derive(Debug, Default)]
 pub(crate) struct AnnouncedAddresses(Mutex<BTreeMap<NodeId, String>>);
 
@@ -172,6 +173,9 @@ impl<'n> Admin<'n> {
         } else {
             self.follow_move(from, old, &announcement).await
         };
+        if self.node.is_root() {
+            self.node.process.announced.lock().retain(|id, _| routes.iter().any(|(member, _)| member == id));
+        }
         self.node.process.announced.lock().insert(from, announcement.address);
         let routes = [routes, self.node.process.announced.all()].concat();
         Answer::Announced(Announced { verdict, leader: self.node.leader().filter(|_| self.is_in_contact()), routes })

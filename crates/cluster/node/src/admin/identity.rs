@@ -16,7 +16,7 @@ pub enum AdoptError {
 #[derive(Default)]
 pub(crate) struct Identity {
     cluster: OnceLock<ClusterId>,
-    /// Locked while the cluster is set, so that two clusters cannot both be written.
+    /// Locked while the cluster is set, so that two clusters cannot both be written. Empty from then on.
     logs: Mutex<Vec<ClusterBinder>>,
 }
 

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// The longest pause between two probes of one silence. The member may have answered during a longer one.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The first and the latest failed probe of each silent member.
+/// The first and the latest failed probe of each silent member that was probed within [`PAUSE_MAX`].
 #[derive(Debug, Default)]
 pub(crate) struct Silences(Mutex<BTreeMap<NodeId, (Instant, Instant)>>);
 
@@ -19,8 +19,8 @@ impl Silences {
     pub(crate) fn observe(&self, id: NodeId, has_answered: bool) -> Duration {
         let mut silences = self.0.lock().expect("INVARIANT: nothing panics while holding the silences");
         let now = Instant::now();
-        let since =
-            silences.remove(&id).filter(|(_, latest)| now - *latest <= PAUSE_MAX).map_or(now, |(since, _)| since);
+        silences.retain(|_, (_, latest)| now - *latest <= PAUSE_MAX);
+        let since = silences.remove(&id).map_or(now, |(since, _)| since);
         if has_answered {
             return Duration::ZERO;
         }

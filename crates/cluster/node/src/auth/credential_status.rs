@@ -43,6 +43,7 @@ pub(crate) struct CredentialStatus {
 #[derive(Debug, Default)]
 pub(crate) struct Uses {
     path: PathBuf,
+    /// At most [`KEYS_MAX`]. The least recently used make room, which is how revoked keys leave.
     by_key: RwLock<HashMap<KeyId, AtomicI64, FixedState>>,
     written_ms: AtomicI64,
     newest_ms: AtomicI64,
@@ -77,9 +78,14 @@ impl Uses {
             return;
         }
         let mut by_key = self.by_key.write().expect("INVARIANT: nothing panics while holding the uses");
-        if by_key.len() < KEYS_MAX {
-            by_key.entry(key).or_default().fetch_max(minute, Ordering::Relaxed);
+        if by_key.len() >= KEYS_MAX {
+            // A tenth goes at once, so that new keys rarely pay for the search.
+            let mut by_age: Vec<_> = by_key.iter().map(|(key, at)| (at.load(Ordering::Relaxed), *key)).collect();
+            for (_, oldest) in by_age.select_nth_unstable(KEYS_MAX / 10).0 {
+                by_key.remove(oldest);
+            }
         }
+        by_key.entry(key).or_default().fetch_max(minute, Ordering::Relaxed);
     }
 
     fn known(&self) -> Vec<(KeyId, Timestamp)> {
@@ -167,5 +173,16 @@ mod tests {
         assert_eq!(Uses::read(folder.path()).known(), expected);
         uses.keep(Timestamp(662_000 + MINUTE_MS));
         assert_eq!(Uses::read(folder.path()).known()[1], (other, Timestamp(660_000)));
+    }
+
+    #[test]
+    fn new_keys_displace_the_least_recently_used() {
+        let key = |number: usize| KeyId::from_bytes((number as u128).to_le_bytes()[..10].try_into().unwrap());
+        let uses = Uses::default();
+        for (number, minute) in (0..KEYS_MAX).chain([0, KEYS_MAX]).zip(1..) {
+            uses.note(key(number), Timestamp(minute * MINUTE_MS));
+        }
+        let known = uses.by_key.read().unwrap();
+        assert_eq!([0, 1, KEYS_MAX].map(|number| known.contains_key(&key(number))), [true, false, true]);
     }
 }

@@ -57,11 +57,13 @@ impl RefusedCalls {
 
 #[derive(Default)]
 struct Recent {
+    /// The newest [`RETAINED_MAX`].
     calls: VecDeque<RefusedCall>,
     /// The number of calls ever recorded.
     recorded: usize,
     window_start: Timestamp,
     in_window: u32,
+    /// Like `last`, it has at most [`PER_WINDOW_MAX`] entries and is emptied with each period.
     by_caller: BTreeMap<String, u32>,
     /// The sequence number of the last call in this period, by caller and tenant.
     last: BTreeMap<(String, TenantId), usize>,

@@ -43,7 +43,7 @@ impl Meter {
     }
 }
 
-/// The accounts of all tenants that have sent requests.
+/// The accounts of all tenants that have sent requests. The health check removes those of deleted tenants.
 pub(crate) struct Accounts {
     started: Instant,
     by_tenant: ArcSwap<Map>,

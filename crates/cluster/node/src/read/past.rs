@@ -29,6 +29,7 @@ const KEPT_MAX: usize = 4;
 /// The cache of rebuilt historical versions, most recently built last.
 #[derive(Default)]
 pub(crate) struct HistoricalViewCache {
+    /// At most [`KEPT_MAX`].
     versions: Mutex<VecDeque<(TenantId, Arc<View>, ErasureCount)>>,
 }
 

@@ -29,8 +29,10 @@ pub struct Directory {
     pub nodes: BTreeMap<NodeId, Peer>,
     /// The members of the root.
     pub root: BTreeSet<NodeId>,
+    /// Deleted shards stay for ever, so that a node that was down still deletes their data.
     pub(super) shards: BTreeMap<GroupId, Shard>,
     pub tenants: BTreeMap<TenantId, GroupId>,
+    /// Kept for ever, because no id may be used again.
     pub(crate) retired: BTreeSet<NodeId>,
     pub(crate) trust: Trust,
     pub(crate) version: u32,

@@ -29,7 +29,7 @@ pub(super) const FOLDER: &str = "shards";
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_POLL: Duration = Duration::from_millis(50);
 
-/// A process's knowledge of shards.
+/// A process's knowledge of shards. Each new directory removes the deleted ones from its maps.
 pub(crate) struct Host {
     pub(crate) root: OnceLock<Weak<Node>>,
     is_sharded: AtomicBool,
@@ -83,17 +83,22 @@ impl Host {
     }
 
     fn left(&self) -> MutexGuard<'_, BTreeSet<GroupId>> {
-        self.left.lock().expect("INVARIANT: nothing panics while holding it")
+        lock(&self.left)
     }
 
     fn stopped(&self) -> MutexGuard<'_, BTreeMap<GroupId, Weak<Node>>> {
-        self.stopped.lock().expect("INVARIANT: nothing panics while holding it")
+        lock(&self.stopped)
     }
 
     pub(crate) fn set(&self, directory: Directory) {
         // Calls for a tenant that has moved need routing to tell where its history begins.
         let is_sharded =
             directory.is_sharded() || directory.last_move > Revision::default() || directory.recovery.is_some();
+        let may_exist = |id: &GroupId| !directory.shards.get(id).is_some_and(Shard::is_deleted);
+        lock(&self.reached).retain(|id, _| may_exist(id));
+        lock(&self.copied).retain(|id, _| may_exist(id));
+        lock(&self.misplaced).retain(may_exist);
+        self.stopped().retain(|_, replica| replica.strong_count() > 0);
         self.directory.store(Arc::new(directory));
         self.is_sharded.store(is_sharded, Ordering::Release);
     }
@@ -282,7 +287,7 @@ impl Shards<'_> {
 /// Returns `false` if this process was started in another region than the shard allows, whichever region it is registered in.
 fn is_in_regions(process: &Process, shard: &Shard) -> bool {
     let Some(region) = process.config.region.as_ref().filter(|region| !shard.allows(Some(region))) else { return true };
-    if process.shards.misplaced.lock().expect("INVARIANT: nothing panics while holding it").insert(shard.id) {
+    if lock(&process.shards.misplaced).insert(shard.id) {
         tracing::warn!(
             shard = shard.name,
             %region,
@@ -295,7 +300,7 @@ fn is_in_regions(process: &Process, shard: &Shard) -> bool {
 /// Returns whether this process may act under its id. One on a copy of the data folder could end the original's lease. A member
 /// of the root is kept silent until the other members have found the same.
 async fn owns_its_id(root: &Node, directory: &Directory) -> bool {
-    let verified = || root.process.shards.verified.lock().expect("INVARIANT: nothing panics while holding it");
+    let verified = || lock(&root.process.shards.verified);
     let id = root.id();
     let Some(Peer { peer: registered, .. }) = directory.nodes.get(&id) else { return false };
     if directory.root.contains(&id) || verified().as_ref() == Some(registered) {
@@ -407,4 +412,8 @@ async fn delete(root: &Node, shard: GroupId) {
         Ok(()) => tracing::info!(shard, "deleted the data of a shard that this node has left"),
         Err(error) => tracing::warn!(%error, shard, "cannot delete the data of a shard yet"),
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("INVARIANT: nothing panics while holding it")
 }

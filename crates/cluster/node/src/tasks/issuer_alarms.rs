@@ -5,17 +5,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::health::Alarm;
 
-/// The current alarm of each issuer. Clones share their content.
+/// The current alarm of each configured issuer that has one. Clones share their content.
 #[derive(Clone, Debug, Default)]
-pub struct IssuerAlarms(Arc<Mutex<BTreeMap<String, Option<Alarm>>>>);
+pub struct IssuerAlarms(Arc<Mutex<BTreeMap<String, Alarm>>>);
 
 impl IssuerAlarms {
     /// Raises or clears an issuer's alarm.
     pub fn set(&self, issuer: &str, alarm: Option<Alarm>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(issuer.to_owned(), alarm);
+        let mut alarms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match alarm {
+            Some(alarm) => alarms.insert(issuer.to_owned(), alarm),
+            None => alarms.remove(issuer),
+        };
     }
 
     pub(super) fn raised(&self) -> Vec<Alarm> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().flatten().cloned().collect()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 }

@@ -26,7 +26,7 @@ const PAGE_SIZE: usize = 200;
 /// What the leader remembers between scans.
 #[derive(Default)]
 pub(super) struct TargetScan {
-    /// When each grant was first seen to await removal.
+    /// When each grant was first seen to await removal. Each scan replaces the map.
     unremoved: BTreeMap<(TenantId, Label, GrantId), Instant>,
     next: Option<Instant>,
     alarm: Option<Alarm>,

@@ -24,7 +24,7 @@ const PAUSE_PER_WATCHER: Duration = Duration::from_micros(50);
 /// The pause after a batch of records, so that a busy tenant's records are read many at a time.
 const BATCH_PAUSE: Duration = Duration::from_millis(5);
 
-/// The tenants that have watchers of checks.
+/// The tenants that have watchers of checks. Each new group removes those that have ended.
 #[derive(Default)]
 pub(super) struct Tenants(Mutex<HashMap<TenantId, Weak<Group>>>);
 
@@ -35,7 +35,7 @@ struct Group {
     task: AbortHandle,
 }
 
-/// Watchers by object, and then by number.
+/// Watchers by object, and then by number. A watcher removes its entries when it ends.
 type Index = HashMap<Object, BTreeMap<u64, Arc<Notify>>>;
 
 #[derive(Default)]

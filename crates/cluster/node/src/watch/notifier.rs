@@ -34,6 +34,7 @@ pub(crate) struct WatchNotifier {
 
 #[derive(Default)]
 struct Channels {
+    /// The notifier task removes the tenants that have no watcher.
     of: BTreeMap<TenantId, watch::Sender<()>>,
     /// Whether the notifier task is running.
     is_running: bool,

@@ -106,6 +106,7 @@ async fn read(reader: &Reader, after: Revision, upto: Revision) -> Result<Record
 struct Kept {
     from: Revision,
     upto: Revision,
+    /// The newest, up to [`KEPT_BYTES_MAX`].
     records: VecDeque<(Arc<Change>, usize)>,
     bytes: usize,
     erasures: ErasureCount,

@@ -53,6 +53,7 @@ type Slot = tokio::sync::Mutex<VecDeque<Compiled>>;
 /// The schemas that a node has compiled ahead of `apply`.
 #[derive(Default)]
 pub(crate) struct Precompiler {
+    /// Each use removes the slots that have been dropped.
     slots: Mutex<BTreeMap<TenantId, Weak<Slot>>>,
 }
 

@@ -27,6 +27,7 @@ struct State {
     /// By virtual start time, then by arrival.
     waiting: BTreeMap<(u64, u64), (usize, oneshot::Sender<Permit>)>,
     /// The virtual time at which each flow's last waiting write ends. Virtual time is counted in bytes.
+    /// Emptied whenever no write waits.
     flows: HashMap<(TenantId, bool), u64>,
     virtual_now: u64,
     arrivals: u64,

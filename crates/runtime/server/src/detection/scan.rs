@@ -32,9 +32,11 @@ struct Scanner {
     erasures: ErasureSubscription,
     /// The last revision that was scanned.
     reached: Revision,
-    /// When the tenants that the detector has seen were created.
+    /// When the tenants that the detector has seen were created. Deleted ones are removed whenever the map has doubled.
     tenants: BTreeMap<TenantId, Revision>,
-    /// The alerts to raise, each with the creation of its tenant.
+    /// The size of `tenants` after the last removal.
+    tenants_kept: usize,
+    /// The alerts to raise, each with the creation of its tenant. Each scan leaves at most [`WAITING_MAX`].
     waiting: VecDeque<(Raised, Revision)>,
 }
 
@@ -44,8 +46,14 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>, credentia
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let detector = Detector::new(&shared.rules);
     let Some(erasures) = node.upgrade().map(|node| node.history().subscribe_to_erasures()) else { return };
-    let mut looking =
-        Scanner { detector, erasures, reached: Revision(0), tenants: BTreeMap::new(), waiting: VecDeque::new() };
+    let mut looking = Scanner {
+        detector,
+        erasures,
+        reached: Revision(0),
+        tenants: BTreeMap::new(),
+        tenants_kept: 0,
+        waiting: VecDeque::new(),
+    };
     loop {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
@@ -85,7 +93,12 @@ impl Scanner {
     fn creation(&mut self, node: &Node, tenant: &TenantId, revision: Revision) -> Option<Revision> {
         let created = node.reads().tenant_created(tenant).filter(|created| *created <= revision)?;
         if self.tenants.insert(tenant.clone(), created).is_some_and(|known| known != created) {
-            self.detector.forget(tenant);
+            self.detector.forget(&|of| of == tenant);
+        }
+        if self.tenants.len() > 2 * self.tenants_kept {
+            self.tenants.retain(|known, _| known == tenant || node.reads().tenant_created(known).is_some());
+            self.tenants_kept = self.tenants.len();
+            self.detector.forget(&|of| !self.tenants.contains_key(of));
         }
         Some(created)
     }

@@ -25,6 +25,7 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
 /// The lookups that may get another page, least recently used first.
 pub(crate) struct LookupCache {
+    /// At most [`LOOKUPS_MAX`], each until it expires.
     entries: Mutex<VecDeque<Entry>>,
     /// The maximum memory of the lookups kept, with the parts of their versions that later writes have replaced. The most
     /// recent one is kept whatever its size.

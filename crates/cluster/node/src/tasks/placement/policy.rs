@@ -28,8 +28,10 @@ pub(super) struct Candidate {
 #[derive(Debug, Default)]
 pub(super) struct Policy {
     preference: Vec<Region>,
+    /// Only the candidates of the last round.
     healthy_since: BTreeMap<NodeId, Instant>,
     /// When this node last handed over to a voter, and how long that voter has to be healthy for the next time.
+    /// Kept for [`HANDOVER_MEMORY`].
     handovers: BTreeMap<NodeId, (Instant, Duration)>,
 }
 

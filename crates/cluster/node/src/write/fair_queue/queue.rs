@@ -34,6 +34,7 @@ pub(crate) struct Cost {
 pub(crate) struct Queue<W> {
     slots: SlotLimits,
     taken: usize,
+    /// Only the tenants that hold slots or wait for them.
     lines: HashMap<TenantId, Line<W>>,
     /// The tenants with waiters, in round-robin order.
     round_robin: VecDeque<TenantId>,
