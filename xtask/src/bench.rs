@@ -39,7 +39,7 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
     if is_wanted("alternatives") || is_wanted("lookups") {
         bench.arg("--spicedb").arg(spicedb_gateway::server()?);
     }
-    if is_wanted("alternatives") {
+    if is_wanted("alternatives") || is_wanted("writes") {
         bench.arg("--openfga").arg(openfga::installed(cargo)?.join("openfga"));
     }
     subprocess::finish(bench)

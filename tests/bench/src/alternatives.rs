@@ -83,10 +83,7 @@ async fn load_openfga(
 ) -> Result<Load> {
     let clients = connections(|| Ok(OpenFgaServiceClient::new(channel(&server.address)?)))?;
     let mut client = clients[0].clone();
-    let create = async || Ok(client.create_store(fga::CreateStoreRequest { name: "bench".to_owned() }).await?);
-    let store_id = process::until("OpenFGA", create).await?.into_inner().id;
-    let model = fga::WriteAuthorizationModelRequest { store_id: store_id.clone(), ..model()? };
-    let authorization_model_id = client.write_authorization_model(model).await?.into_inner().authorization_model_id;
+    let (store_id, authorization_model_id) = create_store(&mut client).await?;
     for chunk in relationships.chunks(OPENFGA_WRITE_MAX) {
         let writes = fga::WriteRequestWrites { tuple_keys: chunk.iter().map(tuple).collect(), ..<_>::default() };
         client.write(fga::WriteRequest { store_id: store_id.clone(), writes: Some(writes), ..<_>::default() }).await?;
@@ -102,6 +99,29 @@ async fn load_openfga(
         let (request, dataset) = (fga::CheckRequest { tuple_key, ..common.clone() }, Arc::clone(&dataset));
         async move { dataset.nth(nth).verify(client.check(request).await?.get_ref().allowed) }
     }))
+}
+
+/// Returns calls that each write one new tuple to a new store.
+pub(crate) async fn openfga_writes(server: &Server) -> Result<Load> {
+    let mut clients = connections(|| Ok(OpenFgaServiceClient::new(channel(&server.address)?)))?;
+    let (store_id, authorization_model_id) = create_store(&mut clients[0]).await?;
+    let common = fga::WriteRequest { store_id, authorization_model_id, ..<_>::default() };
+    Ok(Load::new(clients, move |mut client, nth| {
+        let (user, object) = (format!("user:w{}", nth % 1_000), format!("document:w{nth}"));
+        let tuple_keys = vec![fga::TupleKey { user, relation: "viewer".to_owned(), object, condition: None }];
+        let writes = Some(fga::WriteRequestWrites { tuple_keys, ..<_>::default() });
+        let request = fga::WriteRequest { writes, ..common.clone() };
+        async move { Ok(client.write(request).await.map(drop)?) }
+    }))
+}
+
+/// Returns the ids of a new store and of its model.
+async fn create_store(client: &mut OpenFgaServiceClient<tonic::transport::Channel>) -> Result<(String, String)> {
+    let create = async || Ok(client.create_store(fga::CreateStoreRequest { name: "bench".to_owned() }).await?);
+    let store_id = process::until("OpenFGA", create).await?.into_inner().id;
+    let model = fga::WriteAuthorizationModelRequest { store_id: store_id.clone(), ..model()? };
+    let authorization_model_id = client.write_authorization_model(model).await?.into_inner().authorization_model_id;
+    Ok((store_id, authorization_model_id))
 }
 
 /// Returns the equivalent of the dataset's schema. The checks' expected decisions verify that it is.

@@ -1,5 +1,6 @@
 //! The load generator. Each caller waits for its response before it sends the next call.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -53,11 +54,43 @@ impl Load {
         Ok(Sample { rate: latencies.len() as f64 / PERIOD.as_secs_f64(), median: percentile(&mut latencies, 50) })
     }
 
+    /// Sends a number of calls as fast as the callers can.
+    pub(crate) async fn send(&self, calls: usize) -> Result<()> {
+        let send = async |caller| {
+            for _ in (caller..calls).step_by(CALLERS) {
+                self.send_one(caller).await?;
+            }
+            Ok(())
+        };
+        try_join_all((0..CALLERS).map(send)).await.map(drop)
+    }
+
+    /// Sends calls on a fixed schedule, and returns the rate that it reached.
+    pub(crate) async fn pace(&self, calls_per_s: usize, has_ended: &Cell<bool>) -> Result<f64> {
+        let (begun, done) = (Instant::now(), Cell::new(0));
+        let schedule =
+            tokio::sync::Mutex::new(tokio::time::interval(Duration::from_secs(1) / u32::try_from(calls_per_s)?));
+        let send = async |caller| {
+            while !has_ended.get() {
+                schedule.lock().await.tick().await;
+                self.send_one(caller).await?;
+                done.set(done.get() + 1);
+            }
+            anyhow::Ok(())
+        };
+        try_join_all((0..CALLERS).map(send)).await?;
+        Ok(f64::from(done.get()) / begun.elapsed().as_secs_f64())
+    }
+
+    async fn send_one(&self, caller: usize) -> Result<()> {
+        (self.send)(caller, self.sent.fetch_add(1, Ordering::Relaxed)).await
+    }
+
     async fn call(self, caller: usize, start: Instant) -> Result<Vec<Duration>> {
         let mut latencies = Vec::new();
         loop {
             let begun = Instant::now();
-            (self.send)(caller, self.sent.fetch_add(1, Ordering::Relaxed)).await?;
+            self.send_one(caller).await?;
             let ended = Instant::now();
             if ended >= start + PERIOD {
                 return Ok(latencies);

@@ -4,15 +4,18 @@
 
 #![expect(clippy::cast_precision_loss, reason = "counts and sizes are far below 2^53")]
 
+mod aged;
 mod alternatives;
 mod checks;
 mod cluster;
 mod drive;
 mod footprint;
 mod gateway;
+mod join;
 mod json;
 mod lookups;
 mod moves;
+mod node;
 mod process;
 mod report;
 mod servers;
@@ -20,6 +23,7 @@ mod shards;
 mod watches;
 mod writes;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use anyhow::Result;
@@ -37,7 +41,7 @@ struct Args {
     /// The SpiceDB server, for `alternatives` and `lookups`.
     #[arg(long)]
     spicedb: Option<PathBuf>,
-    /// The OpenFGA server, for `alternatives`.
+    /// The OpenFGA server, for `alternatives` and `writes`.
     #[arg(long)]
     openfga: Option<PathBuf>,
     /// A release build of an earlier version, whose start `footprint` compares.
@@ -46,6 +50,9 @@ struct Args {
     /// The number of relationships in the tenant of `moves`.
     #[arg(long, default_value_t = 1_000_000)]
     move_size: u32,
+    /// Divides the sizes and rates of `aged`, `join` and `writes`, for a trial. The results are then only printed.
+    #[arg(long, default_value_t = NonZeroUsize::MIN)]
+    scale_down: NonZeroUsize,
     /// The folder with `benchmarks.md`. Without it, the results are only printed.
     #[arg(long)]
     docs: Option<PathBuf>,
@@ -65,6 +72,14 @@ enum Group {
     Large,
     Shards,
     Moves,
+    Aged,
+    Join,
+}
+
+impl Args {
+    fn scaled(&self, full: usize) -> usize {
+        full.div_ceil(self.scale_down.get())
+    }
 }
 
 #[tokio::main]
@@ -86,11 +101,15 @@ async fn main() -> Result<()> {
             Group::Large => checks::large(&args.portcullis).await?,
             Group::Shards => shards::run(&args.portcullis).await?,
             Group::Moves => moves::run(&args).await?,
+            Group::Aged => aged::run(&args).await?,
+            Group::Join => join::run(&args).await?,
         };
         for row in &rows {
             println!("{row}");
         }
-        if let Some(docs) = &args.docs {
+        if let Some(docs) = &args.docs
+            && args.scale_down == NonZeroUsize::MIN
+        {
             report::write(docs, &rows)?;
         }
     }

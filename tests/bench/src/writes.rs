@@ -1,4 +1,4 @@
-//! Single writes at the leader of three nodes, against puts at the leader of three etcd nodes.
+//! Writes at the leader of three nodes, against the leader of three etcd nodes and against OpenFGA.
 
 use std::path::Path;
 
@@ -8,15 +8,17 @@ use portcullis_client::Client;
 use portcullis_client::v1::relationship_update::Operation::Touch;
 use tonic::transport::Channel;
 
-use crate::Args;
 use crate::checks::DOCS_SIZE;
 use crate::cluster::{self, Cluster};
 use crate::drive::{CALLERS, Load, channel, compare, connections};
 use crate::process::{self, Process};
 use crate::report::Row;
+use crate::servers::{OPENFGA, Server};
+use crate::{Args, alternatives};
 
 const ETCD: &str = "etcd";
 const MANY_CALLERS: usize = 256;
+const BATCH: usize = 100;
 
 /// `etcdserverpb.PutRequest`.
 #[derive(prost::Message)]
@@ -25,6 +27,20 @@ struct Put {
     key: String,
     #[prost(string, tag = "2")]
     value: String,
+}
+
+/// `etcdserverpb.TxnRequest`.
+#[derive(prost::Message)]
+struct Transaction {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<Operation>,
+}
+
+/// `etcdserverpb.RequestOp`.
+#[derive(prost::Message)]
+struct Operation {
+    #[prost(message, required, tag = "2")]
+    put: Put,
 }
 
 /// `etcdserverpb.StatusResponse`.
@@ -44,8 +60,9 @@ struct Header {
 }
 
 pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
+    let openfga = args.openfga.as_deref().context("`writes` needs `--openfga`")?;
     let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
-    let tenant = cluster.load("docs", DOCS_SIZE)?.tenant;
+    let tenant = cluster.load("docs", args.scaled(DOCS_SIZE as usize).try_into()?)?.tenant;
     let ours = load(connections(|| cluster.client(1, &tenant))?);
     let folder = tempfile::tempdir()?;
     let (_etcd, leader) = start_etcd(args.etcd.as_deref().context("`writes` needs `--etcd`")?, folder.path()).await?;
@@ -55,10 +72,23 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let rates = compare(&ours, &theirs, CALLERS).await?;
     let crowded = compare(&ours, &theirs, MANY_CALLERS).await?;
     let (alone, reference) = compare(&ours, &theirs, 1).await?;
+    let server = Server::openfga(openfga).await?;
+    let unreplicated = compare(&ours, &alternatives::openfga_writes(&server).await?, CALLERS).await?;
+    drop(server);
+
+    let ours = Load::new(connections(|| cluster.client(1, &tenant))?, |client, nth| async move {
+        cluster::write(&client, Touch, batch(nth).collect()).await
+    });
+    let theirs = Load::new(connections(|| channel(&leader))?, |channel, nth| {
+        let success = batch(nth).map(|key| Operation { put: Put { key, value: String::new() } }).collect();
+        call::<_, ()>(channel, "/etcdserverpb.KV/Txn", Transaction { success })
+    });
     Ok(vec![
         Row::rates("Single writes", rates, ETCD),
         Row::rates("Single writes, 256 callers", crowded, ETCD),
         Row::times("A lone write, median", (alone.median, reference.median), ETCD),
+        Row::rates("Single writes, against OpenFGA", unreplicated, OPENFGA),
+        Row::rates("Writes of 100 relationships", compare(&ours, &theirs, CALLERS).await?, ETCD),
     ])
 }
 
@@ -69,6 +99,10 @@ pub(crate) fn load(clients: Vec<Client>) -> Load {
 
 fn relationship(nth: usize) -> String {
     format!("document:w{nth}#viewer@user:w{}", nth % 1_000)
+}
+
+fn batch(nth: usize) -> impl Iterator<Item = String> {
+    (nth * BATCH..(nth + 1) * BATCH).map(|nth| format!("document:b{nth}#viewer@user:w{}", nth % 1_000))
 }
 
 /// Starts three nodes, and returns the leader's address.

@@ -7,10 +7,12 @@ use crate::tree::{Finding, Tree};
 /// Files that may sleep: those that poll a condition until a deadline, those that simulate time, and benchmarks.
 const POLLERS: &[&str] = &[
     "tests/src/wait.rs",
+    "tests/sim/age/cluster.rs",
     "tests/sim/src/time.rs",
     "crates/cluster/consensus/src/tests/wires.rs",
     "crates/tools/dev/src/demo/throttle.rs",
     "tests/bench/src/footprint.rs",
+    "tests/bench/src/join.rs",
     "tests/bench/src/moves.rs",
     "tests/bench/src/process.rs",
     "tests/bench/src/shards.rs",
