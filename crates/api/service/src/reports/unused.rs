@@ -4,13 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{RequestFilter, Timestamp, limit};
+use portcullis_model::{AccessRequest, EntitlementId, RequestFilter, Timestamp, limit};
 use portcullis_wire::v1::{self, ReportFinding};
 use portcullis_wire::{field, timestamp, wire_timestamp};
 
 use super::finding;
 use super::snapshot::TenantSnapshot;
 use crate::Error;
+
+/// A search of one entitlement costs about as much as reading this many requests.
+const REQUESTS_PER_SEARCH: usize = 8;
 
 /// Returns the API keys that were not used since the given time.
 pub(super) async fn keys(then: &TenantSnapshot, since: Timestamp) -> Result<Vec<ReportFinding>, Error> {
@@ -25,11 +28,7 @@ pub(super) async fn records(then: &TenantSnapshot, since: Timestamp) -> Result<V
         grants.extend(then.grant_of(&role.id).await?);
     }
     let entitlements = then.entitlements().await?;
-    let mut findings = roles_unused(&roles, &grants, &entitlements);
-    for entitlement in &entitlements {
-        findings.extend(entitlement_unused(then, &entitlement.id, since).await?);
-    }
-    Ok(findings)
+    Ok([roles_unused(&roles, &grants, &entitlements), entitlements_unused(then, &entitlements, since).await?].concat())
 }
 
 fn row(kind: &str, id: &str, last: Option<Timestamp>, why: &str) -> ReportFinding {
@@ -58,12 +57,51 @@ fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::En
     unused.map(|role| row("role", &role.id, None, "no grant, role or entitlement uses it")).collect()
 }
 
-/// Returns a finding unless the entitlement has a request since the given time.
+/// Returns the entitlements without a request since the given time.
 ///
-/// The search ends at the first such request. Generated ids are random, so for an entitlement in use that is among the first few.
-async fn entitlement_unused(then: &TenantSnapshot, id: &str, since: Timestamp) -> Result<Option<ReportFinding>, Error> {
-    let filter = RequestFilter { entitlement: Some(field("entitlement", id)?), ..RequestFilter::default() };
-    let mut last = None;
+/// A tenant with few requests needs only one pass over them. Otherwise each entitlement is searched until a recent request is
+/// found. Generated ids are random, so for an entitlement in use that is among the first few.
+async fn entitlements_unused(
+    then: &TenantSnapshot,
+    entitlements: &[v1::Entitlement],
+    since: Timestamp,
+) -> Result<Vec<ReportFinding>, Error> {
+    let mut latest: BTreeMap<EntitlementId, Timestamp> = BTreeMap::new();
+    let mut read = 0;
+    let note = |request: AccessRequest| {
+        let last = latest.entry(request.entitlement).or_default();
+        *last = request.requested_at.max(*last);
+        read += 1;
+        read <= REQUESTS_PER_SEARCH * entitlements.len()
+    };
+    let is_complete = read_while(then, None, note).await?;
+    let mut findings = Vec::new();
+    for entitlement in entitlements {
+        let id: EntitlementId = field("entitlement", &entitlement.id)?;
+        let mut last = latest.get(&id).copied();
+        if !is_complete && last < Some(since) {
+            let note = |request: AccessRequest| {
+                last = last.max(Some(request.requested_at));
+                request.requested_at < since
+            };
+            read_while(then, Some(id), note).await?;
+        }
+        if last < Some(since) {
+            let why =
+                if last.is_some() { "it was not requested in this period" } else { "it has never been requested" };
+            findings.push(row("entitlement", &entitlement.id, last, why));
+        }
+    }
+    Ok(findings)
+}
+
+/// Reads requests in growing pages until `visit` returns `false`. Returns whether it never did.
+async fn read_while(
+    then: &TenantSnapshot,
+    entitlement: Option<EntitlementId>,
+    mut visit: impl FnMut(AccessRequest) -> bool,
+) -> Result<bool, Error> {
+    let filter = RequestFilter { entitlement, ..RequestFilter::default() };
     let mut after = None;
     let mut max = 1;
     loop {
@@ -71,14 +109,9 @@ async fn entitlement_unused(then: &TenantSnapshot, id: &str, since: Timestamp) -
         let page =
             reads.access_requests(&then.source, &then.tenant, (&filter, None), &|_| true, after.as_deref(), max)?.found;
         then.pause().await?;
-        last = page.items.iter().map(|request| request.requested_at).max().max(last);
-        if last >= Some(since) {
-            return Ok(None);
-        }
-        if page.next.is_none() {
-            let why =
-                if last.is_some() { "it was not requested in this period" } else { "it has never been requested" };
-            return Ok(Some(row("entitlement", id, last, why)));
+        let continues = page.items.into_iter().all(&mut visit);
+        if !continues || page.next.is_none() {
+            return Ok(continues);
         }
         after = page.next;
         max = (4 * max).min(limit::PAGE_DEFAULT);
