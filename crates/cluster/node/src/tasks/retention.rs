@@ -32,8 +32,12 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
             if compactable.replaces || compactable.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
                 let command = Command::CompactHistory(CompactHistory { floor: compactable.upto });
                 node.process.points.wait(Point::RetentionBeforePropose).await;
-                propose(&node, node.reached_clock(), command).await;
+                let is_applied = propose(&node, node.reached_clock(), command).await;
                 node.process.points.wait(Point::RetentionProposed).await;
+                // Otherwise this range would stay until a later one expires.
+                if !is_applied {
+                    break;
+                }
             }
             seen = compactable.upto;
             if !compactable.more {
