@@ -65,9 +65,9 @@ usage: cargo xtask COMMAND
                     rebuild `portcullis` and run only black-box tests
   lint [--mirror]   check the format, lints and types of every language, and run `layering`, `deny` and `tidy`
   interop [NAME]    test against other programs in pinned versions; an unknown name lists the suites
-  bench [GROUP...] [--baseline BINARY] [--move-size N]
+  bench [GROUP...] [--baseline BINARY] [--move-size N] [--scale-down N]
                     compare the release binary with its references: checks, alternatives, protocols, writes, watches,
-                    lookups, footprint, large, shards, moves
+                    lookups, footprint, large, shards, moves, aged, join
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults
   model [--deep] [SLICE [RULE]]
@@ -80,6 +80,8 @@ usage: cargo xtask COMMAND
                     break links and disks at random, and check that a connected majority keeps serving
   sim --shards [--seed N | --from N --seeds N] [--seconds N], or sim --shard-costs
                     run clusters with shards under faults, or measure what shards cost
+  sim --age [--nodes N] [--days N] [--rounds N] [--compact | --mutants] [--verbose]
+                    age a cluster by a simulated year, and check that its work and its size do not grow
   differential [--cases N] [--seed S] [--keep-going]
                     compare the evaluator with a real SpiceDB on random data; a seed replays a case exactly
   jepsen ARGS...    inject faults into a cluster of real nodes and check its history; see `jepsen --help`

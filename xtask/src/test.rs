@@ -30,6 +30,7 @@ const SIMULATIONS: &[(&str, &str, &str)] = &[
     ("shards", "--shards --seeds 2", "--shards --seeds 30"),
     // From 250 seeds on, the histories must also reach what is listed as rare.
     ("histories", "--histories --seeds 24", "--histories --seeds 250"),
+    ("age", "--age", "--age --nodes 3 --days 4 --rounds 10 --compact"),
 ];
 /// Part of the path of the black-box tests that only the full tier runs.
 const SLOW: &str = "::slow::";
@@ -45,8 +46,11 @@ pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
     // Only a whole run of the full tier resumes. A step that is asked for by name always runs.
     let resumes = options.tier == Tier::Full && options.steps.is_empty();
     let progress = resumes.then(|| Passes::of(checkout, &[""], "--full")).transpose()?;
-    let targets =
-        if options.black_box { BLACK_BOX_TARGETS } else { &["--bin", "portcullis", "--bin", "sim", "--tests"] };
+    let targets = if options.black_box {
+        BLACK_BOX_TARGETS
+    } else {
+        &["--bin", "portcullis", "--bin", "sim", "--bin", "age", "--tests"]
+    };
 
     let mut steps = Steps::default();
     let built = steps.produce("build", || {
@@ -130,6 +134,7 @@ fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
     steps.extend([
         Step::check("slow", Tier::Full, |run| subprocess::finish(run.built.black_box(&[SLOW])?)),
         Step::check("mutants", Tier::Full, |run| run.simulate("--mutants")),
+        Step::check("age-mutants", Tier::Full, |run| run.simulate("--age --mutants")),
         Step::check("no-hooks", Tier::Full, |run| run.without_hooks()),
         Step::check("package", Tier::Full, |run| run.package()),
     ]);
@@ -233,7 +238,7 @@ mod tests {
 
     #[test]
     fn arguments_select_steps() {
-        let simulated = "unit doctests black-box sim topologies shards histories";
+        let simulated = "unit doctests black-box sim topologies shards histories age";
         assert_eq!(check(&[]).unwrap(), format!("{simulated} jepsen"));
         assert_eq!(check(&["--changed"]).unwrap(), format!("{simulated} python go node example model jepsen"));
         assert_eq!(check(&["leases"]).unwrap(), "unit doctests black-box");

@@ -73,15 +73,15 @@ impl Disk {
         self.state().syncing = newest_wal(&folder.join("log").join("entries"));
     }
 
-    /// Saves an image of the current disk contents for [`Disk::thaw`].
-    pub(crate) fn freeze(folder: &Path) {
+    /// Saves an image of the current disk contents for [`Disk::thaw`], and returns its folder.
+    pub fn freeze(folder: &Path) -> PathBuf {
         let image = image(folder);
         loop {
             let before = listing(folder);
             remove(&image);
             // RocksDB's background threads may delete obsolete files during the copy, in which case it is repeated.
             if copy(folder, &image).is_ok() && listing(folder) == before {
-                return;
+                return image;
             }
         }
     }
@@ -152,7 +152,7 @@ fn remove(folder: &Path) {
 }
 
 /// Lists every file with its length.
-fn listing(folder: &Path) -> Vec<(PathBuf, u64)> {
+pub fn listing(folder: &Path) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {

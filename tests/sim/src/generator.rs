@@ -36,6 +36,7 @@ mod values;
 mod webhooks;
 mod workload;
 
+pub use callers::{key_set, sign, token, trusted};
 pub(crate) use port::Port;
 pub use run::{Mutant, Report, run};
 pub use session::Finding;

@@ -1,7 +1,7 @@
 //! A simulated machine that runs the real node.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::history::{Key, Operation};
 use crate::impairment::Impairments;
 use crate::network::{Counted, PEER_PORT, dial, listen};
 use crate::time::{TICK, pass};
-use crate::world::World;
+use crate::world::{Shape, World};
 use crate::{client, formation, watcher};
 
 /// The history retention. It is shorter than a run, so that compaction happens during faults.
@@ -215,7 +215,7 @@ impl Host {
             faults: world.shape.faults,
             points: self.trap.points(),
         };
-        let node = match Node::start(self.config(&world), seams).await {
+        let node = match Node::start(config(self.id, &self.folder, &world.shape), seams).await {
             Ok(node) => node,
             Err(error) => return self.ended(error.into()).await,
         };
@@ -283,36 +283,37 @@ impl Host {
         }
         std::future::pending().await
     }
+}
 
-    fn config(&self, world: &World) -> Config {
-        Config {
-            id: NodeId(self.id),
-            data_dir: self.folder.clone(),
-            region: world.shape.region(self.id),
-            peer: format!("{}:{PEER_PORT}", self.name()),
-            client: format!("{}:{}", self.name(), PEER_PORT + 1),
-            max_clock_error_ms: world.shape.clock_error_ms,
-            clock_sync: ClockSync::Ignore,
-            active_version_max: world.shape.version_max,
-            // A run without clients is a measurement, so it has no background compaction.
-            history_retention: if world.shape.clients > 0 { HISTORY_RETENTION } else { Duration::MAX },
-            is_history_retention_set: false,
-            disk_reserve_bytes: 0,
-            memory_budget_bytes: u64::MAX,
-            watchers_max: limit::WATCHERS_MAX,
-            watcher_patience: Duration::from_secs(limit::WATCHER_PATIENCE_S),
-            timing: world.shape.timing,
-            snapshot_every: world.shape.snapshot_every,
-            databases: Databases {
-                log_buffer_bytes: BUFFER_BYTES,
-                state_buffer_bytes: BUFFER_BYTES,
-                wal_bytes: WAL_BYTES,
-                opening_threads: 1,
-                // The tenants of generated histories are small, and must span many batches nevertheless.
-                move_batch_rows: if world.shape.serves_api { 3 } else { Databases::default().move_batch_rows },
-                ..Databases::default()
-            },
-        }
+/// Returns the configuration of a node.
+pub fn config(id: u64, folder: &Path, shape: &Shape) -> Config {
+    Config {
+        id: NodeId(id),
+        data_dir: folder.to_owned(),
+        region: shape.region(id),
+        peer: format!("{}:{PEER_PORT}", name(id)),
+        client: format!("{}:{}", name(id), PEER_PORT + 1),
+        max_clock_error_ms: shape.clock_error_ms,
+        clock_sync: ClockSync::Ignore,
+        active_version_max: shape.version_max,
+        // A run without clients is a measurement, so it has no background compaction.
+        history_retention: if shape.clients > 0 { HISTORY_RETENTION } else { Duration::MAX },
+        is_history_retention_set: false,
+        disk_reserve_bytes: 0,
+        memory_budget_bytes: u64::MAX,
+        watchers_max: limit::WATCHERS_MAX,
+        watcher_patience: Duration::from_secs(limit::WATCHER_PATIENCE_S),
+        timing: shape.timing,
+        snapshot_every: shape.snapshot_every,
+        databases: Databases {
+            log_buffer_bytes: BUFFER_BYTES,
+            state_buffer_bytes: BUFFER_BYTES,
+            wal_bytes: WAL_BYTES,
+            opening_threads: 1,
+            // The tenants of generated histories are small, and must span many batches nevertheless.
+            move_batch_rows: if shape.serves_api { 3 } else { Databases::default().move_batch_rows },
+            ..Databases::default()
+        },
     }
 }
 

@@ -19,7 +19,7 @@ pub mod check;
 pub mod client;
 pub mod clocks;
 pub mod coverage;
-mod disk;
+pub mod disk;
 pub mod failpoints;
 pub mod fault;
 mod formation;

@@ -321,7 +321,7 @@ fn same_revision(world: &World) -> Option<u64> {
 }
 
 /// Creates a directory for the machines' files, in memory if possible, since durability is simulated.
-pub(crate) fn folder() -> Result<TempDir> {
+pub fn folder() -> Result<TempDir> {
     let memory = std::path::Path::new("/dev/shm");
     let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     made.context("cannot create a directory for the machines' files")

@@ -115,6 +115,11 @@ impl Listeners {
         Ok((self.client.local_addr()?, self.peer.local_addr()?))
     }
 
+    /// Returns the bound address of the HTTP listener.
+    pub fn http_address(&self) -> std::io::Result<SocketAddr> {
+        self.http.local_addr()
+    }
+
     /// Serves the node until [`Running::stop`]. Clients are served on the separate runtime `clients`, so that a flood
     /// of requests cannot block traffic between nodes. Fails if a listener cannot be moved to that runtime or the
     /// node's certificates are unusable; the node must then stop.

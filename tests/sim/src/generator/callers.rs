@@ -146,20 +146,25 @@ pub(super) fn names(actor: &Actor) -> Vec<(String, Vec<String>)> {
     std::iter::once((caller, groups)).chain(others.map(|name| (name, Vec::new()))).collect()
 }
 
+/// Returns a user's bearer token.
+pub fn token(user: &str, issued_ms: i64) -> String {
+    Caller::with_token(user, issued_ms).bearer
+}
+
 /// Returns a token of this type, signed by the issuer.
-pub(super) fn sign(kind: &str, claims: &Value) -> String {
+pub fn sign(kind: &str, claims: &Value) -> String {
     let [header, claims] = [&json!({"alg": "EdDSA", "typ": kind}), claims].map(|part| BASE64.encode(part.to_string()));
     let signed = format!("{header}.{claims}");
     format!("{signed}.{}", BASE64.encode(signing_key().sign(signed.as_bytes())))
 }
 
 /// Returns the issuer's public key as a JSON Web Key Set.
-pub(super) fn key_set() -> String {
+pub fn key_set() -> String {
     json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(signing_key().public_key())}]}).to_string()
 }
 
 /// Writes the issuer's key to `file`, and returns the configuration that trusts it.
-pub(super) fn trusted(file: &Path) -> Result<Trusted> {
+pub fn trusted(file: &Path) -> Result<Trusted> {
     std::fs::write(file, key_set())?;
     let issuer = json!({
         "issuer": ISSUER, "audiences": ["portcullis"], "algorithms": ["EdDSA"], "jwks-file": file,
