@@ -74,7 +74,9 @@ impl Service {
                     certifies(review) && sheet::has_work(&call, &source, &tenant, &review.id).unwrap_or(true)
                 })
         };
-        let read = call.node.reads().access_reviews(&source, &tenant, &is_selected, after.as_deref(), max)?;
+        let open_only = message.to_review || state == Some(v1::access_review::State::Open);
+        let read =
+            call.node.reads().access_reviews(&source, &tenant, open_only, &is_selected, after.as_deref(), max)?;
         Ok(v1::ListAccessReviewsResponse {
             reviews: read.found.items.iter().map(wire::wire_access_review).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),

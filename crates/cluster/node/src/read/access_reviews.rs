@@ -17,17 +17,25 @@ impl Reads<'_> {
         source.read(|past| past.access_review(tenant, id), |present| present.access_review(tenant, id))
     }
 
+    /// `open_only` declares that `predicate` matches no closed review.
     pub fn access_reviews(
         self,
         source: &Source,
         tenant: &TenantId,
+        open_only: bool,
         predicate: &dyn Fn(&AccessReview) -> bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Listed<Page<AccessReview>>, ViewError> {
         source.read(
             |past| past.access_reviews(tenant, predicate, after, max),
-            |present| present.access_reviews(tenant, predicate, after, max),
+            |present| {
+                if open_only {
+                    present.open_access_reviews(tenant, predicate, after, max)
+                } else {
+                    present.access_reviews(tenant, predicate, after, max)
+                }
+            },
         )
     }
 

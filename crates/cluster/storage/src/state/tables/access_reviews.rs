@@ -7,6 +7,7 @@ use super::InUse;
 use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row};
 use crate::state::keys::Key;
+use crate::state::latest::LatestReader;
 use crate::state::reads::{Reads, StoreError};
 use crate::state::review_reasons::erase_decision;
 use crate::state::source::{Page, Source, TableReader};
@@ -51,6 +52,20 @@ impl<R: Source> TableReader<R> {
         max: usize,
     ) -> Result<Page<ReviewedGrant>, R::Error> {
         self.rows.page_under(&REVIEWED_GRANT, tenant, review, after, max)
+    }
+}
+
+impl LatestReader {
+    /// Like [`Self::access_reviews`], without reading the closed ones.
+    pub fn open_access_reviews(
+        &self,
+        tenant: &TenantId,
+        predicate: &dyn Fn(&AccessReview) -> bool,
+        after: Option<&[u8]>,
+        max: usize,
+    ) -> Result<Page<AccessReview>, StoreError> {
+        let open = OPEN_ACCESS_REVIEW.prefix(self.rows.keys(), tenant);
+        self.page_of_lists(&[open], after, max, |id| Ok(self.access_review(tenant, id)?.filter(predicate)))
     }
 }
 
