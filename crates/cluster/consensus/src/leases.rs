@@ -74,9 +74,9 @@ pub(crate) struct Leases {
     awaits_commit: watch::Sender<bool>,
     members: ArcSwap<Members>,
     /// Wakes the driver to request a lease immediately.
-    ask_now: Notify,
+    ask_now: Arc<Notify>,
     /// Wakes the driver when an entry is committed but not declared visible.
-    stalled: Notify,
+    stalled: Arc<Notify>,
     counts: status::Counters,
 }
 
@@ -220,8 +220,8 @@ impl Leases {
             stopped,
             awaits_commit: watch::Sender::new(false),
             members: ArcSwap::default(),
-            ask_now: Notify::new(),
-            stalled: Notify::new(),
+            ask_now: Arc::default(),
+            stalled: Arc::default(),
             counts: status::Counters::default(),
         })
     }

@@ -72,12 +72,10 @@ async fn renew(leases: Weak<Leases>) {
         let Some(strong) = leases.upgrade() else { return };
         strong.ask();
         let every = strong.core().configuration.parameters().renewal();
-        // The leases must not be kept alive by this task beyond one wait.
-        let woken = {
-            let leases = strong;
-            async move { leases.ask_now.notified().await }
-        };
-        let _ = tokio::time::timeout(every, woken).await;
+        // Two tasks that held the leases while they wait would keep each other alive for ever.
+        let ask_now = Arc::clone(&strong.ask_now);
+        drop(strong);
+        let _ = tokio::time::timeout(every, ask_now.notified()).await;
     }
 }
 
@@ -130,9 +128,8 @@ fn spawn_round(confirmer: &Weak<Confirmer>, timeout: Duration) {
 async fn declare_late(leases: Weak<Leases>) {
     let mut answer = None;
     loop {
-        let Some(strong) = leases.upgrade() else { return };
-        let woken = async move { strong.stalled.notified().await };
-        if tokio::time::timeout(ALIVE_EVERY, woken).await.is_err() {
+        let Some(stalled) = leases.upgrade().map(|leases| Arc::clone(&leases.stalled)) else { return };
+        if tokio::time::timeout(ALIVE_EVERY, stalled.notified()).await.is_err() {
             continue;
         }
         // `declare` notifies again while it is blocked, so without this pause the loop would spin.
