@@ -88,7 +88,8 @@ impl Database {
             return Ok(());
         }
         {
-            let _writing = self.writing.lock().expect(POISONED);
+            // A read must not wait for a large write. A later scan will find the gap again.
+            let Ok(_writing) = self.writing.try_lock() else { return Ok(()) };
             self.gaps.write().expect(POISONED).examine(range.clone());
         }
         let snapshot = self.rocks.snapshot();

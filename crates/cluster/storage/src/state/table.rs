@@ -78,7 +78,8 @@ pub enum Retention {
     Live,
     /// The named setting or limit deletes old rows.
     Limit(&'static str),
-    /// Rows are kept by design, for the given reason. No command, check or start may scan such a table if writes add to it.
+    /// Rows are kept by design, for the given reason. If ordinary writes add to such a table, commands, checks and
+    /// starts must read it through an index.
     Forever(&'static str),
 }
 

@@ -29,13 +29,13 @@ use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, key_type,
 
 tables! {
     /// The keep-alive intervals that pending requests asked for, in milliseconds.
-    #[kept(Forever("closed requests are evidence"))]
+    #[kept(Forever("it stays with its request"))]
     REQUEST_KEEP_ALIVE: Table<TenantId, RequestId, u64> = Table::new(0xb2, Kind::Versioned, Erase::Skip);
     /// The terms that requests keep after a review was removed or their entitlement was changed.
     #[kept(Forever("closed requests are evidence"))]
     REQUEST_TERMS: Table<TenantId, RequestId, RequestTerms> = Table::new(0x5c, Kind::Versioned, Erase::With(erase_terms));
     /// The token groups of those who acted on a request, while it is open.
-    #[kept(Forever("closed requests are evidence"))]
+    #[kept(Live)]
     REQUEST_GROUPS: Table<TenantId, RequestId, RequestGroups> =
         Table::new(0x5d, Kind::Versioned, Erase::With(erase_groups));
     #[kept(Forever("closed requests are evidence"))]
