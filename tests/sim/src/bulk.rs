@@ -1,6 +1,7 @@
 //! Bulk writes over slow links, and the liveness check: while they last, every revocation is acknowledged within
 //! [`REVOCATION_MAX`].
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -95,7 +96,12 @@ impl Import {
 }
 
 fn relationship(write: u64, row: usize) -> Tuple {
-    let id = format!("{write:08}-{row:04}-{}", "x".repeat(RELATIONSHIP_BYTES / 2 - 28));
+    // Random digits keep a snapshot large although it is compressed.
+    let mut digits = String::new();
+    while digits.len() < RELATIONSHIP_BYTES / 2 {
+        digits += &BuildHasherDefault::<DefaultHasher>::default().hash_one((write, row, digits.len())).to_string();
+    }
+    let id = format!("{write:08}-{row:04}-{}", &digits[..RELATIONSHIP_BYTES / 2 - 28]);
     parsed(&format!("document:{id}#parent@folder:{id}"))
 }
 

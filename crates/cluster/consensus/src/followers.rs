@@ -33,10 +33,32 @@ pub(crate) struct Follower {
     /// When the follower last replied to a heartbeat.
     pub(crate) replied_at: Option<Instant>,
     pub(crate) snapshot_pieces: u64,
+    /// Set from the start of a snapshot until the follower has caught up.
+    pub(crate) catch_up: Option<CatchUp>,
+    /// The follower is sent nothing that needs the entries up to this index, because they are to be purged.
+    pub(crate) purged: Option<u64>,
     round_trips: VecDeque<Duration>,
 }
 
+/// A follower that needs the log after a snapshot.
+#[derive(Debug)]
+pub(crate) struct CatchUp {
+    /// The last entry in the snapshot.
+    pub(crate) snapshot: u64,
+    /// When the follower last accepted a part.
+    pub(crate) progressed_at: Instant,
+    /// Whether entries that it needs have been purged, after this snapshot or an earlier one.
+    pub(crate) is_outrun: bool,
+}
+
 impl Followers {
+    /// Stops keeping the entries up to an index for the followers that catch up from a snapshot.
+    pub(crate) fn purge_despite_catch_up(&self, upto: u64) {
+        for follower in self.term().followers.values_mut().filter(|follower| follower.catch_up.is_some()) {
+            follower.purge(upto);
+        }
+    }
+
     /// Reads or updates a follower. A late reply from an earlier term changes nothing.
     pub(crate) fn with<T>(&self, term: u64, node: u64, visit: impl FnOnce(&mut Follower) -> T) -> T {
         let mut current = self.term();
@@ -62,6 +84,20 @@ impl Follower {
         }
         self.round_trips.push_back(now.saturating_duration_since(sent_at));
         self.replied_at = Some(now);
+    }
+
+    /// Records an answer to a part of the snapshot that ends at an entry.
+    pub(crate) fn receives_snapshot(&mut self, snapshot: u64, now: Instant) {
+        let is_outrun = self.catch_up.as_ref().is_some_and(|earlier| earlier.is_outrun);
+        self.catch_up = Some(CatchUp { snapshot, progressed_at: now, is_outrun });
+    }
+
+    /// Stops keeping the entries up to an index for the follower. openraft postpones a purge for as long as it streams them.
+    pub(crate) fn purge(&mut self, upto: u64) {
+        self.purged = self.purged.max(Some(upto));
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.is_outrun |= self.acknowledged.max(Some(catch_up.snapshot)) < Some(upto);
+        }
     }
 
     /// When the heartbeat that it answered last was sent.

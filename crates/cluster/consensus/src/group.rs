@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -37,7 +38,7 @@ use crate::network::Network;
 use crate::peer::{ReadIndexAnswer, Request, Response, Transfer, TransferAnswer};
 use crate::read_index::{self, ReadIndex};
 use crate::routes::Routes;
-use crate::snapshot::Receiver;
+use crate::snapshot::{Form, Receiver};
 use crate::speculate::Speculator;
 use crate::state_machine::{self, Raft, StateMachine};
 use crate::status::{self, Status};
@@ -46,7 +47,7 @@ use crate::timing::Timing;
 use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Runtime, Types};
 use crate::verdict::Cause;
-use crate::{link, watchdog};
+use crate::{link, retention, watchdog};
 
 /// The pause before a failed read index request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -54,7 +55,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// How often a waiting read checks that its entries are still in the log.
 const CUT_OFF_EVERY: Duration = Duration::from_millis(100);
-const PURGE_ENTRIES: u64 = 1_024;
 /// The maximum number of commits waiting to be applied.
 const APPLIES_MAX: u64 = 1_000_000;
 /// The maximum number of entries in one message to a follower.
@@ -109,12 +109,13 @@ pub struct Group {
     gate: Arc<ElectionHoldOff>,
     tiebreak: Arc<Tiebreak>,
     published: watch::Receiver<u64>,
-    receiver: Arc<Receiver>,
+    receiver: Receiver,
     pub(crate) routes: Arc<Routes>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) speculator: Arc<Speculator>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
+    pub(crate) retained_bytes_max: AtomicU64,
     pub(crate) tables: SstFiles,
 }
 
@@ -167,7 +168,7 @@ impl Group {
             watchdog::start(&confirmer, &followers, options.timing);
             drive::start(&leases, &confirmer, options.timing.election_max);
             let read_index = ReadIndex::start(Arc::clone(&confirmer), options.timing.election_max);
-            Ok(Arc::new(Self {
+            let group = Arc::new(Self {
                 me,
                 raft,
                 confirmer,
@@ -182,8 +183,11 @@ impl Group {
                 speculator,
                 followers,
                 log_sizes,
+                retained_bytes_max: retention::RETAINED_BYTES_MAX.into(),
                 tables,
-            }))
+            });
+            tokio::spawn(retention::purge_periodically(Arc::downgrade(&group), options.snapshot_every));
+            Ok(group)
         };
         Runtime::scope(seed, started).boxed()
     }
@@ -339,10 +343,8 @@ impl Group {
                     Ok(index) => ReadIndexAnswer::Index(index),
                     Err(error) => ReadIndexAnswer::Unproven(error.to_string()),
                 }),
-                Request::Snapshot(part) => {
-                    self.leases.helps();
-                    Response::Snapshot(self.receiver.take(&self.raft, *part).await?)
-                }
+                Request::Snapshot(part) => self.receiver.take(&self.raft, *part, Form::Plain).await?,
+                Request::CompressedSnapshot(part) => self.receiver.take(&self.raft, *part, Form::Compressed).await?,
                 Request::Application(body) => Response::Application(application(from, body).await),
             };
             self.leases.points.wait(Point::TransportAnswerBeforeSend).await;
@@ -570,9 +572,9 @@ fn config(options: &Options) -> Config {
         // Three equal steps keep the pause constant; a single one would double with each failure.
         backoff: Some(format!("{0}ms {0}ms {0}ms", ms(UNREACHABLE_PAUSE))),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
-        max_in_snapshot_log_to_keep: options.snapshot_every,
+        // Purges are triggered by `retention`.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: options.snapshot_every,
-        purge_batch_size: PURGE_ENTRIES.min(options.snapshot_every),
         // Committed entries wait in this channel until they are visible, and must not block consensus.
         state_machine_channel_size: Some(APPLIES_MAX),
         enable_pre_vote: Some(true),

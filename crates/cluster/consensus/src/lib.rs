@@ -35,6 +35,7 @@ mod propose;
 mod purge;
 pub mod read_index;
 mod replication;
+mod retention;
 mod routes;
 mod snapshot;
 mod snapshot_data;

@@ -112,7 +112,7 @@ fn sent(request: &Request) -> Point {
         Request::TransferLeader(_) => Point::TransportTransferBeforeSend,
         Request::Confirm(_) => Point::TransportConfirmBeforeSend,
         Request::ReadIndex => Point::TransportReadIndexBeforeSend,
-        Request::Snapshot(_) => Point::TransportSnapshotBeforeSend,
+        Request::Snapshot(_) | Request::CompressedSnapshot(_) => Point::TransportSnapshotBeforeSend,
         Request::Application(_) => Point::TransportApplicationBeforeSend,
     }
 }
@@ -126,7 +126,7 @@ pub(crate) fn received(request: &Request) -> Point {
         Request::TransferLeader(_) => Point::TransportTransferReceived,
         Request::Confirm(_) => Point::TransportConfirmReceived,
         Request::ReadIndex => Point::TransportReadIndexReceived,
-        Request::Snapshot(_) => Point::TransportSnapshotReceived,
+        Request::Snapshot(_) | Request::CompressedSnapshot(_) => Point::TransportSnapshotReceived,
         Request::Application(_) => Point::TransportApplicationReceived,
     }
 }

@@ -30,6 +30,8 @@ pub(crate) enum Request {
     Application(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Like `PreVote`, with bytes that only make the message large; see [`crate::candidacy`].
     PaddedPreVote(Ballot, #[serde(with = "serde_bytes")] Vec<u8>),
+    /// Like `Snapshot`, with rows that are a Zstandard frame. It may be sent before the previous part is answered.
+    CompressedSnapshot(Box<SnapshotPart>),
 }
 
 /// The reply to a [`Request`] of the same kind.

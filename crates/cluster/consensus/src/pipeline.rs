@@ -105,8 +105,8 @@ impl Pipeline {
         let round_trip_ms = round_trip.map_or(0, |time| usize::try_from(time.as_millis()).unwrap_or(DEPTH_MAX));
         self.depth = round_trip_ms.clamp(DEPTH_MIN, DEPTH_MAX);
         if let Some(first) = request.entries.first() {
-            // openraft reads the log without holding off a purge.
-            if first.log_id.index != previous.map_or(0, |id| id.index + 1) {
+            let is_purged = Some(first.log_id.index) <= link.follower(term, |follower| follower.purged);
+            if is_purged || first.log_id.index != previous.map_or(0, |id| id.index + 1) {
                 return (0, ready(Err(link.unusable("was about to be sent entries that have been purged"))));
             }
             // By the log matching property the follower has these entries. That answers most of openraft's binary search.

@@ -37,6 +37,7 @@ impl Group {
             let reached = |metrics: &RaftMetrics| is_at(metrics.snapshot.map(|id| id.index));
             self.until(upto, deadline, reached).await?;
             trigger.purge_log(upto).await.map_err(|_| PurgeError::Stopped)?;
+            self.followers.purge_despite_catch_up(upto);
             self.until(upto, deadline, |metrics| is_at(metrics.purged.map(|id| id.index))).await?;
             let tables = self.tables.clone();
             let rewritten = run_blocking(move || tables.rewrite()).await.map_err(|_| PurgeError::Stopped)?;

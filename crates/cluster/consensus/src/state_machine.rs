@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use crate::convert;
 use crate::leases::{Configured, Leases};
 use crate::log_store::{leased, loaded_id, stored_id};
+use crate::snapshot::block_in_place;
 use crate::snapshot_data::{self, SnapshotData};
 use crate::types::{Acked, Entry, LogId, Proposed, Reply, SnapshotMeta, StoredMembership, Types};
 
@@ -130,7 +131,7 @@ impl RaftStateMachine<Types> for StateMachine {
             SnapshotData::Received(received) => received,
             SnapshotData::Built(built) => self.receive(&built)?,
         };
-        self.store.install(&received).map_err(io::Error::other)?;
+        block_in_place(|| self.store.install(&received)).map_err(io::Error::other)?;
         self.membership = meta.last_membership.clone();
         self.freeze()?;
         let applied = self.store.applied().map(leased).unwrap_or_default();

@@ -20,8 +20,7 @@ impl Timing {
         election_max: Duration::from_millis(600),
     };
 
-    /// For nodes in several regions. openraft checks the election timer every 1.5 heartbeat intervals, so a longer
-    /// interval would delay elections.
+    /// For nodes in several regions.
     pub const WAN: Self = Self {
         heartbeat: Duration::from_millis(250),
         election_min: Duration::from_secs(1),

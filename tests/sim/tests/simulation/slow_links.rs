@@ -111,6 +111,27 @@ fn a_follower_catches_up_from_the_log_or_a_snapshot() -> Result<()> {
 }
 
 #[test]
+fn one_snapshot_suffices_under_steady_writes() -> Result<()> {
+    let mut run = formed(Timing::WAN, 5)?;
+    run.begin(Fault::Isolate(3));
+    run.world.hosts[&1].order(Order::Import(BATCHES));
+    run.until("the import", Duration::from_mins(1), |world| imported(world, 1) == BATCHES.writes)?;
+    bulk::slow_down(&mut run, link(4, 100));
+    run.pass(SLACK)?;
+    let before = run.world.hosts[&3].snapshots();
+    run.end(Fault::Isolate(3));
+    let mut writes = 0;
+    while visible(&run.world, 3).map(|index| index + 2) < visible(&run.world, 1) {
+        bulk::grants(&mut run, 1)?;
+        writes += 1;
+        assert!(writes < 400, "node 3 does not catch up");
+    }
+    assert!(writes > 20, "the log would not have been purged");
+    assert_eq!(run.world.hosts[&3].snapshots(), before + 1);
+    Ok(())
+}
+
+#[test]
 fn a_new_leader_finds_the_end_of_a_long_log_at_once() -> Result<()> {
     let (mut run, link) = (formed(Timing::WAN, NEVER)?, link(1_000, 200));
     let entries = Import { number: 1, writes: 2_000, relationships: 1 };

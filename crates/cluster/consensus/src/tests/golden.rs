@@ -44,7 +44,10 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         }
         Some(Request::Snapshot(_)) => Request::Application(vec![4, 5]),
         Some(Request::Application(_)) => Request::PaddedPreVote(ballot, vec![0, 0]),
-        Some(Request::PaddedPreVote(..)) => return None,
+        Some(Request::PaddedPreVote(..)) => {
+            Request::CompressedSnapshot(Box::new(SnapshotPart { vote: VOTE, header: header(), piece: None }))
+        }
+        Some(Request::CompressedSnapshot(_)) => return None,
     })
 }
 

@@ -111,12 +111,24 @@ pub(crate) async fn monitor_replication(node: Weak<Node>) {
         let progress = node.group.replication();
         let alarms =
             progress.as_ref().map(|progress| monitor.evaluate(Instant::now(), node.process.config.timing, progress));
-        let alarms = alarms.map(|alarms| {
+        let alarms = alarms.map(|mut alarms| {
+            for outrun in node.group.outrun_members().into_iter().map(outrun_alarm) {
+                alarms.retain(|alarm| (alarm.node, &alarm.name) != (outrun.node, &outrun.name));
+                alarms.push(outrun);
+            }
             let quarantined = node.group.lease_status().quarantined.into_iter().map(quarantine_alarm).collect();
             [alarms, node.replication_alarms.links.alarms(), quarantined].concat()
         });
         node.replication_alarms.replace(alarms.unwrap_or_default(), progress.is_some());
     }
+}
+
+fn outrun_alarm(node: NodeId) -> ReplicationAlarm {
+    let description = format!(
+        "node {node} needs another snapshot, because the log after its last one was too large to keep or named an erased \
+         subject: reduce the write rate, pause erasures, or free disk space on the leader"
+    );
+    ReplicationAlarm { node, name: "FOLLOWER_LAGGING".to_owned(), description }
 }
 
 fn quarantine_alarm((node, healthy_for): (u64, Duration)) -> ReplicationAlarm {
