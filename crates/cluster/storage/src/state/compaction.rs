@@ -7,6 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use portcullis_machine::Effect;
+use portcullis_machine::elevation::Put;
 use portcullis_model::{Revision, Timestamp};
 
 use super::batch::Batch;
@@ -16,6 +18,7 @@ use super::source::Source;
 use super::table::Global;
 use super::tables::cluster::HISTORY_FLOOR;
 use super::tables::replaced;
+use super::tables::requests::REQUEST_GROUPS;
 use super::time_position::TimeResets;
 
 /// The maximum number of changes examined in one step.
@@ -80,7 +83,13 @@ fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
         if change.revision > floor {
             break;
         }
-        rows.extend(change.effects.iter().filter_map(|effect| replaced(reads.keys, effect)));
+        for effect in &change.effects {
+            rows.extend(replaced(reads.keys, effect));
+            // Closing a request deletes its token groups without an effect of their own.
+            if let Effect::Elevation { tenant, put: Put::Request(request) } = effect {
+                rows.insert(REQUEST_GROUPS.key(reads.keys, tenant, &request.id));
+            }
+        }
     }
     let mut outdated = Vec::new();
     for row in rows {

@@ -71,7 +71,11 @@ impl<'a> Cursor<'a> {
 
     /// Returns a cursor over the rows as of a revision. The rows of an index have no revision, and are all included.
     pub(super) fn at_revision(stored: Range<'a>, versions: Range<'a>, revision: Revision) -> Self {
-        Self { stored: Some(stored), overlay: Overlay::History { versions: Box::new(versions), revision }, current: Vec::new() }
+        Self {
+            stored: Some(stored),
+            overlay: Overlay::History { versions: Box::new(versions), revision },
+            current: Vec::new(),
+        }
     }
 
     /// Moves to the first suffix that is not less than `target`, and returns it. Targets must not decrease.
