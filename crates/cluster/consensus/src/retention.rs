@@ -42,6 +42,10 @@ impl Group {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let snapshot = metrics.snapshot?.index;
         let mut upto = snapshot.checked_sub(kept);
+        // A transfer is known here only from its first answer, which may follow a purge.
+        if let Some(purged) = metrics.purged {
+            self.followers.purge_despite_catch_up(purged.index);
+        }
         let mut too_far = Vec::new();
         for (id, matched) in metrics.replication.iter().flatten() {
             let matched = matched.map(|id| id.index);

@@ -114,6 +114,8 @@ impl Transfer<'_> {
                     let sent = window.send(Instant::now(), chunk.rows.len());
                     in_flight.push_back(self.enqueue(form, Some(chunk)).map(|answer| (answer, sent, end)));
                 }
+                // An outdated snapshot is released even if the peer is slow to answer.
+                () = tokio::time::sleep(RESUME_PAUSE), if !in_flight.is_empty() => {}
                 else => return Err(io::Error::other("the peer expects rows after the last chunk")),
             }
         }
