@@ -26,7 +26,6 @@ pub(crate) struct Workload<'a> {
 
 /// Returns the lines of a section, without comments.
 pub(crate) fn section(name: &str) -> impl Iterator<Item = &'static str> {
-    std::sync::LazyLock::new(|| std::fs::read_to_string("workload.txt").unwrap());
     let (_, rest) = include_str!("workload.txt")
         .split_once(&format!("\n[{name}]\n"))
         .expect("INVARIANT: the file has each section");

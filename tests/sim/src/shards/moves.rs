@@ -85,7 +85,11 @@ pub fn distant_holder(faults: Faults) -> Result<()> {
     const HOLDER: u64 = 6;
     let mut run = start(faults)?;
     let key = granted(&mut run, HOME)?;
-    run.sim.set_link_latency(host::name(HOLDER), host::name(SOURCE), Duration::from_millis(60));
+    // The destination must not read through the holder, or the takeover would outlast its lease.
+    for other in [SOURCE, DESTINATION] {
+        run.sim.set_link_latency(host::name(HOLDER), host::name(other), Duration::from_millis(60));
+    }
+    run.pass(Duration::from_secs(2))?;
     begin(&mut run)?;
     run.until("the fence", MOVE_MAX, |world| !owns(world, SOURCE))?;
     run.sim.hold(host::name(SOURCE), host::name(HOLDER));

@@ -51,7 +51,6 @@ struct Counts {
 }
 
 /// Number of open connections per source. Sources with none have no entry.
-/// Only the sources with an open connection have an entry.
 #[derive(Default)]
 struct Open(HashMap<Source, usize>);
 
