@@ -79,7 +79,9 @@ mod tests {
     #[test]
     fn mutant_names_are_unique() {
         let names: BTreeSet<&str> = ALL.iter().flat_map(|mutant| [mutant.name, mutant.fault]).collect();
-        assert_eq!(names.len(), 2 * ALL.len());
+        // Several scenarios may detect the same fault.
+        let faults: BTreeSet<&str> = ALL.iter().map(|mutant| mutant.fault).collect();
+        assert_eq!(names.len(), ALL.len() + faults.len());
     }
 
     #[test]
