@@ -177,6 +177,10 @@ pub mod since {
     pub const OLDER_MODELS: u32 = 11;
     /// Only unused join tokens count towards their limit.
     pub const UNUSED_JOIN_TOKENS: u32 = 11;
+    /// The change records that pruning has spared are deleted once no webhook needs them.
+    pub const SPARED_RECORDS: u32 = 11;
+    /// A change of a shard finds it by its id, without reading the deleted shards.
+    pub const SHARD_BY_ID: u32 = 11;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -172,7 +172,34 @@ impl Directory {
     }
 
     pub(super) fn has_content_of(&self, other: &Self) -> bool {
-        *other == Self { revision: other.revision, cluster: other.cluster, ..self.clone() }
+        let Self {
+            revision: _,
+            cluster: _,
+            nodes,
+            root,
+            shards,
+            tenants,
+            retired,
+            trust,
+            version,
+            moves,
+            last_move,
+            root_incarnation,
+            recovery,
+            predecessors,
+        } = self;
+        *nodes == other.nodes
+            && *root == other.root
+            && *shards == other.shards
+            && *tenants == other.tenants
+            && *retired == other.retired
+            && *trust == other.trust
+            && *version == other.version
+            && *moves == other.moves
+            && *last_move == other.last_move
+            && *root_incarnation == other.root_incarnation
+            && *recovery == other.recovery
+            && *predecessors == other.predecessors
     }
 
     /// Reads the copy in a data folder.

@@ -154,6 +154,19 @@ pub(crate) fn folder(data_dir: &Path, group: GroupId) -> PathBuf {
     if group == ROOT_GROUP { data_dir.to_owned() } else { data_dir.join(FOLDER).join(group.to_string()) }
 }
 
+/// Returns the shards other than the root that have a folder.
+fn stored_shards(data_dir: &Path) -> std::io::Result<BTreeSet<GroupId>> {
+    let entries = match std::fs::read_dir(data_dir.join(FOLDER)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
+        entries => entries?,
+    };
+    let mut shards = BTreeSet::new();
+    for entry in entries {
+        shards.extend(entry?.file_name().to_str().and_then(|name| name.parse().ok()).map(GroupId));
+    }
+    Ok(shards)
+}
+
 impl Node {
     pub fn is_root(&self) -> bool {
         self.group_id == ROOT_GROUP
@@ -213,7 +226,14 @@ impl Shards<'_> {
             let directory = process.directory();
             let me = root.id();
             let recovered = ShardIdentity::find(&process.config.data_dir);
+            // The directory lists every shard that was ever deleted. If the folders cannot be listed, each one is tried.
+            let stored = stored_shards(&process.config.data_dir).ok();
             for shard in directory.left_by(me) {
+                if stored.as_ref().is_some_and(|stored| !stored.contains(&shard.id))
+                    && !root.hosted.load().contains_key(&shard.id)
+                {
+                    continue;
+                }
                 // What an operator has just recovered may be the only copy.
                 if recovered.iter().all(|it| it.id != shard.id) {
                     leave(&root, shard).await;

@@ -161,6 +161,10 @@ pub enum Put {
 pub trait Records {
     /// All shards other than the root, deleted ones included, in the order of their ids.
     fn shards(&self) -> Read<Vec<Shard>>;
+    /// One of [`Self::shards`].
+    fn listed_shard(&self, id: GroupId) -> Read<Option<Shard>> {
+        Ok(self.shards()?.into_iter().find(|shard| shard.id == id))
+    }
     fn placement(&self, tenant: &TenantId) -> Read<Option<Placement>>;
     /// All placements, in the order of their tenants.
     fn placements(&self) -> Read<Vec<Placement>>;

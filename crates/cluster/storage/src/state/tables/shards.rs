@@ -161,6 +161,10 @@ macro_rules! records {
                 Ok(self.all(&SHARD, Global)?)
             }
 
+            fn listed_shard(&self, id: GroupId) -> Read<Option<Shard>> {
+                Ok(self.get(&SHARD, Global, u64::from(id.0))?)
+            }
+
             fn placement(&self, tenant: &TenantId) -> Read<Option<Placement>> {
                 Ok(self.get(&PLACEMENT, Global, tenant)?)
             }

@@ -11,6 +11,7 @@ use portcullis_machine::{Fault, State, VERSION_SUPPORTED};
 
 use super::*;
 use crate::rng::{self, TestRng};
+use crate::state::cursor::VISITS;
 use crate::state::reads::Reads;
 use follower::Follower;
 use root::Root;
@@ -163,4 +164,18 @@ fn a_relay_that_is_copied_with_its_tenant_is_valid_only_if_it_is_the_later() {
         let created = |id: &str| copy.grant(&TenantId::system(), &id.parse().unwrap()).unwrap().map(|it| it.created);
         assert_eq!([created("old"), created("new")], [None, copy.tenant(&tenant("t")).unwrap().map(|it| it.created)]);
     }
+}
+
+#[test]
+fn deleting_a_shard_reads_no_deleted_shard() {
+    let mut root = Root::new();
+    let mut visits = Vec::new();
+    for id in 4..24 {
+        assert!(run(&mut root.bench, NOW, "shard create brief 1"));
+        VISITS.set(0);
+        assert!(run(&mut root.bench, NOW, &format!("shard change {id} brief delete")));
+        visits.push(VISITS.get());
+    }
+    // The audit tree adds a few reads to some changes.
+    assert!(visits[15..].iter().min() <= visits[..5].iter().max(), "{visits:?}");
 }

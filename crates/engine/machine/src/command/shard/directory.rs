@@ -99,10 +99,11 @@ impl ChangeShard {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let state = context.state;
         let name = || self.name.clone();
-        let before = named(state, &self.name)?;
-        if before.id != self.id {
+        if context.version < crate::since::SHARD_BY_ID && named(state, &self.name)?.id != self.id {
             return Err(Refusal::Missing(name()).into());
         }
+        let listed = state.listed_shard(self.id)?.filter(|shard| !shard.is_deleted() && shard.name == self.name);
+        let before = listed.ok_or_else(|| Refusal::Missing(name()))?;
         let (mut shard, mut effects) = (before.clone(), Vec::new());
         match self.change {
             ShardChange::Formed if shard.state == Phase::Forming => shard.state = Phase::Serving,
