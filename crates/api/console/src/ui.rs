@@ -75,15 +75,27 @@ pub(crate) fn pager(cx: &Context, param: &str, next_token: &str) -> Markup {
 
 /// Returns the position in a list of `total` rows, and links to the pages around it. The query's field `param` is the offset.
 pub(crate) fn offset_pager(cx: &Context, param: &str, shown: Range<usize>, total: usize) -> Markup {
+    open_ended_pager(cx, param, shown, total, false)
+}
+
+/// Like [`offset_pager`], but does not show a total that is only a lower bound.
+pub(crate) fn open_ended_pager(
+    cx: &Context,
+    param: &str,
+    shown: Range<usize>,
+    total: usize,
+    is_lower_bound: bool,
+) -> Markup {
     let link = |skip: usize| cx.url_with(param, &if skip == 0 { String::new() } else { skip.to_string() });
+    let previous_end = if is_lower_bound { shown.start } else { shown.start.min(total) };
     html! {
         @if shown.start > 0 || shown.end < total {
             div.pager {
                 span.muted.small {
-                    @if shown.start < total { (shown.start + 1) "–" (shown.end.min(total)) " of " (total) }
+                    @if shown.start < total { (shown.start + 1) "–" (shown.end.min(total)) @if !is_lower_bound { " of " (total) } }
                     @else { "This page is past the end of the list." }
                 }
-                @if shown.start > 0 { a.button.small rel="prev" href=(link(shown.start.min(total).saturating_sub(shown.len()))) { "Previous page" } }
+                @if shown.start > 0 { a.button.small rel="prev" href=(link(previous_end.saturating_sub(shown.len()))) { "Previous page" } }
                 @if shown.end < total { a.button.small rel="next" href=(link(shown.end)) { "Next page" } }
             }
         }

@@ -47,7 +47,7 @@ pub use node::{Lease, MemberStatus, Node};
 pub use portcullis_model::Contextual;
 pub use portcullis_storage::ROOT_GROUP;
 pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError, TupleChange};
-pub use portcullis_storage::state::{Erased, ErasureCount, ErasureSubscription};
+pub use portcullis_storage::state::{Erased, ErasureCount, ErasureSubscription, RequestsByAge};
 pub use portcullis_storage::stats::Stats as DatabaseStats;
 pub use process::{Dependencies, Process};
 pub use quotas::quota::{Measured, OverQuota};

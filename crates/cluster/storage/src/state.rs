@@ -89,6 +89,7 @@ pub use tables::InUse;
 pub use tables::grant_lists::GrantSelection;
 pub use tables::openfga::TupleChange;
 pub use tables::relationships::place;
+pub use tables::requests::RequestsByAge;
 pub use tables::shards::{Listing, Supply};
 pub use time_position::{TimePosition, TimeResets};
 

@@ -110,7 +110,7 @@ async fn requests(cx: &Context, state: v1::access_request::State, param: &str) -
             }
         }
     };
-    let pager = ui::offset_pager(cx, param, shown, found.total);
+    let pager = ui::open_ended_pager(cx, param, shown, found.total, found.is_lower_bound);
     let headings = ["Role", "On", "Duration", "Requested", "State", ""];
     Ok((!rows.0.is_empty() || !pager.0.is_empty())
         .then(|| html! { (ui::table("My requests", &headings, &rows)) (pager) }))

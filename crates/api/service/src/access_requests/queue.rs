@@ -1,7 +1,7 @@
 //! Selects access requests, orders them by age, and tells whether each can still be approved.
 
 use portcullis_model::{AccessRequest, Object, RequestFilter, RequestState, Subject, TenantId};
-use portcullis_node::{Concern, Node, Right, Source, ViewError};
+use portcullis_node::{Concern, Node, RequestsByAge, Right, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::shown::permissions_digest;
@@ -46,6 +46,8 @@ pub struct RequestPage {
     pub requests: Vec<ApprovalStatus>,
     /// The number of requests on all pages.
     pub total: usize,
+    /// Whether `total` is only a lower bound, because the requests on later pages were not counted.
+    pub is_lower_bound: bool,
 }
 
 /// The requests that a `ListAccessRequestsRequest` asks for, among those that its caller may see.
@@ -130,6 +132,19 @@ impl Service {
         }
         let source = call.source(call.message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
+        let size = call.message.page_size as usize;
+        let mut details = Details::new(&call.node, &source, &tenant);
+        if order == RequestOrder::NewestFirst
+            && let Some(list) = selection.by_age()
+        {
+            let found = call.node.reads().newest_requests(&source, &tenant, list, skip, size + 1)?.found;
+            let requests = found.iter().take(size).map(|request| status(&mut details, request, false));
+            return Ok(RequestPage {
+                requests: requests.collect::<Result<_, _>>()?,
+                total: if found.is_empty() { 0 } else { skip + found.len() },
+                is_lower_bound: found.len() > size || (found.is_empty() && skip > 0),
+            });
+        }
         let (mut found, _) = selection.read(&call, &source, &tenant, None, SORTED_MAX + 1)?;
         if found.len() > SORTED_MAX {
             return Err(error::too_many("requests", found.len(), SORTED_MAX));
@@ -139,10 +154,9 @@ impl Service {
         if order == RequestOrder::NewestFirst {
             found.reverse();
         }
-        let page = found.iter().skip(skip).take(call.message.page_size as usize);
-        let mut details = Details::new(&call.node, &source, &tenant);
+        let page = found.iter().skip(skip).take(size);
         let requests = page.map(|request| status(&mut details, request, selection.to_review));
-        Ok(RequestPage { requests: requests.collect::<Result<_, _>>()?, total: found.len() })
+        Ok(RequestPage { requests: requests.collect::<Result<_, _>>()?, total: found.len(), is_lower_bound: false })
     }
 }
 
@@ -157,6 +171,16 @@ impl Selection {
             open: message.to_review || state == Some(v1::access_request::State::Pending),
         };
         Ok(Self { filter, state, to_review: message.to_review })
+    }
+
+    /// Returns the index that has exactly these requests, if there is one.
+    fn by_age(&self) -> Option<RequestsByAge<'_>> {
+        let RequestFilter { entitlement: None, of: Some(person), open: false } = &self.filter else { return None };
+        match self.state {
+            None => Some(RequestsByAge::Of(person)),
+            Some(v1::access_request::State::Cancelled) => Some(RequestsByAge::CancelledOf(person)),
+            Some(_) => None,
+        }
     }
 
     /// Returns a page in the order of IDs, and the position of the next one.

@@ -4,16 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{AccessRequest, EntitlementId, RequestFilter, Timestamp, limit};
+use portcullis_model::{EntitlementId, Timestamp};
+use portcullis_node::RequestsByAge;
 use portcullis_wire::v1::{self, ReportFinding};
 use portcullis_wire::{field, timestamp, wire_timestamp};
 
 use super::finding;
 use super::snapshot::TenantSnapshot;
 use crate::Error;
-
-/// A search of one entitlement costs about as much as reading this many requests.
-const REQUESTS_PER_SEARCH: usize = 8;
 
 /// Returns the API keys that were not used since the given time.
 pub(super) async fn keys(then: &TenantSnapshot, since: Timestamp) -> Result<Vec<ReportFinding>, Error> {
@@ -58,34 +56,18 @@ fn roles_unused(roles: &[v1::Role], grants: &[v1::Grant], entitlements: &[v1::En
 }
 
 /// Returns the entitlements without a request since the given time.
-///
-/// A tenant with few requests needs only one pass over them. Otherwise each entitlement is searched until a recent request is
-/// found. Generated ids are random, so for an entitlement in use that is among the first few.
 async fn entitlements_unused(
     then: &TenantSnapshot,
     entitlements: &[v1::Entitlement],
     since: Timestamp,
 ) -> Result<Vec<ReportFinding>, Error> {
-    let mut latest: BTreeMap<EntitlementId, Timestamp> = BTreeMap::new();
-    let mut read = 0;
-    let note = |request: AccessRequest| {
-        let last = latest.entry(request.entitlement).or_default();
-        *last = request.requested_at.max(*last);
-        read += 1;
-        read <= REQUESTS_PER_SEARCH * entitlements.len()
-    };
-    let is_complete = read_while(then, None, note).await?;
     let mut findings = Vec::new();
     for entitlement in entitlements {
         let id: EntitlementId = field("entitlement", &entitlement.id)?;
-        let mut last = latest.get(&id).copied();
-        if !is_complete && last < Some(since) {
-            let note = |request: AccessRequest| {
-                last = last.max(Some(request.requested_at));
-                request.requested_at < since
-            };
-            read_while(then, Some(id), note).await?;
-        }
+        let newest =
+            then.call.node.reads().newest_requests(&then.source, &then.tenant, RequestsByAge::By(&id), 0, 1)?;
+        let last = newest.found.first().map(|request| request.requested_at);
+        then.pause().await?;
         if last < Some(since) {
             let why =
                 if last.is_some() { "it was not requested in this period" } else { "it has never been requested" };
@@ -93,29 +75,6 @@ async fn entitlements_unused(
         }
     }
     Ok(findings)
-}
-
-/// Reads requests in growing pages until `visit` returns `false`. Returns whether it never did.
-async fn read_while(
-    then: &TenantSnapshot,
-    entitlement: Option<EntitlementId>,
-    mut visit: impl FnMut(AccessRequest) -> bool,
-) -> Result<bool, Error> {
-    let filter = RequestFilter { entitlement, ..RequestFilter::default() };
-    let mut after = None;
-    let mut max = 1;
-    loop {
-        let reads = then.call.node.reads();
-        let page =
-            reads.access_requests(&then.source, &then.tenant, (&filter, None), &|_| true, after.as_deref(), max)?.found;
-        then.pause().await?;
-        let continues = page.items.into_iter().all(&mut visit);
-        if !continues || page.next.is_none() {
-            return Ok(continues);
-        }
-        after = page.next;
-        max = (4 * max).min(limit::PAGE_DEFAULT);
-    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use portcullis_model::{
     AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
     RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
 };
-use portcullis_storage::state::{HistoryError, LatestReader, Page, StoreError};
+use portcullis_storage::state::{HistoryError, LatestReader, Page, RequestsByAge, StoreError};
 
 use crate::facets::Reads;
 use crate::read::list::{Listed, Source};
@@ -251,6 +251,21 @@ impl Reads<'_> {
         source.read(
             |past| past.access_requests(tenant, filter, &predicate, after, max),
             |present| present.access_requests(tenant, (filter, groups), &predicate, after, max),
+        )
+    }
+
+    /// Returns up to `max` requests of a list, after the newest `skip`.
+    pub fn newest_requests(
+        self,
+        source: &Source,
+        tenant: &TenantId,
+        list: RequestsByAge<'_>,
+        skip: usize,
+        max: usize,
+    ) -> Result<Listed<Vec<AccessRequest>>, ViewError> {
+        source.read(
+            |past| past.newest_requests(tenant, list, skip, max),
+            |present| present.newest_requests(tenant, list, skip, max),
         )
     }
 

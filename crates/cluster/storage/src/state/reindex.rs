@@ -25,7 +25,7 @@ use crate::log::LogId;
 /// its own layout. Snapshots do not include it, because the sender may be such a build.
 pub(super) static MARK: Single<(u32, u64)> = META.single("lists");
 /// The index layout of this build. Changing the number makes every replica rebuild its indexes.
-const LAYOUT: u32 = 3;
+const LAYOUT: u32 = 4;
 /// The write batch size while rebuilding the indexes, in bytes.
 const BATCH_BYTES: usize = 4 * 1_024 * 1_024;
 

@@ -1,7 +1,7 @@
 //! Access requests, and the secondary indexes that avoid scanning all of them.
 //!
-//! A request is indexed by its requester, its beneficiary and its entitlement. While it is open, it is also indexed by
-//! its current reviewers and its approvers. The indexes are [derived](crate::state::reindex) from requests, their
+//! A request is indexed by its requester, its beneficiary and its entitlement, both by ID and by age. While it is open, it is
+//! also indexed by its current reviewers and its approvers. The indexes are [derived](crate::state::reindex) from requests, their
 //! terms and entitlements.
 //!
 //! INVARIANT: the index rows of a request are those of [`lists_of`] for the current versions of its entitlement and its terms.
@@ -17,15 +17,20 @@ use portcullis_model::{
 use super::InUse;
 use super::entitlements::ENTITLEMENT;
 use crate::state::batch::Batch;
-use crate::state::cursor::Seekable;
+use crate::state::cursor::{Seekable, resume_after};
 use crate::state::erasure::{ErasureAction, Row};
 use crate::state::historical::{HistoricalReader, HistoryError};
 use crate::state::id_list::IdList;
-use crate::state::keys::{Key, Keys};
+use crate::state::keys::{Key, Keys, texts};
 use crate::state::latest::LatestReader;
 use crate::state::reads::{Reads, StoreError, decode};
 use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, key_type, tables};
+
+/// The first part of the keys of the [`RequestsByAge`] lists in `REQUEST_LIST`.
+const BY_AGE: &str = "by-age";
+/// The length of the time and the revision that precede the ID in such a key.
+const AGE_BYTES: usize = 16;
 
 tables! {
     /// The keep-alive intervals that pending requests asked for, in milliseconds.
@@ -87,7 +92,72 @@ key_type!(List<'static>, List<'a>, |key, list| match list {
     List::SubmittedBy(caller) => key.text("submitted-by").subject(caller),
 });
 
+/// An index of access requests, newest first.
+#[derive(Clone, Copy, Debug)]
+pub enum RequestsByAge<'a> {
+    /// All requests with this subject as requester or beneficiary.
+    Of(&'a Subject),
+    /// Cancelled requests with this subject as requester or beneficiary.
+    CancelledOf(&'a Subject),
+    /// All requests for an entitlement.
+    By(&'a EntitlementId),
+}
+
+impl RequestsByAge<'_> {
+    fn prefix(self, keys: Keys, tenant: &TenantId) -> Key {
+        let key = REQUEST_LIST.prefix(keys, tenant).text(BY_AGE);
+        match self {
+            Self::Of(person) => key.text("of").subject(person),
+            Self::CancelledOf(person) => key.text("cancelled-of").subject(person),
+            Self::By(id) => key.text("by").text(id.as_str()),
+        }
+    }
+
+    fn key(self, keys: Keys, tenant: &TenantId, request: &AccessRequest) -> Key {
+        // Cursors only move forwards, so the numbers are inverted.
+        let age = self.prefix(keys, tenant).time(Timestamp(!request.requested_at.0)).number(!request.created.0);
+        age.text(request.id.as_str())
+    }
+
+    fn includes(self, state: &RequestState) -> bool {
+        !matches!(self, Self::CancelledOf(_)) || matches!(state, RequestState::Cancelled { .. })
+    }
+}
+
 impl<R: Source> TableReader<R> {
+    /// Returns up to `max` requests of a list, after the newest `skip`.
+    pub fn newest_requests(
+        &self,
+        tenant: &TenantId,
+        list: RequestsByAge<'_>,
+        mut skip: usize,
+        max: usize,
+    ) -> Result<Vec<AccessRequest>, R::Error> {
+        self.rows.seekable(|rows| {
+            let keys = rows.key_space();
+            let mut cursor = rows.cursor(&list.prefix(keys, tenant), None);
+            let mut found = Vec::new();
+            let mut next: Vec<u8> = Vec::new();
+            while found.len() < max {
+                let Some(suffix) = cursor.advance(&next)? else { break };
+                next = resume_after(Some(suffix));
+                let id = texts(suffix, AGE_BYTES).first().and_then(|id| id.parse::<RequestId>().ok());
+                let key = ACCESS_REQUEST.key(keys, tenant, &id.ok_or_else(|| StoreError::malformed(suffix))?);
+                // The index is that of the present, also for an earlier revision.
+                let Some(row) = rows.row(&key)? else { continue };
+                let request: AccessRequest = decode(key.as_bytes(), &row)?;
+                if !list.includes(&request.state) {
+                    continue;
+                }
+                match skip.checked_sub(1) {
+                    Some(rest) => skip = rest,
+                    None => found.push(request),
+                }
+            }
+            Ok(found)
+        })
+    }
+
     pub fn access_request(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<AccessRequest>, R::Error> {
         self.rows.get(&ACCESS_REQUEST, tenant, id)
     }
@@ -313,7 +383,13 @@ pub(crate) fn lists_of(
             lists.extend(reviewers.into_iter().map(List::WaitingFor));
         }
     }
-    lists.into_iter().map(|list| REQUEST_LIST.key(keys, tenant, (list, &request.id))).collect()
+    let by_age = persons
+        .into_iter()
+        .flat_map(|person| [RequestsByAge::Of(person), RequestsByAge::CancelledOf(person)])
+        .chain([RequestsByAge::By(&request.entitlement)])
+        .filter(|list| list.includes(&request.state))
+        .map(|list| list.key(keys, tenant, request));
+    lists.into_iter().map(|list| REQUEST_LIST.key(keys, tenant, (list, &request.id))).chain(by_age).collect()
 }
 
 /// While a request's grant is live, its start and its renewals are decided by the request's requester, reason, ticket and claims.

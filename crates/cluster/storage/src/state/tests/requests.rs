@@ -15,7 +15,7 @@ use crate::state::reads::Reads;
 use crate::state::reindex::{self, MARK, mark};
 use crate::state::row;
 use crate::state::source::Source;
-use crate::state::tables::requests::{List, REQUEST_LIST};
+use crate::state::tables::requests::{List, REQUEST_LIST, RequestsByAge};
 
 /// Asserts that the derived indexes have exactly the rows that a rebuild would write.
 pub(super) fn assert_listed(reads: &Reads) {
@@ -183,6 +183,35 @@ fn request_lists(size: usize) -> Costs {
 #[test]
 fn request_filters_cost_the_same_at_any_size() {
     assert_flat(request_lists, 50);
+}
+
+fn newest_requests(size: usize) -> Costs {
+    let (mut bench, here, mut costs) = (Bench::new(), TenantId::default_tenant(), Costs::default());
+    let made = |nth: usize| {
+        let Put::Request(mut made) = request(&format!("m{nth}"), "one", "user:m", RequestState::Denied { at: NOW })
+        else {
+            unreachable!()
+        };
+        made.requested_at = Timestamp(NOW.0 - i64::try_from(nth).unwrap());
+        Effect::Elevation { tenant: here.clone(), put: Put::Request(made) }
+    };
+    apply_change(&mut bench, (0..size).map(made).collect());
+    let present = bench.store.reader().present().unwrap();
+    let (person, entitlement): (Subject, EntitlementId) = ("user:m".parse().unwrap(), "one".parse().unwrap());
+    for (list, expected) in [
+        (RequestsByAge::Of(&person), "m1 m2 m3"),
+        (RequestsByAge::By(&entitlement), "m1 m2 m3"),
+        (RequestsByAge::CancelledOf(&person), ""),
+    ] {
+        let found = costs.of(format!("{list:?}"), || present.newest_requests(&here, list, 1, 3).unwrap());
+        assert_eq!(found.iter().map(|request| request.id.as_str()).collect::<Vec<_>>().join(" "), expected);
+    }
+    costs
+}
+
+#[test]
+fn the_newest_requests_cost_the_same_at_any_size() {
+    assert_flat(newest_requests, 50);
 }
 
 #[test]
