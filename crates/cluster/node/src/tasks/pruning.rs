@@ -33,7 +33,8 @@ impl History<'_> {
         let by = clock.earliest().minus_ms(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
         let floor = self.node.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
         let reader = self.node.reader.clone();
-        let Some(command) = blocking(move || Ok(prunable(&reader, floor, by, has_event)?)).await? else {
+        let may_release = self.node.active_version().is_some_and(|version| version >= since::SPARED_RECORDS);
+        let Some(command) = blocking(move || Ok(prunable(&reader, floor, by, has_event, may_release)?)).await? else {
             return Ok(false);
         };
         Ok(propose(&self.node.shared(), self.node.reached_clock(), Command::PruneChanges(command)).await)
@@ -45,12 +46,14 @@ impl History<'_> {
     }
 }
 
-/// Returns the command that prunes the next archived records before `floor` that were made at or before `by`.
+/// Returns the command that prunes the next archived records before `floor` that were made at or before `by`. With
+/// `may_release`, it also deletes spared records that no webhook needs any more.
 fn prunable(
     reader: &Reader,
     floor: Revision,
     by: Timestamp,
     has_event: HasEvent,
+    may_release: bool,
 ) -> Result<Option<PruneChanges>, StoreError> {
     let after = reader.pruned()?;
     let mut limit = reader.archived()?.unwrap_or_default().min(Revision(floor.0.saturating_sub(1)));
@@ -85,8 +88,12 @@ fn prunable(
     let records = reader.changes(after, limit, STEP)?.records;
     let changes = records.iter().map(|record| &record.change);
     let last = changes.take_while(|change| resets.time_of(change) <= by && !is_awaited(change)).last();
-    Ok(last.map(|last| {
-        let kept = kept.into_iter().filter(|kept| *kept > after && *kept <= last.revision).collect();
-        PruneChanges { upto: last.revision, kept }
-    }))
+    let Some(upto) = last.map(|last| last.revision) else { return Ok(None) };
+    let released = if may_release { reader.spared_changes(after, &kept, STEP)? } else { Vec::new() };
+    let mut kept: Vec<Revision> = kept.into_iter().filter(|kept| *kept > after && *kept <= upto).collect();
+    if !released.is_empty() {
+        kept.push(PruneChanges::RELEASED);
+        kept.extend(released);
+    }
+    Ok(Some(PruneChanges { upto, kept }))
 }

@@ -1,7 +1,7 @@
 //! Pruning deletes exactly the chosen change records, and readers notice.
 
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_machine::command::{CompactHistory, PruneChanges};
+use portcullis_machine::command::{CompactHistory, PruneChanges, RaiseVersion};
 
 use super::*;
 use crate::state::{ReadLimits, StoreError};
@@ -28,4 +28,30 @@ fn pruned_records_are_gone_and_never_skipped() {
         assert_eq!(view.resident.tenant(&tenant).unwrap().relationships(), 7);
     }
     assert_eq!(reader.history_begins().unwrap().map(|(revision, _)| revision), Some(Revision(7)));
+}
+
+#[test]
+fn a_spared_record_stays_until_a_command_releases_it() {
+    let (mut bench, tenant) = (Bench::new(), TenantId::default_tenant());
+    for nth in 0..8 {
+        bench.done(write(&tenant, vec![touch(&format!("group:g#member@user:{nth}"))]));
+    }
+    let of_system = |command| Envelope { version: VERSION_SUPPORTED, ..envelope(&TenantId::system(), command) };
+    bench.done(envelope(&TenantId::system(), Command::RaiseVersion(RaiseVersion { version: VERSION_SUPPORTED })));
+    bench.done(of_system(Command::CompactHistory(CompactHistory { floor: Revision(9) })));
+    let mut prune = |upto: u64, kept: Vec<Revision>| {
+        let upto = Revision(upto);
+        bench.done(of_system(Command::PruneChanges(PruneChanges { upto, kept })));
+        bench
+            .store
+            .reader()
+            .spared_changes(upto, &[Revision(2)].into(), ReadLimits { records: 10, bytes: usize::MAX })
+            .unwrap()
+    };
+    assert_eq!(prune(5, vec![Revision(2), Revision(3), Revision(4)]), [Revision(3), Revision(4)]);
+    assert_eq!(prune(6, Vec::new()), [Revision(3), Revision(4)]);
+    assert_eq!(prune(7, vec![Revision(7), PruneChanges::RELEASED, Revision(3)]), [Revision(4), Revision(7)]);
+    assert!(bench.store.reader().change(Revision(2)).unwrap().is_some());
+    let first = bench.store.reader().spared_changes(Revision(7), &[].into(), ReadLimits { records: 10, bytes: 1 });
+    assert_eq!(first.unwrap(), [Revision(2)]);
 }

@@ -9,11 +9,15 @@ use crate::{Effect, Refusal, State, WriteSet};
 pub struct PruneChanges {
     /// The last revision to prune.
     pub upto: Revision,
-    /// The records that webhooks may still read, which are not deleted.
+    /// The records that webhooks may still read, which are not deleted. See also [`Self::RELEASED`].
     pub kept: Vec<Revision>,
 }
 
 impl PruneChanges {
+    /// No record has this revision. The entries of `kept` after it are records that an earlier command spared, and that this one
+    /// deletes. They are named because the cluster version may rise after the leader has decided on a command.
+    pub const RELEASED: Revision = Revision(0);
+
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
