@@ -78,10 +78,11 @@ mod tests {
 
     #[test]
     fn mutant_names_are_unique() {
-        let names: BTreeSet<&str> = ALL.iter().flat_map(|mutant| [mutant.name, mutant.fault]).collect();
-        // Several scenarios may detect the same fault.
-        let faults: BTreeSet<&str> = ALL.iter().map(|mutant| mutant.fault).collect();
-        assert_eq!(names.len(), ALL.len() + faults.len());
+        let mut seen = BTreeSet::new();
+        let names = ALL.iter().flat_map(|mutant| [mutant.name, mutant.fault]);
+        let repeated: Vec<&str> = names.filter(|name| !seen.insert(*name)).collect();
+        // Only this fault has two scenarios. Any other repetition is a copied entry, whose own fault goes untested.
+        assert_eq!(repeated, ["UnconfirmedReadIndex"]);
     }
 
     #[test]
