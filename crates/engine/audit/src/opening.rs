@@ -8,7 +8,6 @@ use std::borrow::Cow;
 
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::tree;
 
@@ -23,7 +22,7 @@ const MARK: char = '~';
 pub type Salt = [u8; SALT_BYTES];
 
 pub fn commit(salt: &Salt, value: &str) -> [u8; COMMITMENT_BYTES] {
-    let digest = Sha256::new().chain_update(salt).chain_update(value).finalize();
+    let digest = crate::tree::sha256(&[salt, value.as_bytes()]);
     *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")
 }
 

@@ -16,8 +16,18 @@ pub fn hex(hash: &[u8]) -> String {
     HEXLOWER.encode(hash)
 }
 
+/// Returns the SHA-256 of the concatenated parts. Every write hashes several rows, and `ring` is faster than `sha2` on processors
+/// without SHA instructions.
+pub fn sha256(parts: &[&[u8]]) -> Hash {
+    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+    for part in parts {
+        context.update(part);
+    }
+    context.finish().as_ref().try_into().expect("INVARIANT: SHA-256 has 32 bytes")
+}
+
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
-    tlog::record_hash(leaf).0
+    sha256(&[&[0], leaf])
 }
 
 /// Returns the hashes to store for a new leaf, each with its position. `size` is the previous number of leaves, and

@@ -12,7 +12,6 @@ use std::borrow::Cow;
 use portcullis_audit::{Leaf, tree};
 use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::Revision;
-use sha2::{Digest, Sha256};
 
 use super::keys::Key;
 use super::latest::LatestReader;
@@ -68,7 +67,7 @@ impl LatestReader {
         };
         let mut change: Change = decode(key.as_bytes(), &stored)?;
         let previous = self.rows.get(&PREVIOUS, Global, revision)?;
-        let is_committed = |bytes: &[u8]| tree::hex(&Sha256::digest(bytes)) == leaf.record;
+        let is_committed = |bytes: &[u8]| tree::hex(&tree::sha256(&[bytes])) == leaf.record;
 
         let mut bytes = blanked_row(&change, &key, &stored)?.into_owned();
         let has_secret = bytes != stored;
@@ -87,10 +86,11 @@ impl LatestReader {
     }
 }
 
-/// Returns the hash of a record's evidence from cluster version 9 on. `stored` is the row of `change`.
-pub(super) fn digest(change: &Change, key: &Key, stored: &[u8], previous: &Previous) -> Result<[u8; 32], StoreError> {
+/// Returns the hash of a record's evidence from cluster version 9 on. `stored` is the row of `change`, and `previous` the
+/// encoding of its [`Previous`].
+pub(super) fn digest(change: &Change, key: &Key, stored: &[u8], previous: &[u8]) -> Result<[u8; 32], StoreError> {
     let row = blanked_row(change, key, stored)?;
-    Ok(Sha256::new().chain_update(&*row).chain_update(codec::encode(previous)).finalize().into())
+    Ok(tree::sha256(&[&row, previous]))
 }
 
 /// Describes a command as its audit record does, without its secrets.

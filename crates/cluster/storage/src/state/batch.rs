@@ -23,7 +23,7 @@ use super::row;
 use super::source::Source;
 use super::sum::Sum;
 use super::table::{Global, KeyType, Meter, Scope, Single, Table, TableInfo};
-use super::tables::cluster::{CHANGE, STAMP, STATE_HASH, TIME_RESETS, VERSION};
+use super::tables::cluster::{CHANGE, STAMP, TIME_RESETS, VERSION};
 use super::tables::relationships::version_by_subject;
 use super::tables::tenants::TOTALS;
 use super::time_position::TimeResets;
@@ -97,14 +97,12 @@ impl<'a> Batch<'a> {
         if self.erasure.is_some() || is_outdated { self.keep_original(change, Some(version)) } else { Ok(()) }
     }
 
-    /// Finishes the change by writing the tenant totals and the state hash.
+    /// Finishes the change by writing the tenant totals, and returns the state hash.
     pub(super) fn finish(mut self) -> Sum {
         for (tenant, totals) in std::mem::take(&mut self.totals) {
             let key = TOTALS.key(self.keys, &tenant, ());
             self.write(key, Some(row::encode(self.revision, &totals)));
         }
-        let sum = self.sum.to_bytes();
-        self.meta(&STATE_HASH, &sum);
         self.sum
     }
 

@@ -119,7 +119,7 @@ impl Key {
 
     /// Returns the prefix of another table with the same owner as `key`.
     pub(super) fn beside(key: &[u8], tag: u8) -> Self {
-        Self([&key[..tag_offset(key)], &[tag]].concat())
+        Self(Vec::with_capacity(key.len())).bytes(&key[..tag_offset(key)]).bytes(&[tag])
     }
 
     pub(super) fn begins_with(&self, beginning: &Self) -> bool {

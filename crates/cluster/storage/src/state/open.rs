@@ -147,6 +147,7 @@ impl Store {
             changes: 0,
             recent: <_>::default(),
             applied,
+            unflushed: None,
             membership,
             sum,
             shared: Arc::new(shared),

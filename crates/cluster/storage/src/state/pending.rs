@@ -15,6 +15,9 @@ use rocksdb::WriteBatch;
 use super::keys::Key;
 use super::reads::{RawRow, StoreError};
 
+/// What a batch adds to most rows: a tag and two lengths.
+const ROW_OVERHEAD_BYTES: usize = 4;
+
 /// The result of looking up a row in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Known<T> {
@@ -73,7 +76,7 @@ impl Pending {
 
     /// Returns all pending writes as one batch.
     pub(super) fn batch(&self) -> WriteBatch {
-        let mut batch = WriteBatch::default();
+        let mut batch = WriteBatch::with_capacity_bytes(self.bytes + ROW_OVERHEAD_BYTES * self.rows.len());
         for beginning in &self.dropped {
             batch.delete_range(beginning.as_bytes(), &beginning.end_of_prefix());
         }

@@ -17,7 +17,12 @@ pub(super) fn encode<T: Serialize>(revision: Revision, value: &T) -> Vec<u8> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    codec::decode(bytes.get(REVISION_BYTES..).unwrap_or_default())
+    codec::decode(value(bytes))
+}
+
+/// Returns the encoded value of a row.
+pub(super) fn value(bytes: &[u8]) -> &[u8] {
+    bytes.get(REVISION_BYTES..).unwrap_or_default()
 }
 
 /// Returns the revision at which a row was written.

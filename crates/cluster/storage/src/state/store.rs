@@ -25,7 +25,7 @@ use super::snapshot::{Header, Snapshot};
 use super::source::Source;
 use super::sum::Sum;
 use super::table::Global;
-use super::tables::cluster::{APPLIED, ERASED, MEMBERSHIP};
+use super::tables::cluster::{APPLIED, ERASED, MEMBERSHIP, STATE_HASH};
 use super::tables::update_all;
 use crate::log::LogId;
 use crate::resident::{Resident, TenantIndex};
@@ -82,6 +82,8 @@ pub struct Store {
     /// The revisions of recent changes with their numbers of effects, and the sum of those numbers.
     pub(super) recent: (VecDeque<(Revision, usize)>, usize),
     pub(super) applied: Option<LogId>,
+    /// The last entry in the pending writes.
+    pub(super) unflushed: Option<LogId>,
     pub(super) membership: Option<Vec<u8>>,
     pub(super) sum: Sum,
     pub(super) shared: Arc<Shared>,
@@ -275,6 +277,12 @@ impl Store {
     /// If an entry failed partway, after which the node must not continue.
     fn flush(&mut self) -> Result<(), StoreError> {
         assert!(self.whole, "INVARIANT: nothing is written after a failure");
+        if let Some(id) = self.unflushed.take() {
+            let mut batch = Batch::new(&mut self.reads, Revision(id.index), self.sum);
+            batch.meta(&APPLIED, &(id.term, id.index));
+            batch.meta(&reindex::MARK, &reindex::mark(id.index));
+            batch.meta(&STATE_HASH, &self.sum.to_bytes());
+        }
         let ahead = self.reads.ahead.as_mut().expect("INVARIANT: the store owns its rows");
         self.options.points.pass(Point::StateBatchBeforeWrite);
         self.reads.db.write(&ahead.pending)?;
@@ -358,6 +366,7 @@ impl Store {
         self.generation = generation;
         self.changes = 0;
         self.applied = loaded.applied;
+        self.unflushed = None;
         self.membership = loaded.membership;
         self.sum = loaded.sum;
         self.shared.switch_database(loaded.reads, view, self.sum);
@@ -389,7 +398,7 @@ impl Store {
         let next = self.applied.map_or(0, |applied| applied.index + 1);
         assert!(id.index >= next, "INVARIANT: entry {id:?} was applied before, the next is {next}");
         self.whole = false;
-        let is_first = self.reads.ahead.as_ref().is_some_and(|ahead| ahead.pending.bytes() == 0);
+        let is_first = self.unflushed.is_none();
         let mut batch = Batch::new(&mut self.reads, Revision(id.index), self.sum);
         if let Some((change, version)) = change {
             batch.change(change)?;
@@ -402,8 +411,6 @@ impl Store {
                 batch.evidence(change, version)?;
             }
         }
-        batch.meta(&APPLIED, &(id.term, id.index));
-        batch.meta(&reindex::MARK, &reindex::mark(id.index));
         if let Some(membership) = membership {
             batch.meta(&MEMBERSHIP, &membership);
             self.membership = Some(membership);
@@ -414,6 +421,7 @@ impl Store {
         }
         self.whole = true;
         self.applied = Some(id);
+        self.unflushed = Some(id);
         push_bounded(&self.shared.hashes, (Revision(id.index), self.sum), HASHES_KEPT);
         if self.reads.ahead.as_ref().is_some_and(|ahead| ahead.pending.bytes() > PENDING_BYTES_MAX) {
             self.flush()?;

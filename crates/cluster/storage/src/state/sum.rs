@@ -4,7 +4,7 @@
 //! sums regardless of order. The hash detects replicas that have diverged by accident. It does not protect against
 //! deliberately forged rows; the audit log does.
 
-use sha2::{Digest, Sha256};
+use portcullis_audit::tree::sha256;
 
 const LANES: usize = 4;
 
@@ -14,12 +14,7 @@ pub struct Sum([u64; LANES]);
 
 impl Sum {
     pub fn of_row(key: &[u8], value: &[u8]) -> Self {
-        let mut hasher = Sha256::new();
-        hasher.update((key.len() as u64).to_be_bytes());
-        hasher.update(key);
-        hasher.update(value);
-        let digest: [u8; 32] = hasher.finalize().into();
-        Self::from_bytes(digest)
+        Self::from_bytes(sha256(&[&(key.len() as u64).to_be_bytes(), key, value]))
     }
 
     #[must_use]

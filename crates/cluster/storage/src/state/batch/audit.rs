@@ -4,16 +4,15 @@ use portcullis_audit::{Leaf, Opening, tree};
 use portcullis_machine::elevation::{Progress, Put};
 use portcullis_machine::{Change, Direction, Effect, WebhookEffect, since};
 use portcullis_model::{Actor, Alert, EventPlace, WebhookId};
-use sha2::{Digest, Sha256};
 
 use super::Batch;
 use super::pseudonyms::{self, Names};
-use crate::state::audit_record;
 use crate::state::reads::StoreError;
 use crate::state::source::Source;
 use crate::state::table::Global;
 use crate::state::tables::audit::{LEAF, LEAF_REASON, PREVIOUS, TREE_HASH, TREE_SIZE};
 use crate::state::tables::cluster::CHANGE;
+use crate::state::{audit_record, row};
 
 /// The maximum number of effects that a leaf lists. The change record holds all of them.
 const NAMED_MAX: usize = 8;
@@ -28,7 +27,7 @@ impl Batch<'_> {
         for (position, hash) in tree::append(index, tree::leaf_hash(&leaf), kept)? {
             self.put(&TREE_HASH, Global, position, &hash)?;
         }
-        self.put(&LEAF, Global, index, &leaf)?;
+        self.put(&LEAF, Global, index, &leaf.into())?;
         self.set(&TREE_SIZE, &(index + 1))
     }
 
@@ -37,12 +36,12 @@ impl Batch<'_> {
         let key = CHANGE.key(self.keys, Global, change.revision);
         let stored = self.reads.raw(&key)?.ok_or_else(|| StoreError::malformed(key.as_bytes()))?;
         if version < since::PREVIOUS_VALUES {
-            return Ok(Sha256::digest(&*stored).into());
+            return Ok(tree::sha256(&[&stored]));
         }
-        let digest = audit_record::digest(change, &key, &stored, &self.previous)?;
-        let previous = std::mem::take(&mut self.previous);
-        if !previous.is_empty() {
-            self.put(&PREVIOUS, Global, change.revision, &previous)?;
+        let previous = row::encode(self.revision, &self.previous);
+        let digest = audit_record::digest(change, &key, &stored, row::value(&previous))?;
+        if !std::mem::take(&mut self.previous).is_empty() {
+            self.swap(None, &PREVIOUS.info, PREVIOUS.key(self.keys, Global, change.revision), None, Some(previous))?;
         }
         Ok(digest)
     }

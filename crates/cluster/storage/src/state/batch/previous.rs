@@ -4,7 +4,7 @@ use portcullis_machine::elevation::Put;
 use portcullis_machine::idp::Put as IdpPut;
 use portcullis_machine::openfga::Put as OpenFgaPut;
 use portcullis_machine::{Change, Effect, WebhookEffect};
-use portcullis_model::{Revision, TenantId};
+use portcullis_model::{Relationship, Revision, TenantId, Tuple};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,7 +14,7 @@ use crate::state::keys::{self, Key};
 use crate::state::reads::{StoreError, decode};
 use crate::state::row;
 use crate::state::table::{Global, Table};
-use crate::state::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
+use crate::state::tables::relationships::{SCHEMA, TUPLE, qualifier};
 use crate::state::tables::{
     access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, idp, locks, openfga,
     requests, risk, roles, routes, strict, targets, tenants, webhooks,
@@ -38,16 +38,20 @@ impl Replaced {
         self.row(table.info.tag).map(|(key, old)| decode(key, old)).transpose()
     }
 
+    fn tuple(&self, tenant: &TenantId, relationship: &Relationship) -> Result<Option<Effect>, StoreError> {
+        let Some((key, old)) = self.row(TUPLE.info.tag) else { return Ok(None) };
+        let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier(key, old)? };
+        Ok(Some(Effect::put(tenant.clone(), tuple)))
+    }
+
     /// Returns the effect that would write the value that `effect` replaced. The result is hashed into audit leaves, so
     /// it must never change for an existing effect.
     fn previous(&self, effect: &Effect) -> Result<Option<Effect>, StoreError> {
         Ok(match effect {
-            Effect::PutRelationship { tenant, .. }
-            | Effect::PutTuple { tenant, .. }
-            | Effect::DeleteRelationship { tenant, .. } => {
-                let tuple = self.row(TUPLE.info.tag).map(|(key, old)| whole_tuple(key, old)).transpose()?;
-                tuple.map(|tuple| Effect::put(tenant.clone(), tuple))
+            Effect::PutRelationship { tenant, relationship } | Effect::DeleteRelationship { tenant, relationship } => {
+                self.tuple(tenant, relationship)?
             }
+            Effect::PutTuple { tenant, tuple } => self.tuple(tenant, &tuple.relationship)?,
             Effect::PutRole { tenant, .. } | Effect::DeleteRole { tenant, .. } => {
                 self.of(&roles::ROLE)?.map(|role| Effect::PutRole { tenant: tenant.clone(), role })
             }
@@ -157,9 +161,10 @@ impl Replaced {
 impl Batch<'_> {
     /// Records the value that the effect at `position` has just replaced, if any.
     pub(super) fn note_previous(&mut self, position: u64, effect: &Effect) -> Result<(), StoreError> {
-        if let Some(previous) = std::mem::take(&mut self.replaced).previous(effect)? {
+        if let Some(previous) = self.replaced.previous(effect)? {
             self.previous.push((position, blanked(previous)));
         }
+        self.replaced.0.clear();
         Ok(())
     }
 

@@ -3,10 +3,9 @@
 //! A salt is generated when a subject first appears, and is stored with the name until the subject is erased. A leaf
 //! therefore costs a few point reads, and an erasure deletes two rows regardless of the number of leaves.
 
-use portcullis_audit::{Salt, commit};
+use portcullis_audit::{Salt, commit, tree};
 use portcullis_machine::{Change, since};
 use portcullis_model::{Actor, Context, Object, ObjectKey, Relationship, Subject, Tuple, TypeName, Verified};
-use sha2::{Digest, Sha256};
 
 use super::Batch;
 use crate::state::reads::StoreError;
@@ -98,24 +97,26 @@ impl Batch<'_> {
         if let Some(erasure) = self.erasure.as_ref().filter(|erasure| erasure.subject() == object) {
             return Ok(erasure.stand_in().clone());
         }
-        if let Some(salt) = self.reads.get(&SALT, Global, object)? {
-            return Ok(salted_pseudonym(object, &salt));
+        let name = name_of(object);
+        let known = self.reads.get(&SALT, Global, object)?;
+        let salt = known.unwrap_or_else(|| salt(drawn, &name));
+        let stand_in =
+            Object { object_type: object.object_type.clone(), key: ObjectKey::stand_in(&commit(&salt, &name)) };
+        if known.is_none() {
+            self.put(&SALT, Global, object, &salt)?;
+            self.put(&NAMED, Global, &name_of(&stand_in), &name)?;
         }
-        let salt = salt(drawn, &object.to_string());
-        let stand_in = salted_pseudonym(object, &salt);
-        self.put(&SALT, Global, object, &salt)?;
-        self.put(&NAMED, Global, &stand_in.to_string(), &object.to_string())?;
         Ok(stand_in)
     }
 }
 
 /// Derives a distinct salt for each value from the random bytes that the leader generated for the command.
 pub(super) fn salt(drawn: Salt, value: &str) -> Salt {
-    let digest = Sha256::new().chain_update(drawn).chain_update(value).finalize();
+    let digest = tree::sha256(&[&drawn, value.as_bytes()]);
     *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")
 }
 
-fn salted_pseudonym(object: &Object, salt: &Salt) -> Object {
-    let key = ObjectKey::stand_in(&commit(salt, &object.to_string()));
-    Object { object_type: object.object_type.clone(), key }
+/// Like `to_string`, with one allocation.
+fn name_of(object: &Object) -> String {
+    [object.object_type.as_str(), ":", object.key.as_str()].concat()
 }

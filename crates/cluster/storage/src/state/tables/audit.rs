@@ -2,6 +2,7 @@
 
 use portcullis_audit::{Hash, Opening, Salt};
 use portcullis_model::{Object, Revision, SigningKeys, WitnessedHead, limit};
+use serde_bytes::ByteBuf;
 
 use super::cluster::CLUSTER;
 use crate::state::audit_record::Previous;
@@ -15,7 +16,7 @@ use crate::state::table::{Erase, Global, Kind, Single, Table, tables};
 tables! {
     /// Leaves by index, as the exact bytes that were hashed.
     #[kept(Forever("the audit log"))]
-    LEAF: Table<Global, u64, Vec<u8>> = Table::opaque(0x0c, Kind::Hashed, Erase::Skip).written_once();
+    LEAF: Table<Global, u64, ByteBuf> = Table::opaque(0x0c, Kind::Hashed, Erase::Skip).written_once();
     /// Hashes of complete subtrees, by position.
     #[kept(Forever("the audit log"))]
     TREE_HASH: Table<Global, u64, Hash> = Table::opaque(0x0d, Kind::Unhashed, Erase::Skip).written_once();
@@ -69,7 +70,13 @@ impl LatestReader {
     /// Returns up to `max` audit log leaves starting at `from`, as the exact bytes that were hashed.
     pub fn leaves(&self, from: u64, max: usize) -> Result<Vec<Vec<u8>>, StoreError> {
         let before = from.checked_sub(1).map(u64::to_be_bytes);
-        Ok(self.rows.page(&LEAF, Global, before.as_ref().map(<[u8; 8]>::as_slice), max)?.items)
+        Ok(self
+            .rows
+            .page(&LEAF, Global, before.as_ref().map(<[u8; 8]>::as_slice), max)?
+            .items
+            .into_iter()
+            .map(ByteBuf::into_vec)
+            .collect())
     }
 
     /// Returns the opening of a commitment in a leaf, unless it was erased.

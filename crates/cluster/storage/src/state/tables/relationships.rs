@@ -1,19 +1,18 @@
 //! Relationships and schemas.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use portcullis_machine::StoredSchema;
 use portcullis_machine::command::DueRelationship;
-use portcullis_model::{Qualifier, Relationship, TenantId, Timestamp, Tuple, TupleFilter};
+use portcullis_model::{Object, Qualifier, Relationship, TenantId, Timestamp, Tuple, TupleFilter};
 use portcullis_schema::{Edition, Schema, Shared};
 
 use super::InUse;
 use crate::resident::TenantIndex;
 use crate::state::batch::Batch;
-use crate::state::cursor::resume_after;
+use crate::state::cursor::{count_visit, resume_after};
 use crate::state::erasure::{ErasureAction, Row};
-use crate::state::keys::{Key, LIFETIME_BYTES, suffix, texts};
+use crate::state::keys::{Key, LIFETIME_BYTES, suffix};
 use crate::state::pending::Known;
 use crate::state::reads::{Reads, StoreError, WriterState, decode};
 use crate::state::row;
@@ -195,20 +194,28 @@ impl Reads {
         self.dues_of(tenant, &[TUPLE_DUE.prefix(self.keys, Global)], &mut own)
     }
 
-    /// Reads a relationship's row while a change is being written, including that change's earlier writes.
+    /// Reads a relationship's row while a change is being written, including that change's earlier writes. Unless the row
+    /// `is_expected`, the in-memory index is asked first.
     fn tuple_row(
         &self,
         tenant: &TenantId,
         relationship: &Relationship,
         key: &Key,
+        is_expected: bool,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(ahead) = &self.ahead
-            && ahead.pending.get(key) == Known::Unknown
-            && ahead.qualifier_of(tenant, relationship) == Known::Absent
-        {
-            return Ok(None);
+        if let Some(ahead) = &self.ahead {
+            match ahead.pending.get(key) {
+                Known::Row(value) => return Ok(Some(value.to_vec())),
+                Known::Absent => return Ok(None),
+                Known::Unknown if !is_expected && ahead.qualifier_of(tenant, relationship) == Known::Absent => {
+                    return Ok(None);
+                }
+                Known::Unknown => {}
+            }
         }
-        Ok(self.raw(key)?.map(Cow::into_owned))
+        // The row is about to be replaced, so caching it would not pay.
+        count_visit();
+        Ok(self.db.get(key)?)
     }
 }
 
@@ -242,7 +249,7 @@ impl Batch<'_> {
     ) -> Result<(), StoreError> {
         let keys = self.keys;
         let key = TUPLE.key(self.keys, tenant, relationship);
-        let old = self.reads.tuple_row(tenant, relationship, &key)?;
+        let old = self.reads.tuple_row(tenant, relationship, &key, new.is_none())?;
         if let Some(old) = &old
             && let Some(expired) = qualifier(key.as_bytes(), old)?.expires
         {
@@ -283,18 +290,29 @@ fn relationship(key: &[u8]) -> Result<Relationship, StoreError> {
 
 /// Parses a relationship from a key suffix of [`TUPLE`] or [`TUPLE_BY_SUBJECT`].
 pub(in crate::state) fn parse_suffix(suffix: &[u8], order: Order) -> Option<Relationship> {
-    let text = match (order, &texts(suffix, 0)[..]) {
-        (Order::Resource, [object_type, id, relation, subject]) => format!("{object_type}:{id}#{relation}@{subject}"),
-        (Order::Subject, [subject, relation, resource]) => format!("{resource}#{relation}@{subject}"),
-        _ => return None,
+    let mut fields = std::str::from_utf8(suffix).ok()?.split_terminator('\0');
+    let mut next = || fields.next();
+    let (resource, relation, subject) = match order {
+        Order::Resource => {
+            (Object { object_type: next()?.parse().ok()?, key: next()?.parse().ok()? }, next()?, next()?)
+        }
+        Order::Subject => {
+            let (subject, relation) = (next()?, next()?);
+            (next()?.parse().ok()?, relation, subject)
+        }
     };
-    text.parse().ok()
+    let relationship = Relationship { resource, relation: relation.parse().ok()?, subject: subject.parse().ok()? };
+    next().is_none().then_some(relationship)
 }
 
 /// Converts a key suffix of [`TUPLE`] to that of [`TUPLE_BY_SUBJECT`].
 pub(in crate::state) fn by_subject(tuple_suffix: &[u8]) -> Option<Vec<u8>> {
-    let parts: Vec<&[u8]> = tuple_suffix.split(|byte| *byte == 0).collect();
-    let [object_type, id, relation, subject, []] = parts[..] else { return None };
+    let mut parts = tuple_suffix.split(|byte| *byte == 0);
+    let [Some(object_type), Some(id), Some(relation), Some(subject), Some([]), None] =
+        std::array::from_fn(|_| parts.next())
+    else {
+        return None;
+    };
     let parts: [&[u8]; 8] = [subject, &[0], relation, &[0], object_type, b":", id, &[0]];
     Some(parts.concat())
 }
