@@ -19,7 +19,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use portcullis_fault::Point;
 use portcullis_lease::Fault as Broken;
-use portcullis_machine::{Effect, Envelope, Fault, VERSION_SUPPORTED};
+use portcullis_machine::{Command, Effect, Envelope, Fault, VERSION_SUPPORTED};
 use portcullis_storage::codec;
 use portcullis_storage::state::{Reader, Received, Snapshot, Store};
 use tokio::sync::watch;
@@ -37,6 +37,9 @@ const STALLED_AFTER: Duration = Duration::from_millis(50);
 /// A command of this size takes about 0.1 ms to apply, so earlier entries are published first instead of waiting for
 /// it.
 const LONG_BYTES: usize = 2_048;
+
+/// A command of this size takes milliseconds to apply.
+const BLOCKING_BYTES: usize = 32 * 1_024;
 
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
@@ -74,7 +77,11 @@ impl StateMachine {
         match entry.payload {
             EntryPayload::Blank => self.store.apply_blank(id).map(|()| None).map_err(io::Error::other),
             EntryPayload::Normal(proposal) => {
-                let applied = self.store.apply(id, envelope(&proposal.command)?).map_err(io::Error::other)?;
+                let envelope = envelope(&proposal.command)?;
+                let may_block = proposal.command.len() >= BLOCKING_BYTES || removes_many(&envelope.command);
+                let apply = || self.store.apply(id, envelope).map_err(io::Error::other);
+                // This thread's other tasks move to another one, so that heartbeats and lease renewals continue.
+                let applied = if may_block { block_in_place(apply) } else { apply() }?;
                 self.configured |= applied.change.effects.iter().any(configures);
                 let reply = Reply { revision: applied.revision, result: applied.result };
                 Ok(Some(Proposed { reply, acked: Acked::Everywhere { after_commit: None } }))
@@ -229,7 +236,7 @@ impl StateMachine {
     /// Takes a snapshot immediately, not in openraft's snapshot task, because a snapshot must not include more than
     /// openraft knows to be applied.
     fn freeze(&mut self) -> io::Result<Snapshot> {
-        let snapshot = self.store.snapshot().map_err(io::Error::other)?;
+        let snapshot = block_in_place(|| self.store.snapshot()).map_err(io::Error::other)?;
         self.current = Some(snapshot.clone());
         Ok(snapshot)
     }
@@ -243,6 +250,18 @@ fn answer(replies: &mut Vec<Answered>) {
 
 fn is_long(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.command.len() >= LONG_BYTES)
+}
+
+/// Whether a short command can remove any number of rows.
+fn removes_many(command: &Command) -> bool {
+    command.selects_removals()
+        || matches!(
+            command,
+            Command::RevokeByFilter(_)
+                | Command::DeleteTenant(_)
+                | Command::CompactHistory(_)
+                | Command::PruneChanges(_)
+        )
 }
 
 /// Whether an effect changes who may hold leases, or how they are granted.
