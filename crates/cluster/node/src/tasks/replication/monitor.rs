@@ -54,8 +54,12 @@ impl Monitor {
             let silent_for = progress.silent_for.unwrap_or(now - peer.first_seen);
             voters += usize::from(progress.votes);
             if silent_for >= GRACE {
-                let problem =
-                    format!("no reply for {} s: check the node's process and its network", silent_for.as_secs());
+                let remedy = if progress.snapshot_pieces > 0 {
+                    "wait if its log says that it is loading a snapshot, and otherwise check its process and its network"
+                } else {
+                    "check the node's process and its network"
+                };
+                let problem = format!("no reply for {} s: {remedy}", silent_for.as_secs());
                 alarms.push(alarm(progress.id, "MEMBER_UNREACHABLE", problem));
                 // It gets a full period to catch up once it is back.
                 peer.period = (now, replication.last_log, progress.clone());
