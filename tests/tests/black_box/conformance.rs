@@ -15,9 +15,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use portcullis_client::{Client, v1};
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{Budget, EvaluationContext, Query, check};
-use portcullis_model::{
-    Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple, TypeName, limit,
-};
+use portcullis_model::{Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple, TypeName};
 use portcullis_schema::{Schema, compile};
 use portcullis_tests::Cluster;
 use serde::{Deserialize, Deserializer};
@@ -30,6 +28,8 @@ pub(crate) const FOLDER: &str = "PORTCULLIS_CONFORMANCE";
 const LINES_MAX: usize = 100;
 /// The maximum number of differences shown per file.
 const SHOWN_MAX: usize = 10;
+/// The checks in a call. The client refuses decisions older than 5 s, which 10,000 deep checks from disk can take on a busy machine.
+const BATCH: usize = 250;
 /// The error reason when a caveat cannot be evaluated.
 const CAVEAT_FAILED: &str = "CAVEAT_EVALUATION_FAILED";
 /// An object id that no relationship uses.
@@ -245,7 +245,7 @@ impl Asked<'_> {
     /// Runs the checks on one node.
     async fn answers(&self, client: &Client, questions: &[Question]) -> anyhow::Result<Vec<Answer>> {
         let mut answers = Vec::new();
-        for asked in questions.chunks(limit::BATCH_CHECKS_MAX) {
+        for asked in questions.chunks(BATCH) {
             let items = asked.iter().map(|question| v1::CheckItem {
                 subject: question.subject.to_string(),
                 permission: question.permission.to_string(),
