@@ -198,7 +198,7 @@ impl<'a> Addresses<'a> {
 
     async fn announce(&mut self, address: &str, is_agreed: bool, is_thorough: bool) -> Result<Replies, AlreadyRunning> {
         let mut hints = [self.hints.as_slice(), &self.learned].concat();
-        if let Some(bootstrap) = self.bootstrap.filter(|_| is_thorough) {
+        if is_thorough && let Some(bootstrap) = self.bootstrap {
             hints.extend(bootstrap.peer_addresses().await);
         }
         let replies = self.node.admin().announce((address, is_agreed), &hints, is_thorough).await;

@@ -30,7 +30,9 @@ impl FromStr for Host {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(Self { name: address.to_string(), port: None });
         }
-        let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        // The colons inside `[::1]` do not introduce a port.
+        let with_port = if text.ends_with(']') { None } else { text.rsplit_once(':') };
+        let (host, port) = match with_port {
             Some((host, port)) => (host, Some(port.parse::<NonZeroU16>().map_err(|_| invalid())?.get())),
             None => (text, None),
         };
@@ -83,7 +85,7 @@ pub fn own(settings: &Settings, listeners: &Listeners, found: Option<&Host>) -> 
     let (client, peer) = listeners.addresses()?;
     let (client_host, peer_host) = hosts(settings)?;
     let address = |host: Option<&Host>, bound: SocketAddr| {
-        let host = host.or(found.filter(|_| bound.ip().is_unspecified()));
+        let host = if bound.ip().is_unspecified() { host.or(found) } else { host };
         let address = host.map_or_else(|| bound.to_string(), |host| host.address(bound.port()));
         if address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
             tracing::warn!(

@@ -51,7 +51,7 @@ impl<'a> Guard<'a> {
         let cluster = bootstrap.map(|bootstrap| bootstrap.cluster).or(node.cluster());
         let chosen = chosen(settings)?;
         let is_chosen = chosen.is_some() && chosen == cluster;
-        if let Some(chosen) = chosen.filter(|_| !is_chosen) {
+        if !is_chosen && let Some(chosen) = chosen {
             tracing::warn!(%chosen, "`keep-cluster` has no effect on this node, which does not belong to that cluster");
         }
         let cluster = cluster.map(|id| id.to_string()).unwrap_or_default();
@@ -142,7 +142,9 @@ impl<'a> Guard<'a> {
     /// Makes the node serve or refuse, according to its serving state.
     fn act(&self) {
         let refusal = self.serving_state.refusal(&self.cluster).map(Withheld::Split);
-        if let Some(alarm) = refusal.as_ref().filter(|_| self.node.process().withheld() != refusal) {
+        if let Some(alarm) = &refusal
+            && self.node.process().withheld() != refusal
+        {
             tracing::error!(%alarm, "this node refuses checks and writes");
         }
         self.node.process().withhold(refusal);
