@@ -42,6 +42,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(300);
 const PROMOTION_EVERY: Duration = Duration::from_millis(500);
 /// Long enough for the removal of a lost member, which waits for its lease to end.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(90);
+const REMOVED: &str = "this node was removed from the cluster: once `cluster status` no longer lists it, stop it, or \
+                       empty its data folder so that it joins under a new id";
 
 /// A node that was started with `bootstrap-expect`, once it has an id and credentials.
 pub struct Bootstrap {
@@ -98,7 +100,7 @@ impl Bootstrap {
         responder.enter(member(&credentials));
         let is_founder = founding::is_incomplete(&empty.data_dir, &credentials)?;
         Ok(Self {
-            founding: empty.founding.filter(|_| is_founder),
+            founding: if is_founder { empty.founding } else { None },
             id: credentials.name.node,
             cluster: credentials.name.cluster,
             advertised,
@@ -120,8 +122,13 @@ impl Bootstrap {
         }
         self.responder.admit_through(node, credentials);
         let mut problem = Problem::default();
-        while !node.group_status().voters.last().is_some_and(|voters| voters.contains(&self.id)) {
-            if node.admin().registered().is_some() {
+        loop {
+            if node.is_retired(self.id).is_ok_and(|is_retired| is_retired) {
+                // The node keeps running, because an unfinished removal may still need its vote.
+                problem.report(REMOVED.to_owned());
+            } else if node.group_status().voters.last().is_some_and(|voters| voters.contains(&self.id)) {
+                return Ok(());
+            } else if node.admin().registered().is_some() {
                 let deadline = Instant::now() + PROMOTION_TIMEOUT;
                 match node.admin().request_promotion(self.discovery.expected, self.replace_after, deadline).await {
                     Ok(()) => tracing::info!("this node is a voter"),
@@ -130,7 +137,6 @@ impl Bootstrap {
             }
             tokio::time::sleep(PROMOTION_EVERY).await;
         }
-        Ok(())
     }
 
     /// Returns the number of nodes that there should be.
