@@ -1,4 +1,4 @@
-//! Builds the container image, and runs the command lines of the Helm chart and the Compose file.
+//! Builds the container image, runs the Compose file's command lines, and follows the Kubernetes guide under a kubelet.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,11 +8,13 @@ use anyhow::{Context, Result};
 use crate::cargo::Cargo;
 use crate::{subprocess, tools};
 
-const PACKAGES: [&str; 5] = [
+const PACKAGES: [&str; 7] = [
     "kubernetes-server=1.34.3",
+    "kubernetes-node=1.34.3",
     "kubernetes-client=1.34.3",
     "kubernetes-helm=4.2.0",
     "etcd=3.4.16",
+    "coredns=1.8.4",
     "docker-compose=5.5.1",
 ];
 
