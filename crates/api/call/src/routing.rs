@@ -5,6 +5,12 @@
 //!
 //! The listener also repeats a call whose tenant has moved while its handler ran, so no handler needs code for that either.
 //!
+//! 1. The listener runs the handler inside [`routed`].
+//! 2. The handler calls [`settle`] to remain at this replica, or [`redirect`] to hand the call back.
+//! 3. If the listener cannot deliver a redirected call, it runs the handler inside [`failing`] to report the error.
+//! 4. When a settled handler completes, its [`OwnershipGuard`] decides whether the result is kept or the call is repeated.
+//!    [`note_write`] removes the guard.
+//!
 //! INVARIANT: a call is repeated only if it has not written.
 
 use std::cell::RefCell;
@@ -25,10 +31,10 @@ pub struct Redirect {
 }
 
 /// Keeps the result of a call only if its replica has owned its tenant all along.
-pub struct Stay {
-    pub has_lasted: Box<dyn Fn() -> bool + Send>,
+pub struct OwnershipGuard {
+    pub is_unchanged: Box<dyn Fn() -> bool + Send>,
     /// How to repeat the call otherwise.
-    pub again: Redirect,
+    pub retry: Redirect,
 }
 
 /// Why a call did not reach its shard.
@@ -42,7 +48,7 @@ pub struct Undelivered {
 enum State {
     /// Has the redirect that brought the call here.
     Open(Option<Redirect>),
-    Settled(Option<Stay>),
+    Settled(Option<OwnershipGuard>),
     Written,
     Redirected(Redirect),
     /// The call is run again only to report this in its own protocol.
@@ -58,7 +64,7 @@ pub async fn routed<T>(by: Option<Redirect>, handler: impl Future<Output = T>) -
     let until_redirected = async {
         let mut handler = pin!(handler);
         poll_fn(|context| match handler.as_mut().poll(context) {
-            Poll::Ready(output) => Poll::Ready(overtaken().map_or(Ok(output), Err)),
+            Poll::Ready(output) => Poll::Ready(retry_after_move().map_or(Ok(output), Err)),
             Poll::Pending => requested().map_or(Poll::Pending, |redirect| Poll::Ready(Err(redirect))),
         })
         .await
@@ -72,12 +78,12 @@ pub async fn failing<T>(failure: Undelivered, handler: impl Future<Output = T>) 
 }
 
 /// Keeps the call at its replica, or fails if the listener has given it up.
-pub fn settle(stay: Option<Stay>) -> Result<(), Undelivered> {
+pub fn settle(guard: Option<OwnershipGuard>) -> Result<(), Undelivered> {
     let settled = STATE.try_with(|state| {
         let mut state = state.borrow_mut();
         match &*state {
             State::Failed(failure) => return Err(failure.clone()),
-            State::Open(_) | State::Redirected(_) | State::Settled(None) => *state = State::Settled(stay),
+            State::Open(_) | State::Redirected(_) | State::Settled(None) => *state = State::Settled(guard),
             State::Settled(Some(_)) | State::Written => {}
         }
         Ok(())
@@ -102,6 +108,7 @@ pub async fn redirect(redirect: Redirect) -> Undelivered {
     });
     match failure.unwrap_or_else(|_| Some(changed())) {
         Some(failure) => failure,
+        // `routed` sees the redirect as soon as the handler yields, and drops the handler.
         None => pending().await,
     }
 }
@@ -127,10 +134,10 @@ pub fn note_write() {
 }
 
 /// Returns how to repeat a call whose tenant has come or gone since it was routed.
-fn overtaken() -> Option<Redirect> {
+fn retry_after_move() -> Option<Redirect> {
     STATE.with(|state| {
-        let State::Settled(Some(stay)) = &*state.borrow() else { return None };
-        (!(stay.has_lasted)()).then_some(stay.again)
+        let State::Settled(Some(guard)) = &*state.borrow() else { return None };
+        (!(guard.is_unchanged)()).then_some(guard.retry)
     })
 }
 
@@ -160,10 +167,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_is_repeated_if_its_tenant_has_moved_and_it_has_not_written() {
-        for (has_lasted, writes, expected) in [(true, false, Ok(())), (false, false, Err(OTHER)), (false, true, Ok(()))]
+        for (is_unchanged, writes, expected) in
+            [(true, false, Ok(())), (false, false, Err(OTHER)), (false, true, Ok(()))]
         {
             let handler = async {
-                settle(Some(Stay { has_lasted: Box::new(move || has_lasted), again: OTHER })).unwrap();
+                settle(Some(OwnershipGuard { is_unchanged: Box::new(move || is_unchanged), retry: OTHER })).unwrap();
                 writes.then(note_write);
             };
             assert_eq!(routed(None, handler).await, expected);

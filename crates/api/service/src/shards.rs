@@ -136,17 +136,19 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         call.require_named(&message.name)?;
         let (caller, key) = blocked(&message.caller)?;
-        if let Some(key) = key.filter(|_| !call.node.is_root()) {
+        if let Some(key) = key
+            && !call.node.is_root()
+        {
             call.require_key(key).await?;
         }
         let block = BlockCaller { caller, is_blocked: true };
         call.node.require_shards().map_err(|problem| error::write(&problem))?;
         let written = call.write(TenantId::system(), message.options.as_ref(), block).await?;
-        if let Some(of) = call.node.shards().handover(written.revision, call.deadline).await? {
-            let to = call.node.process().directory().name_of(of.to).to_string();
+        if let Some(tenant_move) = call.node.shards().handover(written.revision, call.deadline).await? {
+            let to = call.node.process().directory().name_of(tenant_move.to).to_string();
             let message = format!(
                 "the caller is blocked here, but tenant `{}` is being handed over to shard `{to}`: block the caller there too",
-                of.tenant
+                tenant_move.tenant
             );
             // A retry would succeed once the tenant has left, and hide this.
             return Err(reason::MOVE_UNFINISHED.error(message));

@@ -178,7 +178,7 @@ fn verify(
         let contents = staged.rebuild.contents()?;
         if staged.backup.manifest().shard.is_none() {
             let shards = staged.rebuild.shards()?;
-            staged.found(Goal::Cluster(shards))?;
+            staged.prepare(Goal::Cluster(shards))?;
         }
         anyhow::Ok((staged, contents))
     };

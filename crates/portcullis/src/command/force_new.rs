@@ -1,4 +1,16 @@
 //! `portcullis cluster force-new`.
+//!
+//! Recovers a cluster or a shard that has lost its majority, from the data of one stopped node.
+//!
+//! 1. Stage the survivor's state, including the log entries that it does not know to be committed.
+//! 2. Choose the [`Goal`].
+//! 3. Apply the archived changes that the survivor lacks, because they may be revocations.
+//! 4. Have the operator confirm that the other members are stopped.
+//! 5. Give the state its new identity, and commit it to the data folder.
+//!
+//! INVARIANT: changes that the backup location is known to hold are lost only with `--no-archive` or `--empty`.
+//!
+//! INVARIANT: nothing is committed without the confirmation. A majority that is only cut off would keep allowing revoked access.
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -94,7 +106,7 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
     eprintln!("{}", describe(&contents, node));
     let shard = place.as_ref().map(|place| place.shard.clone());
     let goal =
-        place.map_or_else(|| flags.shards.of_root(&mut rebuild, true), |place| Ok(Goal::Shard(Box::new(place))))?;
+        place.map_or_else(|| flags.shards.root_goal(&mut rebuild, true), |place| Ok(Goal::Shard(Box::new(place))))?;
     if !flags.no_archive && !flags.empty {
         match flags.archive.clone().map_or_else(|| last_location(&flags.data_dir, shard.as_ref()), |given| Ok(Some(given)))? {
             Some(location) => catch_up(&mut rebuild, &location, &flags.identity.read()?).with_context(|| {
@@ -117,7 +129,7 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
             "the other members of the lost shard"
         })?;
     }
-    let cluster = NewCluster::found(&mut rebuild, goal, key, &format!("forced from node {node}"))?;
+    let cluster = NewCluster::prepare(&mut rebuild, goal, key, &format!("forced from node {node}"))?;
     cluster.commit(rebuild)?;
     output::line(match output {
         Output::Json => cluster.json().to_string(),

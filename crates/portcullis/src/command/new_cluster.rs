@@ -1,4 +1,11 @@
 //! The steps that `backup restore` and `cluster force-new` share.
+//!
+//! 1. [`confine`] protects the files and keys that the process is about to handle.
+//! 2. The command stages a state in a [`Rebuild`], inside [`interruptibly`].
+//! 3. [`NewCluster::prepare`] gives that state its new identity, and records the recovery in the audit log.
+//! 4. [`NewCluster::commit`] adds the node's credentials, and moves the state into place.
+//!
+//! INVARIANT: new credentials are staged with the state, so that both are committed together.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -62,10 +69,15 @@ pub(super) async fn interruptibly(work: Box<dyn FnOnce() -> anyhow::Result<()> +
 
 impl NewCluster {
     /// Gives the staged state its new identity. `how` begins the reason in the audit record.
-    pub(super) fn found(rebuild: &mut Rebuild, goal: Goal, key: Option<ClusterKey>, how: &str) -> anyhow::Result<Self> {
+    pub(super) fn prepare(
+        rebuild: &mut Rebuild,
+        goal: Goal,
+        key: Option<ClusterKey>,
+        how: &str,
+    ) -> anyhow::Result<Self> {
         let previous = rebuild.contents()?;
         // The node of a shard has its credentials already.
-        let key = key.filter(|_| !matches!(goal, Goal::Shard(_)));
+        let key = if matches!(goal, Goal::Shard(_)) { None } else { key };
         let Contents { cluster, last, changed_at, .. } = &previous;
         if *changed_at > now() {
             eprintln!(

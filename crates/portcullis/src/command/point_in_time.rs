@@ -1,4 +1,13 @@
 //! The use of the change archive by `backup restore` and `backup verify`.
+//!
+//! A restore to an earlier point also undoes the revocations after it, so the operator must decide which of them to keep.
+//!
+//! 1. `open` finds the archive and checks `--to` against the backup, before the slow load.
+//! 2. `replay` applies the changes up to `--to`, and lists the later ones that removed access.
+//! 3. `check_newest` looks for signs of changes that neither the backup nor the archive has.
+//! 4. `reapply` applies the chosen removals, once the state has its new identity.
+//!
+//! INVARIANT: if any removal is listed, nothing is restored without `--reapply`.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -199,8 +208,12 @@ impl ReplayFlags {
             }
             if is_file {
                 let newer = catalog::list_of(store, cluster)?.pop().filter(|newest| newest.revision > last);
-                let newer = newer.filter(|_| self.to.is_none() && replay.archive.is_none());
-                doubts.extend(newer.map(|newer| format!("`{}` is newer", store.locate(&newer.name))));
+                if let Some(newer) = newer
+                    && self.to.is_none()
+                    && replay.archive.is_none()
+                {
+                    doubts.push(format!("`{}` is newer", store.locate(&newer.name)));
+                }
                 doubts.extend(source::successors(store, cluster, identities)?.into_iter().map(|successor| {
                     format!("cluster {cluster} has a successor, {successor}, whose changes are in `{store}` too")
                 }));
@@ -209,7 +222,10 @@ impl ReplayFlags {
         };
         // Credentials for one file need not reach the others.
         let doubts = doubts().or_else(|error| if is_file { Ok(vec![format!("{error:#}")]) } else { Err(error) })?;
-        if let Some(doubt) = doubts.first().filter(|_| !is_file && !self.location.stop_at_damage) {
+        if let Some(doubt) = doubts.first()
+            && !is_file
+            && !self.location.stop_at_damage
+        {
             bail!(
                 "{doubt}: to lose those changes, revocations included, give `--stop-at-damage` or name a file from `backup list`"
             );
@@ -293,7 +309,9 @@ impl ReplayFlags {
         }
         let mut listed = BTreeSet::new();
         if let Some(later) = &later {
-            if let Some(tenant) = later.arrivals()?.first().filter(|_| !self.without_later_arrivals) {
+            if let Some(tenant) = later.arrivals()?.first()
+                && !self.without_later_arrivals
+            {
                 bail!(
                     "nothing was restored, because tenant `{tenant}` moved to this shard after `--to`, and would lose its data or \
                      its later revocations: choose a later point, or give `--without-later-arrivals`"

@@ -1,4 +1,10 @@
 //! `portcullis cluster recover`.
+//!
+//! Regains administrative access to a cluster whose data is intact.
+//!
+//! 1. The operator runs the command on a stopped voter. It writes a recovery request and prints a new API key.
+//! 2. The operator repeats it with `--key-file` on other voters, and starts them.
+//! 3. The subject becomes an administrator once a majority of voters have started with the same request.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,6 @@
 //! What `backup restore` and `cluster force-new` build: a new cluster, the root of a running one, or one of its other shards.
+//!
+//! INVARIANT: the root is recovered only if the operator has named each shard that it knows as either running or lost.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +45,7 @@ impl ShardFlags {
     }
 
     /// Returns the goal for a state of the root. A survivor may host shards itself, so it keeps the id of a cluster that has any.
-    pub(super) fn of_root(&self, rebuild: &mut Rebuild, is_survivor: bool) -> anyhow::Result<Goal> {
+    pub(super) fn root_goal(&self, rebuild: &mut Rebuild, is_survivor: bool) -> anyhow::Result<Goal> {
         let running: BTreeSet<String> = self.running_shards.iter().cloned().collect();
         let lost: BTreeSet<String> = self.lost_shards.iter().cloned().collect();
         if let Some(both) = running.intersection(&lost).next() {

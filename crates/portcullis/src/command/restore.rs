@@ -1,4 +1,13 @@
 //! `portcullis backup restore`.
+//!
+//! 1. If other nodes go on running, have the operator confirm that the members of the lost shard are stopped.
+//! 2. Load a backup into a staging folder, and verify its state hash.
+//! 3. Replay the change archive, and look for signs that later changes are missing.
+//! 4. Choose the [`Goal`], and give the state its new identity.
+//! 5. With `--to`, apply the later removals of access that the operator chose.
+//! 6. Delete the webhooks if asked to, and commit the state to the data folder.
+//!
+//! INVARIANT: the commit comes last, so no node can start on a state that lacks the chosen removals.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -98,9 +107,9 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let mut staged = Staged::new(output, &flags.source, &identities, &flags.replay, &begin)?;
     let goal = match place(staged.backup.manifest())? {
         Some(place) => Goal::Shard(Box::new(place)),
-        None => flags.shards.of_root(&mut staged.rebuild, false)?,
+        None => flags.shards.root_goal(&mut staged.rebuild, false)?,
     };
-    let cluster = staged.found(goal)?;
+    let cluster = staged.prepare(goal)?;
     let Staged { mut rebuild, replay, .. } = staged;
     let webhooks = keep_or_delete_webhooks(&mut rebuild, flags.without_webhooks)?;
     cluster.commit(rebuild)?;
@@ -155,10 +164,10 @@ impl Staged {
         Ok(Self { rebuild, replay, backup, location })
     }
 
-    /// Does everything else but commit.
-    pub(super) fn found(&mut self, goal: Goal) -> anyhow::Result<NewCluster> {
+    /// Gives the state its new identity and applies the chosen removals, without committing.
+    pub(super) fn prepare(&mut self, goal: Goal) -> anyhow::Result<NewCluster> {
         let key = self.backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
-        let cluster = NewCluster::found(&mut self.rebuild, goal, key, &self.replay.origin())?;
+        let cluster = NewCluster::prepare(&mut self.rebuild, goal, key, &self.replay.origin())?;
         self.replay.reapply(&mut self.rebuild)?;
         Ok(cluster)
     }
@@ -187,10 +196,12 @@ fn load(rebuild: &mut Rebuild, backup: &mut BackupReader) -> anyhow::Result<()> 
 
 /// Returns the number of webhooks that remain.
 fn keep_or_delete_webhooks(rebuild: &mut Rebuild, deletes: bool) -> anyhow::Result<usize> {
-    let webhooks: Vec<_> = rebuild.store().reader().view().resident.webhooks().keys().cloned().collect();
-    for (tenant, id) in webhooks.into_iter().filter(|_| deletes) {
-        let reason = Reason::new("restored without webhooks")?;
-        rebuild.apply(tenant, Command::DeleteWebhook(DeleteWebhook { id }), Some(reason))?.result?;
+    if deletes {
+        let webhooks: Vec<_> = rebuild.store().reader().view().resident.webhooks().keys().cloned().collect();
+        for (tenant, id) in webhooks {
+            let reason = Reason::new("restored without webhooks")?;
+            rebuild.apply(tenant, Command::DeleteWebhook(DeleteWebhook { id }), Some(reason))?.result?;
+        }
     }
     Ok(rebuild.store().reader().view().resident.webhooks().len())
 }

@@ -1,4 +1,11 @@
 //! Starts, cancels and describes the moves of tenants. The nodes run them.
+//!
+//! 1. `move_tenant` checks that the tenant is not locked and that the destination can back it up. It then records the move in
+//!    the root, and returns without waiting for it.
+//! 2. The nodes take the move from `Copying` through `Releasing` to `Done`.
+//! 3. `cancel_tenant_move` asks the root for `Cancelling` instead, which the nodes take to `Cancelled`.
+//!
+//! INVARIANT: these calls write only to the root, whose log orders a cancellation against the change of owner.
 
 use std::time::Duration;
 
@@ -45,6 +52,7 @@ impl Service {
         };
         let listed =
             call.last_move(&tenant).await?.filter(|listed| listed.phase != MovePhase::Done).ok_or_else(none)?;
+        // The id keeps a delayed cancellation from ending a later move of the same tenant.
         let cancel = AdvanceMove { tenant: tenant.clone(), id: listed.of.id, phase: MovePhase::Cancelling };
         call.write(TenantId::system(), Some(&options), cancel).await?;
         let listed = call.last_move(&tenant).await?;
@@ -91,7 +99,7 @@ impl CallContext {
         Ok(self.node.shards().listed_move(tenant)?)
     }
 
-    fn describe_move(&self, ListedMove { of, phase }: &ListedMove) -> v1::TenantMove {
+    fn describe_move(&self, ListedMove { of: tenant_move, phase }: &ListedMove) -> v1::TenantMove {
         let directory = self.node.process().directory();
         let state = match phase {
             MovePhase::Copying => v1::MoveState::Copying,
@@ -101,21 +109,21 @@ impl CallContext {
             MovePhase::Done => v1::MoveState::Done,
         };
         v1::TenantMove {
-            tenant: of.tenant.to_string(),
-            id: of.id.0,
-            source: directory.name_of(of.from).to_owned(),
-            destination: directory.name_of(of.to).to_owned(),
+            tenant: tenant_move.tenant.to_string(),
+            id: tenant_move.id.0,
+            source: directory.name_of(tenant_move.from).to_owned(),
+            destination: directory.name_of(tenant_move.to).to_owned(),
             state: state.into(),
             ..v1::TenantMove::default()
         }
     }
 
-    async fn add_progress(&self, ListedMove { of, phase }: &ListedMove, described: &mut v1::TenantMove) {
+    async fn add_progress(&self, ListedMove { of: tenant_move, phase }: &ListedMove, described: &mut v1::TenantMove) {
         // The response must be sent in time although a shard is down.
         let now = Instant::now();
         let deadline = now + self.deadline.saturating_duration_since(now) / 3;
         let shards = self.node.shards();
-        match shards.move_status(of, deadline).await {
+        match shards.move_status(tenant_move, deadline).await {
             Ok(status) => {
                 if let Some(Stage::Arriving(transfer)) = status.stage {
                     described.copied_rows = transfer.rows;
@@ -126,9 +134,9 @@ impl CallContext {
         }
         if described.obstacle.is_empty()
             && *phase != MovePhase::Copying
-            && shards.health(of.from, deadline).await.is_none_or(|health| health.leader.is_none())
+            && shards.health(tenant_move.from, deadline).await.is_none_or(|health| health.leader.is_none())
         {
-            described.obstacle = shards.unreachable(of.from, &"it has no leader").to_string();
+            described.obstacle = shards.unreachable(tenant_move.from, &"it has no leader").to_string();
         }
     }
 }

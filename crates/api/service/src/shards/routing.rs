@@ -1,4 +1,11 @@
 //! Decides which shard answers a call. Every call passes here before its caller is authorized.
+//!
+//! 1. The message names its [`Home`], which is usually a tenant.
+//! 2. The node resolves that to a shard. It looks again for a name that it does not know, because its directory may lag.
+//! 3. A call for another shard goes back to the listener, which repeats it there.
+//! 4. A call for this shard continues if the shard is serving. One that was routed by tenant gets an [`OwnershipGuard`].
+//!
+//! INVARIANT: the guard holds the tenant's residence from before the tenant was located, so no move in between goes unnoticed.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -6,7 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
-use portcullis_call::routing::{self, Redirect, Stay, Undelivered};
+use portcullis_call::routing::{self, OwnershipGuard, Redirect, Undelivered};
 use portcullis_machine::shard::{ROOT_NAME, Refusal};
 use portcullis_model::{GroupId, Revision, TenantId, limit};
 use portcullis_node::{Location, ROOT_GROUP};
@@ -188,9 +195,9 @@ impl Service {
             }
             // Otherwise a fence may have been published just after the tenant was located.
             if shards.residence(&tenant) == before {
-                let (node, of) = (Arc::clone(&self.node), tenant.clone());
-                let has_lasted = Box::new(move || node.shards().residence(&of) == before);
-                routing::settle(Some(Stay { has_lasted, again: to })).map_err(undelivered)?;
+                let (node, guarded_tenant) = (Arc::clone(&self.node), tenant.clone());
+                let is_unchanged = Box::new(move || node.shards().residence(&guarded_tenant) == before);
+                routing::settle(Some(OwnershipGuard { is_unchanged, retry: to })).map_err(undelivered)?;
                 shards.require_serving(Some(&tenant))?;
                 return Ok(Routed::ToTenant(tenant));
             }

@@ -1,4 +1,10 @@
 //! `portcullis shard rebalance`.
+//!
+//! 1. Group the serving shards into pools with the same regions and number of voters.
+//! 2. In each pool, plan moves to the lightest shard while they narrow a gap that exceeds the tolerance.
+//! 3. Print the plan. With `--apply`, make the moves one at a time.
+//!
+//! INVARIANT: a tenant moves at most once, and never leaves its pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +24,7 @@ const TOLERANCE_PERCENT: u64 = 20;
 type Pool = (usize, bool, BTreeSet<String>);
 
 #[derive(Debug)]
-struct Planned {
+struct PlannedMove {
     tenant: String,
     source: String,
     destination: String,
@@ -36,7 +42,7 @@ pub(super) async fn run(client: &Client, output: Output, apply: bool, reason: St
     let listed = client.list_shards(v1::ListShardsRequest::default()).await?;
     let measured = tenant::measured(client).await?;
     ensure!(measured.failed.is_empty(), "{}", measured.failure());
-    let plan: Vec<Planned> = pools(&listed, &measured).into_values().flat_map(even_out).collect();
+    let plan: Vec<PlannedMove> = pools(&listed, &measured).into_values().flat_map(even_out).collect();
     if plan.is_empty() {
         eprintln!("the shards of each set of regions are balanced: there is nothing to move");
         return Ok(());
@@ -55,7 +61,7 @@ pub(super) async fn run(client: &Client, output: Output, apply: bool, reason: St
         eprintln!("nothing was moved: repeat the command with `--apply`");
         return Ok(());
     }
-    for Planned { tenant, destination, .. } in &plan {
+    for PlannedMove { tenant, destination, .. } in &plan {
         tenant::move_tenant(client, tenant, destination, reason.clone()).await?;
         eprintln!("tenant {tenant} moved to shard {destination}");
     }
@@ -89,7 +95,7 @@ fn pools(listed: &v1::ListShardsResponse, measured: &tenant::Measured) -> BTreeM
 }
 
 /// Moves tenants to the lightest shard, from the heaviest that can give one up. Each tenant moves at most once.
-fn even_out(mut shards: BTreeMap<String, Load>) -> Vec<Planned> {
+fn even_out(mut shards: BTreeMap<String, Load>) -> Vec<PlannedMove> {
     let mut plan = Vec::new();
     while let Some(next) = next_move(&shards) {
         let weight = next.storage_bytes + TENANT_BYTES;
@@ -106,7 +112,7 @@ fn even_out(mut shards: BTreeMap<String, Load>) -> Vec<Planned> {
     plan
 }
 
-fn next_move(shards: &BTreeMap<String, Load>) -> Option<Planned> {
+fn next_move(shards: &BTreeMap<String, Load>) -> Option<PlannedMove> {
     let (destination, lightest) = shards.iter().min_by_key(|(_, load)| load.bytes)?;
     let mut sources: Vec<_> = shards.iter().collect();
     sources.sort_by_key(|(_, load)| std::cmp::Reverse(load.bytes));
@@ -115,7 +121,7 @@ fn next_move(shards: &BTreeMap<String, Load>) -> Option<Planned> {
         let gap_after = |bytes: u64| gap.abs_diff(2 * (bytes + TENANT_BYTES));
         let (tenant, bytes) = load.movable.iter().min_by_key(|(_, bytes)| gap_after(**bytes))?;
         let is_uneven = gap > load.bytes / 100 * TOLERANCE_PERCENT;
-        (is_uneven && gap_after(*bytes) < gap).then(|| Planned {
+        (is_uneven && gap_after(*bytes) < gap).then(|| PlannedMove {
             tenant: tenant.clone(),
             source: source.clone(),
             destination: destination.clone(),
