@@ -174,7 +174,9 @@ pub(crate) fn check_nesting(text: &[u8]) -> Result<(), Failure> {
                     is_escaped = **byte == b'\\' && !is_escaped;
                     ends
                 });
-                if let Some((end, _)) = end.filter(|_| levels == 1) {
+                if levels == 1
+                    && let Some((end, _)) = end
+                {
                     field = &text[start + 1..end];
                 }
             }

@@ -185,7 +185,11 @@ impl Codec {
 
 /// Adds `null` for each absent message outside a `oneof`, as SpiceDB's gateway does.
 fn add_nulls(message: &MessageDescriptor, value: &mut Value) {
-    let Some(object) = value.as_object_mut().filter(|_| message.package_name() != "google.protobuf") else { return };
+    // The well-known types have JSON forms of their own, which do not follow their fields.
+    if message.package_name() == "google.protobuf" {
+        return;
+    }
+    let Some(object) = value.as_object_mut() else { return };
     for field in message.fields() {
         let Kind::Message(inner) = field.kind() else { continue };
         match object.get_mut(field.json_name()) {

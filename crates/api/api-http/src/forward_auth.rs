@@ -159,5 +159,9 @@ fn is_same_host(name: &[u8], authority: &[u8]) -> bool {
 /// Returns a header's value, unless it has none or several.
 fn single<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
     let mut values = headers.get_all(name).iter();
-    values.next().filter(|_| values.next().is_none()).map(HeaderValue::as_bytes)
+    let first = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+    Some(first.as_bytes())
 }

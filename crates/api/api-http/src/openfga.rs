@@ -88,7 +88,9 @@ fn route(request: &Request) -> Result<(&'static MethodDescriptor, Fields, Status
     if request.method() == "GET" {
         for (name, value) in form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()) {
             let field = rpc.input().fields().find(|field| field.name() == name || field.json_name() == name);
-            if let Some(field) = field.filter(|_| !value.is_empty()) {
+            if let Some(field) = field
+                && !value.is_empty()
+            {
                 fields.entry(field.name()).or_insert(value.into());
             }
         }

@@ -67,7 +67,7 @@ async fn answer(console: Arc<Console>, head: Parts, prefix: Prefix, body: Body) 
     check_origin(&console, &head)?;
     let mut visit = Visit::new(console, head, prefix)?;
     portcullis_wire::tenant(visit.query.get("tenant")).map_err(error::field)?;
-    if let Some(step) = sign_in::Step::of(&visit) {
+    if let Some(step) = sign_in::SessionAction::of(&visit) {
         visit.receive(body, UNVERIFIED_FORM_BYTES_MAX).await?;
         return Ok(step.run(&visit).await);
     }
@@ -79,7 +79,10 @@ async fn answer(console: Arc<Console>, head: Parts, prefix: Prefix, body: Body) 
     let mut cx = Context::new(visit, session, verified);
     let received =
         cx.visit.receive(body, if cx.unavailable.is_none() { FORM_BYTES_MAX } else { UNVERIFIED_FORM_BYTES_MAX }).await;
-    if let Some(error) = cx.unavailable.as_ref().filter(|_| cx.path() != CLUSTER) {
+    // The cluster page is needed most during an outage.
+    if let Some(error) = cx.unavailable.as_ref()
+        && cx.path() != CLUSTER
+    {
         return Ok(failure::signed_in(&cx, error));
     }
     // Reading them would take a page of the root to the tenant's shard, and a download has no place for them.

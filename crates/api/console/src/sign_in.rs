@@ -21,7 +21,7 @@ const SIGN_IN: &str = "/ui/sign-in";
 
 /// A request that needs no verified session.
 #[derive(Clone, Copy)]
-pub(crate) enum Step {
+pub(crate) enum SessionAction {
     Choose,
     Submit,
     LeaveForProvider,
@@ -29,7 +29,7 @@ pub(crate) enum Step {
     SignOut,
 }
 
-impl Step {
+impl SessionAction {
     pub(crate) fn of(visit: &Visit) -> Option<Self> {
         match (visit.is_post(), visit.head.uri.path()) {
             (false, SIGN_IN) => Some(Self::Choose),

@@ -141,7 +141,7 @@ pub(crate) fn problem(error: &Error) -> Markup {
 pub(crate) fn prose(text: &str) -> Markup {
     let begins_with_name = text.split(' ').next().is_some_and(|word| word.trim_end_matches(':').contains(':'));
     let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1).filter(|_| !begins_with_name) {
+    if !begins_with_name && let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
     }
     clause(&text)

@@ -110,7 +110,10 @@ impl Visit {
 
     /// Takes the message that the previous page left. A background refresh leaves it for the next page.
     pub(crate) fn take_message(&self, response: &mut HeaderMap) -> Option<(Tone, String)> {
-        let fields = self.jar.read(&cookies::MESSAGE, &self.head.headers).filter(|_| !self.is_scripted())?;
+        if self.is_scripted() {
+            return None;
+        }
+        let fields = self.jar.read(&cookies::MESSAGE, &self.head.headers)?;
         self.jar.clear(&cookies::MESSAGE, response);
         let tone = [Tone::Good, Tone::Warn, Tone::Bad].into_iter().find(|tone| tone.class() == fields.get("tone"));
         Some((tone.unwrap_or(Tone::Info), fields.get("text").to_owned()))

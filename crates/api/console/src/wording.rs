@@ -100,7 +100,7 @@ pub(crate) fn reworded(text: &str) -> String {
         }
         let (first, rest) = part.split_once(' ').unwrap_or((part, ""));
         let is_command = !rest.is_empty() && COMMANDS.split(' ').any(|command| command == first);
-        if let Some(remedy) = remedy.filter(|_| is_command) {
+        if is_command && let Some(remedy) = remedy {
             result.truncate(remedy);
             break;
         }

@@ -35,8 +35,9 @@ pub fn user(text: &str) -> Result<Subject, Error> {
             _ => None,
         },
         Some(_) if text.split_once(':').is_some_and(|(_, rest)| rest.contains('*')) => None,
+        Some((_, relation)) if relation.contains([':', '#', ' ']) => None,
         Some((of, relation)) => {
-            let parts = object(of).ok().zip(name::native(relation).filter(|_| !relation.contains([':', '#', ' '])));
+            let parts = object(of).ok().zip(name::native(relation));
             parts.map(|(object, relation)| Subject::Userset { object, relation })
         }
     };

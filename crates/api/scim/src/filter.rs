@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use portcullis_model::Timestamp;
 use serde_json::Value;
 
-use crate::path::{Path, Step};
+use crate::path::{Path, Segment};
 use crate::schema::{Kind, Type};
 use crate::{Error, ErrorType, Object, value};
 
@@ -82,7 +82,7 @@ impl Filter {
 
 impl Node {
     /// Parses the filter between the brackets of a path.
-    pub(crate) fn within(kind: Kind, attribute: &Step, text: &str) -> Result<Self, Error> {
+    pub(crate) fn within(kind: Kind, attribute: &Segment, text: &str) -> Result<Self, Error> {
         parse::filter(kind, Some(attribute), text)
     }
 
@@ -109,8 +109,8 @@ impl Node {
                 .map(Self::example)
                 .collect::<Option<Vec<_>>>()
                 .map(|all| all.into_iter().flatten().collect()),
-            Self::Compare(Path(steps), Operator::Equal, operand) if steps.len() == 1 => {
-                Some(Object::from_iter([(steps[0].name.clone(), operand.clone())]))
+            Self::Compare(Path(segments), Operator::Equal, operand) if segments.len() == 1 => {
+                Some(Object::from_iter([(segments[0].name.clone(), operand.clone())]))
             }
             Self::Any(_) | Self::Not(_) | Self::Present(_) | Self::Compare(..) | Self::Within(..) => None,
         }
@@ -176,8 +176,8 @@ impl Node {
 }
 
 impl Operator {
-    fn holds(self, step: &Step, value: &Value, operand: &Value) -> bool {
-        let of = step.attribute.map(|attribute| attribute.of);
+    fn holds(self, segment: &Segment, value: &Value, operand: &Value) -> bool {
+        let of = segment.attribute.map(|attribute| attribute.of);
         let order = match (value, operand) {
             (Value::String(value), Value::String(operand)) if matches!(of, Some(Type::Time)) => value
                 .parse::<Timestamp>()
@@ -185,7 +185,7 @@ impl Operator {
                 .zip(operand.parse::<Timestamp>().ok())
                 .map(|(one, other)| one.cmp(&other)),
             (Value::String(value), Value::String(operand)) => {
-                let is_exact = step.attribute.is_some_and(|attribute| attribute.is_case_exact);
+                let is_exact = segment.attribute.is_some_and(|attribute| attribute.is_case_exact);
                 let [value, operand] =
                     [value, operand].map(|text| if is_exact { text.clone() } else { text.to_lowercase() });
                 match self {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::document::Document;
 use crate::filter::{self, Node};
-use crate::path::{Path, Step};
+use crate::path::{Path, Segment};
 use crate::schema::{Access, Kind};
 use crate::unknown::Unknown;
 use crate::value::Verb;
@@ -30,7 +30,7 @@ pub(crate) struct Operation {
 struct Target {
     path: Path,
     selector: Option<Node>,
-    part: Option<Step>,
+    part: Option<Segment>,
 }
 
 /// A document while a request changes it.
@@ -105,7 +105,7 @@ impl Target {
     fn parse(kind: Kind, text: &str, is_extension: bool) -> Result<Option<Self>, Error> {
         let Some((head, rest)) = text.split_once('[') else {
             return Ok(Path::resolve(kind, text, is_extension).map(|mut path| {
-                let parent = path.0.iter().rev().nth(1).and_then(|step| step.attribute);
+                let parent = path.0.iter().rev().nth(1).and_then(|segment| segment.attribute);
                 let part = if parent.is_some_and(|parent| parent.is_multi) { path.0.pop() } else { None };
                 Self { path, selector: None, part }
             }));
@@ -121,7 +121,7 @@ impl Target {
     }
 
     fn has(&self, access: Access) -> bool {
-        self.path.0.iter().chain(&self.part).filter_map(|step| step.attribute).any(|one| one.access == access)
+        self.path.0.iter().chain(&self.part).filter_map(|segment| segment.attribute).any(|one| one.access == access)
     }
 }
 
@@ -229,7 +229,7 @@ impl Editor {
     }
 
     pub(crate) fn finish(self, unnamed: ErrorType) -> Result<(Document, Members), Error> {
-        let active = self.document.active().filter(|_| self.has_active);
+        let active = if self.has_active { self.document.active() } else { None };
         if let Some(refused) = self.unknown.into_iter().find(|one| !self.has_known || !one.is_harmless(active)) {
             return Err(refused.error);
         }
@@ -253,22 +253,22 @@ impl Editor {
         }
         value::check_size(value.to_string().len())?;
         let mut object = &mut self.document.fields;
-        for step in &target.path.0[..target.path.0.len() - 1] {
-            let name = spelling(object, &step.name).to_owned();
+        for segment in &target.path.0[..target.path.0.len() - 1] {
+            let name = spelling(object, &segment.name).to_owned();
             let parent = object.entry(name).or_insert_with(|| Object::new().into());
-            let simple = || ErrorType::InvalidPath.with(format!("`{:.100}` has no sub-attributes", step.name));
+            let simple = || ErrorType::InvalidPath.with(format!("`{:.100}` has no sub-attributes", segment.name));
             object = parent.as_object_mut().ok_or_else(simple)?;
         }
-        let step = target.path.last();
-        let name = spelling(object, &step.name).to_owned();
+        let segment = target.path.last();
+        let name = spelling(object, &segment.name).to_owned();
         if target.selector.is_some() || target.part.is_some() {
             let mut values = object.remove(&name).map(|old| crate::items(&old).to_vec()).unwrap_or_default();
             edit_values(&mut values, verb, target, value)?;
             object.insert(name, values.into());
         } else if verb != Verb::Remove {
-            value::assign(object, step, verb, value)?;
+            value::assign(object, segment, verb, value)?;
         } else if let (Some(Value::Array(values)), false) = (object.get_mut(&name), value.is_null()) {
-            values.retain(|stored| !value::is_listed(step, stored, value));
+            values.retain(|stored| !value::is_listed(segment, stored, value));
         } else {
             object.remove(&name);
         }
@@ -304,7 +304,7 @@ impl Editor {
 
 /// Changes the selected values of a multi-valued attribute.
 fn edit_values(values: &mut Vec<Value>, verb: Verb, target: &Target, value: &Value) -> Result<(), Error> {
-    let step = target.path.last();
+    let segment = target.path.last();
     let is_selected = |one: &Object| target.selector.as_ref().is_none_or(|selector| selector.matches(one));
     let mut selected: Vec<usize> =
         (0..values.len()).filter(|index| values[*index].as_object().is_some_and(is_selected)).collect();
@@ -312,16 +312,16 @@ fn edit_values(values: &mut Vec<Value>, verb: Verb, target: &Target, value: &Val
     if selected.is_empty() && !value.is_null() {
         // Entra sets `emails[type eq "work"].value` whether or not there is such an address.
         let example = target.selector.as_ref().map_or_else(|| Some(Object::new()), Node::example);
-        let detail = || format!("no value of `{:.100}` matches the filter: add one", step.name);
+        let detail = || format!("no value of `{:.100}` matches the filter: add one", segment.name);
         selected.push(values.len());
         values.push(example.ok_or_else(|| ErrorType::NoTarget.with(detail()))?.into());
-        value::check_count(step, values.len())?;
+        value::check_count(segment, values.len())?;
     }
     value::check_size(selected.len() * value.to_string().len())?;
     for index in selected {
         match (&target.part, &mut values[index]) {
             (Some(part), Value::Object(parts)) => value::assign(parts, part, verb, value)?,
-            (_, whole) => *whole = value::single(step, whole.take(), verb, value)?,
+            (_, whole) => *whole = value::single(segment, whole.take(), verb, value)?,
         }
         value::keep_one_primary(values, index);
     }

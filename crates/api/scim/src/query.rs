@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::path::{Path, Step};
+use crate::path::{Path, Segment};
 use crate::schema::PORTCULLIS;
 use crate::{Error, ErrorType, Kind, Object, PAGE_MAX, field, items, spelling, value};
 
@@ -122,7 +122,7 @@ impl Projection {
 }
 
 /// Removes everything that is not on one of the paths.
-fn keep(value: &mut Value, paths: &[&[Step]]) {
+fn keep(value: &mut Value, paths: &[&[Segment]]) {
     match value {
         _ if paths.iter().any(|path| path.is_empty()) => {}
         Value::Array(values) => values.iter_mut().for_each(|value| keep(value, paths)),
@@ -134,7 +134,7 @@ fn keep(value: &mut Value, paths: &[&[Step]]) {
     }
 }
 
-fn remove(value: &mut Value, path: &[Step]) {
+fn remove(value: &mut Value, path: &[Segment]) {
     match (value, path) {
         (value, []) => *value = Value::Null,
         (Value::Array(values), _) => values.iter_mut().for_each(|value| remove(value, path)),

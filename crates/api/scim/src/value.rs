@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::path::Step;
+use crate::path::Segment;
 use crate::schema::{Access, Type};
 use crate::{DOCUMENT_BYTES_MAX, Error, ErrorType, Object, VALUES_MAX, field, items, spelling};
 
@@ -29,30 +29,30 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
 }
 
 /// Adds or replaces one member of an object. A null removes it.
-pub(crate) fn assign(object: &mut Object, step: &Step, verb: Verb, value: &Value) -> Result<(), Error> {
+pub(crate) fn assign(object: &mut Object, segment: &Segment, verb: Verb, value: &Value) -> Result<(), Error> {
     let is_ignored = |access| matches!(access, Access::ReadOnly | Access::WriteOnly);
-    if step.attribute.is_some_and(|attribute| is_ignored(attribute.access)) || is_password(&step.name) {
+    if segment.attribute.is_some_and(|attribute| is_ignored(attribute.access)) || is_password(&segment.name) {
         return Ok(());
     }
-    let name = spelling(object, &step.name).to_owned();
+    let name = spelling(object, &segment.name).to_owned();
     let old = object.remove(&name).unwrap_or_default();
-    let new = match step.attribute {
+    let new = match segment.attribute {
         _ if value.is_null() => Value::Null,
-        Some(attribute) if !attribute.is_multi => single(step, old, verb, value)?,
-        None if step.is_extension() => single(step, old, verb, value)?,
+        Some(attribute) if !attribute.is_multi => single(segment, old, verb, value)?,
+        None if segment.is_extension() => single(segment, old, verb, value)?,
         None if !value.is_array() => without_passwords(value),
-        Some(_) | None => list(step, if verb == Verb::Add { items(&old) } else { &[] }, items(value))?,
+        Some(_) | None => list(segment, if verb == Verb::Add { items(&old) } else { &[] }, items(value))?,
     };
     object.insert(name, new);
     Ok(())
 }
 
 /// Returns the values of a multi-valued attribute after an addition.
-fn list(step: &Step, old: &[Value], added: &[Value]) -> Result<Value, Error> {
+fn list(segment: &Segment, old: &[Value], added: &[Value]) -> Result<Value, Error> {
     let mut all = old.to_vec();
     for value in added {
-        let new = if step.attribute.is_some() {
-            single(step, Value::Null, Verb::Replace, value)?
+        let new = if segment.attribute.is_some() {
+            single(segment, Value::Null, Verb::Replace, value)?
         } else {
             without_passwords(value)
         };
@@ -61,14 +61,14 @@ fn list(step: &Step, old: &[Value], added: &[Value]) -> Result<Value, Error> {
             let last = all.len() - 1;
             keep_one_primary(&mut all, last);
         }
-        check_count(step, all.len())?;
+        check_count(segment, all.len())?;
     }
     Ok(Value::Array(all))
 }
 
-pub(crate) fn check_count(step: &Step, count: usize) -> Result<(), Error> {
+pub(crate) fn check_count(segment: &Segment, count: usize) -> Result<(), Error> {
     if count > VALUES_MAX {
-        return Err(invalid(format!("`{:.100}` has more than {VALUES_MAX} values: send fewer", step.name)));
+        return Err(invalid(format!("`{:.100}` has more than {VALUES_MAX} values: send fewer", segment.name)));
     }
     Ok(())
 }
@@ -88,26 +88,26 @@ pub(crate) fn is_primary(value: &Value) -> bool {
 }
 
 /// Converts one value to the type of its attribute. The parts of a complex value are merged into `old`.
-pub(crate) fn single(step: &Step, old: Value, verb: Verb, value: &Value) -> Result<Value, Error> {
-    let of = step.attribute.map_or(Type::Complex(&[]), |attribute| attribute.of);
+pub(crate) fn single(segment: &Segment, old: Value, verb: Verb, value: &Value) -> Result<Value, Error> {
+    let of = segment.attribute.map_or(Type::Complex(&[]), |attribute| attribute.of);
     let converted = match (of, value) {
         (_, Value::Null) => Some(Value::Null),
         // Entra wraps single values as `[{"$ref":null,"value":…}]`.
         (_, Value::Array(values)) if values.len() == 1 && !values[0].is_array() => {
-            let inner = values[0].get("value").filter(|_| !matches!(of, Type::Complex(_)));
-            return single(step, Value::Null, verb, inner.unwrap_or(&values[0]));
+            let inner = if matches!(of, Type::Complex(_)) { None } else { values[0].get("value") };
+            return single(segment, Value::Null, verb, inner.unwrap_or(&values[0]));
         }
         (Type::Complex(_), Value::Object(parts)) => {
             let mut merged = if let Value::Object(old) = old { old } else { Object::new() };
-            check_count(step, parts.len())?;
-            let packed = packed_role(step, parts);
+            check_count(segment, parts.len())?;
+            let packed = packed_role(segment, parts);
             for (name, value) in parts.iter().chain(packed.iter().flatten()) {
-                match step.part(name) {
+                match segment.part(name) {
                     // Some clients repeat an extension's URN inside it.
-                    _ if step.is_extension() && name == "schemas" => {}
+                    _ if segment.is_extension() && name == "schemas" => {}
                     Some(part) => assign(&mut merged, &part, verb, value)?,
                     None if name.eq_ignore_ascii_case("active") && !value.is_null() => {
-                        return Err(unknown(&format!("{}.{name}", step.name)));
+                        return Err(unknown(&format!("{}.{name}", segment.name)));
                     }
                     None => {}
                 }
@@ -129,13 +129,16 @@ pub(crate) fn single(step: &Step, old: Value, verb: Verb, value: &Value) -> Resu
             Type::Complex(_) => "an object",
             Type::Text | Type::Choice(_) | Type::Time | Type::Binary | Type::Reference(_) => "a string",
         };
-        invalid(format!("`{:.100}` has a value of the wrong type: send {expected}", step.name))
+        invalid(format!("`{:.100}` has a value of the wrong type: send {expected}", segment.name))
     })
 }
 
 /// Returns the parts of a role that Entra has written as JSON text into its `value`.
-fn packed_role(step: &Step, parts: &Object) -> Option<Object> {
-    let text = field(parts, "value").filter(|_| step.attribute.is_some() && step.name == "roles")?.as_str()?;
+fn packed_role(segment: &Segment, parts: &Object) -> Option<Object> {
+    if segment.attribute.is_none() || segment.name != "roles" {
+        return None;
+    }
+    let text = field(parts, "value")?.as_str()?;
     let mut packed: Object = serde_json::from_str(text).ok()?;
     packed.retain(|name, value| ["value", "displayName"].contains(&name.as_str()) && value.is_string());
     packed.contains_key("value").then_some(packed)
@@ -177,9 +180,9 @@ pub(crate) fn prune(value: &mut Value) -> bool {
 }
 
 /// Returns whether a stored value is one that a `remove` operation lists.
-pub(crate) fn is_listed(step: &Step, stored: &Value, listed: &Value) -> bool {
+pub(crate) fn is_listed(segment: &Segment, stored: &Value, listed: &Value) -> bool {
     let value = |one: &Value| {
-        let packed = one.as_object().and_then(|parts| packed_role(step, parts));
+        let packed = one.as_object().and_then(|parts| packed_role(segment, parts));
         packed.as_ref().or(one.as_object()).and_then(|parts| field(parts, "value")).unwrap_or(one).clone()
     };
     items(listed).iter().any(|one| value(one) == value(stored))

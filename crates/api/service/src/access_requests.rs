@@ -292,7 +292,10 @@ async fn role_and_scope(
 ) -> Result<(RoleId, Object), Error> {
     let key = wire::idempotency_key(call.message.options.as_ref())?;
     let source = call.source(None).await?;
-    if let Some(key) = key.filter(|_| !call.message.validate_only) {
+    // A retry must find its first request even if the entitlement has changed since.
+    if !call.message.validate_only
+        && let Some(key) = key
+    {
         let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: call.admission.actor.caller.clone(), key };
         if let Some(first) = call.node.reads().requested_with(&key)? {
             return Ok((first.role, first.scope));

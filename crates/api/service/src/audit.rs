@@ -63,7 +63,10 @@ impl Service {
         let messages = stream::iter(std::iter::from_fn(move || {
             let at = next?;
             let page = log.leaves_page(from, at, to).map_err(Error::from);
-            next = page.as_ref().ok().filter(|_| at < to).map(|page| page.next_index);
+            next = match &page {
+                Ok(page) if at < to => Some(page.next_index),
+                _ => None,
+            };
             Some(page)
         }));
         Ok(call.while_admitted(messages.boxed()))

@@ -269,7 +269,7 @@ fn lease_used(node: &Node, served: &Served) -> v1::LeaseUsed {
     let is_leased = matches!(served.by, ServedBy::Lease | ServedBy::Waiting);
     v1::LeaseUsed {
         by: served.by.to_string(),
-        epoch: lease.epoch.filter(|_| is_leased).unwrap_or(0),
+        epoch: if is_leased { lease.epoch.unwrap_or(0) } else { 0 },
         left_ms: if is_leased { millis(lease.left) } else { 0 },
     }
 }

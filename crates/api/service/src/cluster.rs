@@ -37,9 +37,9 @@ impl Service {
         if let Err(error) = call.node.admin().configure_wide_area_leases(call.deadline).await {
             tracing::warn!(%error, "the wide-area lease settings were not stored: set them with `cluster lease-config set`");
         }
-        let api_key = match admin.filter(|_| authenticated) {
-            Some(admin) => credentials::first(&call, admin).await?,
-            None => String::new(),
+        let api_key = match admin {
+            Some(admin) if authenticated => credentials::first(&call, admin).await?,
+            _ => String::new(),
         };
         Ok(v1::InitResponse { cluster_id: cluster.to_string(), api_key })
     }

@@ -107,7 +107,10 @@ impl Reach<'_> {
             return Ok(is_named.then(|| "all calls by its members".to_owned()));
         };
         if object.object_type == Right::object_type() {
-            let Some(tenant) = object.key.as_str().parse().ok().filter(|_| !self.subject_only) else { return Ok(None) };
+            if self.subject_only {
+                return Ok(None);
+            }
+            let Ok(tenant) = object.key.as_str().parse() else { return Ok(None) };
             let exists = self.call.node.reads().tenant(self.source, &tenant)?.found.is_some()
                 || self.call.node.shards().placement(&tenant)?.is_some();
             return Ok(exists.then(|| "all calls to that tenant".to_owned()));

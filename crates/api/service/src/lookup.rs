@@ -309,7 +309,10 @@ impl ActiveLookup {
     /// Returns the cursor after the results that were taken last, or an empty string if none follow.
     fn cursor(&self, found: &[Found], last_token: LastToken) -> String {
         let has_more = self.rest.is_some() || !self.lookup.is_exhausted();
-        let last = found.last().and_then(|found| found.who.one()).filter(|_| has_more || last_token == LastToken::Kept);
+        if !has_more && last_token != LastToken::Kept {
+            return String::new();
+        }
+        let last = found.last().and_then(|found| found.who.one());
         last.map(|id| self.cursor_after(id)).unwrap_or_default()
     }
 

@@ -29,7 +29,7 @@ const IN_SYSTEM: &[Right] = &[Right::Read, Right::Revoke, Right::Write, Right::A
 /// The rights over `system` needed to end another subject's credentials.
 const OVER_CREDENTIALS: &[Right] = &[Right::Administer, Right::Escalate];
 
-struct Step {
+struct PlannedWrite {
     /// The call, authorized for this write.
     call: CallContext,
     tenant: TenantId,
@@ -65,7 +65,7 @@ impl Service {
         // The other names keep their credentials: those are valid in every tenant, and this tenant's provider chose the names.
         let others = restrictions::offboarded_with(&call, &tenant, subject.clone()).await?;
         let names: Vec<&Object> = [&subject].into_iter().chain(&others).collect();
-        let in_system: Vec<Step> =
+        let in_system: Vec<PlannedWrite> =
             names.iter().filter_map(|name| rights(&call, &tenant, name)).chain(credentials).collect();
 
         // Decided first, so that an offboarding that would leave the cluster without an administrator changes nothing.
@@ -76,7 +76,8 @@ impl Service {
         names.iter().try_for_each(|name| refuse_own(&call, name))?;
 
         let max = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
-        let batches: Vec<Step> = names.iter().map(|name| Step::batch(&call, &tenant, name, max)).collect();
+        let batches: Vec<PlannedWrite> =
+            names.iter().map(|name| PlannedWrite::batch(&call, &tenant, name, max)).collect();
         let response = if message.dry_run {
             check_dry_run(Some(&options))?;
             for batch in &batches {
@@ -96,8 +97,8 @@ impl Service {
 /// `batches` has a step for each name, beginning with `subject`.
 async fn execute(
     subject: &Object,
-    batches: &[Step],
-    in_system: &[Step],
+    batches: &[PlannedWrite],
+    in_system: &[PlannedWrite],
     first: &v1::WriteOptions,
     later: &v1::WriteOptions,
 ) -> Result<v1::OffboardSubjectResponse, Error> {
@@ -136,14 +137,14 @@ async fn execute(
 }
 
 /// Returns the step that revokes the subject's rights over the tenant. In `system`, they are among its grants.
-fn rights(call: &CallContext, tenant: &TenantId, subject: &Object) -> Option<Step> {
+fn rights(call: &CallContext, tenant: &TenantId, subject: &Object) -> Option<PlannedWrite> {
     let filter =
         GrantFilter { subject: Some(Subject::Object(subject.clone())), role: None, scope: Some(Right::scope(tenant)) };
-    (*tenant != TenantId::system()).then(|| Step::in_system(call, RevokeByFilter { filter }, Kind::Grant))
+    (*tenant != TenantId::system()).then(|| PlannedWrite::in_system(call, RevokeByFilter { filter }, Kind::Grant))
 }
 
 /// Returns the steps that end the subject's credentials, or none if the caller lacks the rights for that.
-async fn credentials(call: &CallContext, subject: &Object) -> Result<Vec<Step>, Error> {
+async fn credentials(call: &CallContext, subject: &Object) -> Result<Vec<PlannedWrite>, Error> {
     let system = TenantId::system();
     // A key is a grant on its owner, but the grants on a tenant are rights over it.
     if subject.object_type == Right::object_type() || !call.has(OVER_CREDENTIALS, &system).await? {
@@ -154,10 +155,10 @@ async fn credentials(call: &CallContext, subject: &Object) -> Result<Vec<Step>, 
     let keys = RevokeByFilter { filter: keys };
     // Without authentication there are no tokens, and a not-before time would only block an erasure.
     if !call.admission.is_proven() {
-        return Ok(vec![Step::in_system(&call, keys, Kind::ApiKey)]);
+        return Ok(vec![PlannedWrite::in_system(&call, keys, Kind::ApiKey)]);
     }
     let tokens = SetNotBefore { subject: subject.clone(), time: None };
-    Ok(vec![Step::in_system(&call, keys, Kind::ApiKey), Step::in_system(&call, tokens, Kind::Tokens)])
+    Ok(vec![PlannedWrite::in_system(&call, keys, Kind::ApiKey), PlannedWrite::in_system(&call, tokens, Kind::Tokens)])
 }
 
 fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
@@ -171,7 +172,7 @@ fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
     Ok(())
 }
 
-impl Step {
+impl PlannedWrite {
     fn batch(call: &CallContext, tenant: &TenantId, subject: &Object, max: usize) -> Self {
         let command = OffboardSubject { subject: subject.clone(), max: max as u64 };
         Self {
@@ -214,7 +215,7 @@ impl Step {
 }
 
 impl Report {
-    fn add(&mut self, step: &Step, outcome: Outcome) {
+    fn add(&mut self, step: &PlannedWrite, outcome: Outcome) {
         let tenant = &step.tenant;
         if let Outcome::Offboarded(ended) = outcome {
             self.list(tenant, Kind::Request, &ended.requests);

@@ -85,7 +85,10 @@ impl Service {
         call.check_deletion_filter(&tenant, &filter).await?;
         let v1::DeleteRelationshipsRequest { limit: max, allow_partial: partly, .. } = call.message;
         // The oldest command that can express the deletion keeps the digest of a retry across an upgrade.
-        if let Some(filter) = filter.simple().filter(|_| max == 0 && !partly) {
+        if max == 0
+            && !partly
+            && let Some(filter) = filter.simple()
+        {
             let written = call.write(tenant, call.message.options.as_ref(), DeleteRelationships { filter }).await?;
             let position = Some(position(&self.node, &written));
             return Ok(v1::DeleteRelationshipsResponse { position, deleted: written.outcome.deleted, more: false });

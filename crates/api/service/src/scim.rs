@@ -178,7 +178,7 @@ impl Session {
 
     /// Writes the commands in order. One that expects a version gets that of the command before it.
     async fn provision(&mut self, Plan { commands, aliases }: Plan) -> Result<(), Error> {
-        let with_aliases = commands.first().filter(|_| !aliases.is_empty()).map(|user| user.object.clone());
+        let with_aliases = if aliases.is_empty() { None } else { commands.first().map(|user| user.object.clone()) };
         let mut previous = None;
         for mut command in commands {
             if let (Expected::At(_), Some(revision)) = (command.expected, previous) {

@@ -104,7 +104,9 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
     let mapping = receiver.mapping.clone();
     let mut identifiers = subject::identifiers(event);
     // Before that version no other issuer can be listed, so its events would be lost.
-    if let Some(issuers) = receiver.subject_issuers.as_ref().filter(|_| call.supports(since::SUBJECT_ISSUERS)) {
+    if let Some(issuers) = receiver.subject_issuers.as_ref()
+        && call.supports(since::SUBJECT_ISSUERS)
+    {
         identifiers = subject::of_issuers(identifiers, issuers)?;
     }
     let with_aliases = call.supports(since::SCIM_ALIASES);
@@ -148,7 +150,8 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
         }
         let advance = AdvanceNotBefore { subject, time: event.issued.plus_ms(SECOND_MS) };
         // The event's types and its transmitter stay in the tenant's shard.
-        write(&call, TenantId::system(), reason.filter(|_| call.node.is_root()), advance).await?;
+        let reason = if call.node.is_root() { reason } else { None };
+        write(&call, TenantId::system(), reason, advance).await?;
     }
     Ok(())
 }
@@ -173,8 +176,10 @@ fn pending(
     let risk = reaction.risk.filter(|score| !is_ambiguous || u32::from(*score) > rules::LOW_SCORE);
     let reaction = Reaction { risk, ..reaction };
     let mut all = names.clone();
-    for name in names.iter().filter(|_| with_aliases) {
-        all.extend(names_beside(rows, tenant, name)?);
+    if with_aliases {
+        for name in names {
+            all.extend(names_beside(rows, tenant, name)?);
+        }
     }
     for subject in &all {
         // The other names get copies of the lock and the deactivation, which are lifted with them.

@@ -121,7 +121,10 @@ impl CallContext {
             let mut next = if first.is_some() { first } else { rows.store(store)?.and_then(|store| store.newest) };
             let mut models = Vec::new();
             let mut bytes = 0;
-            while let Some(id) = next.as_ref().filter(|_| models.len() < max && bytes < limit::MESSAGE_BYTES_MAX / 2) {
+            while models.len() < max
+                && bytes < limit::MESSAGE_BYTES_MAX / 2
+                && let Some(id) = next.as_ref()
+            {
                 let Some(model) = rows.model(store, id)? else { break };
                 next.clone_from(&model.previous);
                 bytes += model.definition.len();

@@ -173,7 +173,9 @@ fn messages(records: &[Record]) -> Result<Vec<v1::ExportTenantResponse>, Error> 
             return Err(reason::TOO_MANY.error(message));
         }
         bytes += line.len();
-        if let Some(message) = messages.last_mut().filter(|_| bytes <= BATCH_BYTES) {
+        if bytes <= BATCH_BYTES
+            && let Some(message) = messages.last_mut()
+        {
             message.records.push(line);
         } else {
             bytes = line.len();

@@ -30,8 +30,8 @@ pub(super) async fn one(
     let freshness = freshness(message.consistency.as_ref())?;
     let respond = |basis: Basis<'_>, question: &CheckQuery, answer: &Answer, step: Option<&Step>| {
         check_known(basis.schema(), question)?;
-        let expires = step.filter(|_| answer.is_guarded()).and_then(|step| step.expires);
-        let traced = step.filter(|_| message.with_tracing);
+        let expires = if answer.is_guarded() { step.and_then(|step| step.expires) } else { None };
+        let traced = if message.with_tracing { step } else { None };
         Ok(trace::fitted(v1::CheckPermissionResponse {
             checked_at: token(basis.token()),
             permissionship: permissionship(answer).into(),

@@ -83,8 +83,9 @@ pub(super) async fn changes(
     if after.is_none() && start.is_some_and(|start| start.0 < 0) {
         return Err(Code::InvalidStartTime.error("`start_time` is before 1970: omit it to read all changes").into());
     }
-    let query =
-        ChangeQuery { after, start: start.filter(|_| after.is_none()), object_type: name::native(&r#type), max };
+    // A continuation token already says where to resume.
+    let start = if after.is_none() { start } else { None };
+    let query = ChangeQuery { after, start, object_type: name::native(&r#type), max };
     if query.object_type.is_none() && !r#type.is_empty() {
         return Ok(v1::ReadChangesResponse { changes: Vec::new(), continuation_token });
     }

@@ -81,7 +81,7 @@ pub(super) async fn actions(
         // The names are sorted, so the last name of a page is its token.
         let later: Vec<&String> = found.permissions.iter().filter(|name| **name > page.after).collect();
         let (names, rest) = later.split_at(later.len().min(page.size as usize));
-        let token = names.last().filter(|_| !rest.is_empty()).map_or("", |last| last.as_str());
+        let token = if rest.is_empty() { "" } else { names.last().map_or("", |last| last.as_str()) };
         results(&names.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(), &page.token(token))
     };
     match service.lookup_permissions(with(caller, lookup)).await {

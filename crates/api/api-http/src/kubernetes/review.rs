@@ -90,11 +90,11 @@ impl Review {
 impl Scopes {
     fn of_cluster(cluster: &str) -> Result<Self, Failure> {
         let is_name = cluster.len() <= 63 && cluster.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
-        let Some(root) = object("k8s/cluster", cluster).filter(|_| is_name) else {
-            let problem = format!("`{cluster:.70}` is not a cluster name: use up to 63 letters, digits and `- _ .`");
-            return Err(error::invalid("cluster", &problem).into());
-        };
-        Ok(Self(vec![root]))
+        if is_name && let Some(root) = object("k8s/cluster", cluster) {
+            return Ok(Self(vec![root]));
+        }
+        let problem = format!("`{cluster:.70}` is not a cluster name: use up to 63 letters, digits and `- _ .`");
+        Err(error::invalid("cluster", &problem).into())
     }
 
     /// Adds the scopes of a resource request. Returns the resource, and the object of the type [`ALL`] below it. If the
@@ -114,8 +114,10 @@ impl Scopes {
         }
         let mut resource = kind.as_ref().and_then(|kind| self.add(kind, &names));
         if let Some(part) = subresource {
-            resource =
-                kind.as_ref().filter(|_| !part.is_empty()).and_then(|kind| self.add(&format!("{kind}/{part}"), &names));
+            resource = match kind {
+                Some(kind) if !part.is_empty() => self.add(&format!("{kind}/{part}"), &names),
+                _ => None,
+            };
         }
         let any = self.add(ALL, &names).expect(VALID);
         match resource {
@@ -155,7 +157,7 @@ fn resource_request(cluster: &str, review: &Value) -> Result<ResourceRequest, Fa
         group => identifier(group),
     };
     let kind = group.zip(identifier(attribute("resource")?)).map(|(group, kind)| format!("k8s/{group}/{kind}"));
-    let proxied = kind.as_ref().filter(|_| subresource == "proxy").and_then(|kind| proxied(kind, name));
+    let proxied = if subresource == "proxy" { kind.as_ref().and_then(|kind| proxied(kind, name)) } else { None };
     Ok(ResourceRequest {
         verb: attribute("verb")?.to_owned(),
         kind,

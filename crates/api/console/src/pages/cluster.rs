@@ -88,10 +88,11 @@ impl View {
         let all = voters().count();
         let has_majority = 2 * reached > all;
         let leases = status.nodes.iter().filter(|node| node.lease.as_ref().is_some_and(|lease| lease.held)).count();
-        let leader = self
-            .leader()
-            .filter(|_| has_majority)
-            .map_or_else(|| "None".to_owned(), |node| format!("Node {}", node.id));
+        // A node may still call itself the leader after it has lost its majority.
+        let leader = match self.leader() {
+            Some(node) if has_majority => format!("Node {}", node.id),
+            _ => "None".to_owned(),
+        };
         let figures = [
             ("Leader", leader),
             ("Voters reachable", format!("{reached} of {all}")),

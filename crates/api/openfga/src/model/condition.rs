@@ -17,7 +17,8 @@ pub(super) fn text(name: &CaveatName, key: &str, condition: &Condition) -> Resul
     for (parameter, declared) in &condition.parameters {
         let is_identifier = !parameter.starts_with(|first: char| first.is_ascii_digit())
             && parameter.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        let declared = parameter_type(declared).filter(|_| is_identifier).ok_or_else(|| {
+        let declared = if is_identifier { parameter_type(declared) } else { None };
+        let declared = declared.ok_or_else(|| {
             invalid(format!("the parameter `{parameter}` of `{key}` needs a CEL identifier and a complete type"))
         })?;
         parameters.push((parameter.clone(), declared));

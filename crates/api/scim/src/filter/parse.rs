@@ -6,7 +6,7 @@ use portcullis_model::Timestamp;
 use serde_json::Value;
 
 use super::{Node, Operator};
-use crate::path::{Path, Step};
+use crate::path::{Path, Segment};
 use crate::schema::{Access, Kind, Type};
 use crate::{Error, ErrorType, value};
 
@@ -22,7 +22,7 @@ struct Parser<'a> {
 }
 
 /// Parses a whole filter. With `parent`, its paths name sub-attributes of that attribute.
-pub(super) fn filter(kind: Kind, parent: Option<&Step>, text: &str) -> Result<Node, Error> {
+pub(super) fn filter(kind: Kind, parent: Option<&Segment>, text: &str) -> Result<Node, Error> {
     if text.len() > BYTES_MAX {
         return Err(invalid(&format!("it has {} bytes, and the limit is {BYTES_MAX}: split it", text.len())));
     }
@@ -32,7 +32,7 @@ pub(super) fn filter(kind: Kind, parent: Option<&Step>, text: &str) -> Result<No
 }
 
 impl<'a> Parser<'a> {
-    fn any(&mut self, parent: Option<&Step>) -> Result<Node, Error> {
+    fn any(&mut self, parent: Option<&Segment>) -> Result<Node, Error> {
         let mut nodes = vec![self.all(parent)?];
         while self.keyword("or") {
             nodes.push(self.all(parent)?);
@@ -40,7 +40,7 @@ impl<'a> Parser<'a> {
         Ok(if nodes.len() == 1 { nodes.remove(0) } else { Node::Any(nodes) })
     }
 
-    fn all(&mut self, parent: Option<&Step>) -> Result<Node, Error> {
+    fn all(&mut self, parent: Option<&Segment>) -> Result<Node, Error> {
         let mut nodes = vec![self.term(parent)?];
         while self.keyword("and") {
             nodes.push(self.term(parent)?);
@@ -48,7 +48,7 @@ impl<'a> Parser<'a> {
         Ok(if nodes.len() == 1 { nodes.remove(0) } else { Node::All(nodes) })
     }
 
-    fn term(&mut self, parent: Option<&Step>) -> Result<Node, Error> {
+    fn term(&mut self, parent: Option<&Segment>) -> Result<Node, Error> {
         let is_negated = self.keyword("not");
         if self.symbol('(') {
             let inner = self.nested(parent, ')')?;
@@ -70,7 +70,7 @@ impl<'a> Parser<'a> {
         Ok(Node::Within(path, Box::new(inner)))
     }
 
-    fn nested(&mut self, parent: Option<&Step>, end: char) -> Result<Node, Error> {
+    fn nested(&mut self, parent: Option<&Segment>, end: char) -> Result<Node, Error> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(invalid(&format!("it is nested more than {DEPTH_MAX} levels deep: simplify it")));
@@ -80,13 +80,13 @@ impl<'a> Parser<'a> {
         if self.symbol(end) { Ok(node) } else { Err(self.expected(&format!("`{end}`"))) }
     }
 
-    fn path(&mut self, parent: Option<&Step>) -> Result<Path, Error> {
+    fn path(&mut self, parent: Option<&Segment>) -> Result<Path, Error> {
         let name = self.word();
         if name.is_empty() {
             return Err(self.expected("an attribute"));
         }
         let path = match parent {
-            Some(parent) => parent.part(name).map(|step| Path(vec![step])),
+            Some(parent) => parent.part(name).map(|segment| Path(vec![segment])),
             None => Path::resolve(self.kind, name, false),
         };
         let path = path.filter(|path| path.last().attribute.is_none_or(|last| last.access != Access::WriteOnly));
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a value. Returns `None` for `null`.
-    fn operand(&mut self, step: &Step) -> Result<Option<Value>, Error> {
+    fn operand(&mut self, segment: &Segment) -> Result<Option<Value>, Error> {
         self.rest = self.rest.trim_start();
         if self.rest.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<Value>();
@@ -133,7 +133,7 @@ impl<'a> Parser<'a> {
         match self.word() {
             "" => Err(self.expected("a value")),
             "null" => Ok(None),
-            word if step.attribute.is_some() => Ok(Some(word.into())),
+            word if segment.attribute.is_some() => Ok(Some(word.into())),
             word => Ok(Some(serde_json::from_str(word).unwrap_or_else(|_| word.into()))),
         }
     }
@@ -169,8 +169,8 @@ impl<'a> Parser<'a> {
 }
 
 /// Converts an operand to the type of its attribute, if the comparison is defined.
-fn suitable(step: &Step, operator: Operator, operand: Value) -> Option<Value> {
-    let Some(attribute) = step.attribute else { return Some(operand) };
+fn suitable(segment: &Segment, operator: Operator, operand: Value) -> Option<Value> {
+    let Some(attribute) = segment.attribute else { return Some(operand) };
     match (attribute.of, operator) {
         (Type::Boolean, Operator::Equal) => value::boolean(&operand).map(Value::Bool),
         (Type::Time, Operator::Equal | Operator::Ordered(..)) => {

@@ -68,7 +68,7 @@ impl<'a> Details<'a> {
                 .reads()
                 .request_terms(source, tenant, &request.id)?
                 .unwrap_or_else(|| RequestTerms::none(&request.id));
-            let limit_ms = terms.limit_ms(request).filter(|_| renews.is_none());
+            let limit_ms = if renews.is_none() { terms.limit_ms(request) } else { None };
             return Ok(Some(limit_ms.map_or(policy.total_ms, |limit_ms| limit_ms.min(policy.total_ms))));
         }
         let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };

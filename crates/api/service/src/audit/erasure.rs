@@ -54,7 +54,9 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;
-    if let Some(stage) = stage.filter(|_| pass == Pass::Search) {
+    if pass == Pass::Search
+        && let Some(stage) = stage
+    {
         // A cursor is the caller's input, and this stage must not write whatever it says.
         let next_cursor = match next.filter(|next| !next.erases()) {
             Some(next) => stage.cursor(&next.to_bytes()),
@@ -79,7 +81,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             actor: call.admission.actor.clone(),
             // The reason is stored with an audit leaf that names the subject, so on an earlier step it would have to be
             // erased too.
-            reason: reason.filter(|_| command.last),
+            reason: if command.last { reason } else { None },
             idempotency_key: None,
             preconditions: Vec::new(),
             ack: Ack::Everywhere,

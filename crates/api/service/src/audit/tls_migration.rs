@@ -30,7 +30,10 @@ pub async fn complete_tls_migration(
 ) -> Result<(), TlsMigrationError> {
     let own = credentials.node_credentials();
     let trust = node.admin().trust(deadline).await?;
-    let Some(authority) = own.founding.filter(|_| trust.authorities.is_empty()) else { return Ok(()) };
+    if !trust.authorities.is_empty() {
+        return Ok(());
+    }
+    let Some(authority) = own.founding else { return Ok(()) };
     let cluster = node.history().original_cluster().ok_or(TlsMigrationError::Uninitialised)?;
     let seed = own.cluster_key.derive(own.name.cluster, PURPOSE);
     let mut rotation = Signing::new(Some(credentials), cluster).rotation(&seed);

@@ -55,7 +55,7 @@ fn run(owner: &Weak<Authentication>, trusted: &Trusted, alarms: &IssuerAlarms) {
         let gauge = metrics::gauge!("portcullis_jwks_stale", "issuer" => issuer.to_owned());
         // If a reload kept the issuer, its new thread raises the alarm again.
         let is_replaced = owner.strong_count() == 0;
-        let alarm = alarm.filter(|_| !is_replaced);
+        let alarm = if is_replaced { None } else { alarm };
         gauge.set(f64::from(u8::from(alarm.is_some())));
         alarms.set(issuer, alarm);
         if is_replaced {

@@ -31,7 +31,9 @@ impl Origin {
 
     /// Records `error` if it refuses an authenticated caller for lack of rights.
     pub(crate) fn refused(self, node: &Node, actor: &Actor, tenant: Option<&TenantId>, error: &Error) {
-        if let Some(tenant) = tenant.filter(|_| is_refusal(error)) {
+        if let Some(tenant) = tenant
+            && is_refusal(error)
+        {
             let on_behalf_of = actor.on_behalf_of.as_ref().map(ToString::to_string);
             self.record(node, actor.caller.to_string(), on_behalf_of, actor.verified, tenant, error);
         }

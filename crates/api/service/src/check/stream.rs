@@ -124,10 +124,13 @@ impl Session {
 
     /// Decides a check, and revalidates it together with the caller's rights, which may have ended while it waited.
     async fn check(&self, message: v1::CheckRequest, deadline: Instant) -> Result<Guarded<v1::CheckResponse>, Error> {
-        match self.service.router.as_ref().filter(|_| self.service.is_sharded()).and_then(std::sync::Weak::upgrade) {
-            Some(router) => Box::pin(self.check_in_any_shard(&*router, message, deadline)).await,
-            None => self.check_at(&self.service, message, deadline).await,
+        if let Some(router) = &self.service.router
+            && self.service.is_sharded()
+            && let Some(router) = router.upgrade()
+        {
+            return Box::pin(self.check_in_any_shard(&*router, message, deadline)).await;
         }
+        self.check_at(&self.service, message, deadline).await
     }
 
     async fn check_in_any_shard(

@@ -138,5 +138,8 @@ pub(super) fn number(grant: Option<&Grant>) -> Option<u32> {
 
 pub(super) fn key_of(grant: &Grant) -> Option<&str> {
     let Subject::Object(key) = &grant.subject else { return None };
-    Some(key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?.0)
+    if key.object_type.as_str() != OBJECT_TYPE {
+        return None;
+    }
+    Some(key.key.as_str().split_once('.')?.0)
 }

@@ -155,5 +155,5 @@ async fn find(call: &CallContext, tenant: &TenantId, id: &str) -> Result<(Option
 /// Returns the tenant over which a grant in `tenant` on `scope` gives rights.
 fn managed(tenant: &TenantId, scope: &Object) -> Option<TenantId> {
     let is_right = *tenant == TenantId::system() && scope.object_type == Right::object_type();
-    scope.key.as_str().parse().ok().filter(|_| is_right)
+    if is_right { scope.key.as_str().parse().ok() } else { None }
 }

@@ -56,7 +56,9 @@ pub(super) async fn intervals(
     let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
         let found = node.checks().intervals(&mut lookback).await?;
         // Grants and earlier schemas may use a type that the schema lacks, so only an empty result is suspect.
-        if let Some(unknown) = unknown.filter(|_| found.is_none()) {
+        if found.is_none()
+            && let Some(unknown) = unknown
+        {
             return Err(unknown);
         }
         Ok::<_, Error>(found.map(|intervals| (intervals, (node, lookback, None))))

@@ -15,7 +15,7 @@ use crate::Error;
 use crate::entitlements::reviewers::{self, Reviewers};
 
 /// The alternatives of an approval step: the number of approvals that each needs, and its reviewers.
-type Step = Vec<(usize, Reviewers)>;
+type StepAlternatives = Vec<(usize, Reviewers)>;
 
 /// Rights have no history here, so they are not examined if the report `is_past`.
 pub(super) async fn find(then: &TenantSnapshot, is_past: bool) -> Result<Vec<v1::ReportFinding>, Error> {
@@ -134,7 +134,7 @@ async fn lacks_people(
     }
     let mut steps = Vec::new();
     for step in &entitlement.steps {
-        let mut rules = Step::new();
+        let mut rules = StepAlternatives::new();
         for rule in &step.alternatives {
             let named = subjects(&rule.reviewers);
             let found = reviewers::find(&then.call, &then.source, &then.tenant, &named, plenty, needs_right).await?;
@@ -143,8 +143,12 @@ async fn lacks_people(
         steps.push(rules);
     }
     let is_complete = eligible.found.len() < plenty && eligible.failure.is_none();
-    let holders = eligible.found.iter().filter(|_| is_complete);
-    let stuck = holders.map(|holder| stuck_steps(&steps, Some(holder))).min_by_key(Vec::len);
+    // If the list is incomplete, a holder that it lacks may be able to get approval.
+    let stuck = if is_complete {
+        eligible.found.iter().map(|holder| stuck_steps(&steps, Some(holder))).min_by_key(Vec::len)
+    } else {
+        None
+    };
     for index in stuck.unwrap_or_else(|| stuck_steps(&steps, None)) {
         let number = index + 1;
         let mut rules = steps[index].iter().map(|(_, reviewers)| reviewers);
@@ -162,7 +166,7 @@ async fn lacks_people(
 }
 
 /// Returns the indexes of the steps that certainly lack reviewers. The holder cannot review, and nobody reviews two steps.
-fn stuck_steps(steps: &[Step], holder: Option<&Subject>) -> Vec<usize> {
+fn stuck_steps(steps: &[StepAlternatives], holder: Option<&Subject>) -> Vec<usize> {
     let mut stuck = Vec::new();
     let mut available = BTreeSet::new();
     let mut needed = 0;

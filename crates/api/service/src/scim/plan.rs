@@ -142,8 +142,10 @@ impl Directory<'_> {
             }
         }
         let mut add = Vec::new();
-        for id in missing.into_iter().filter(|_| !members.only_removes) {
-            add.extend(self.member(&id)?.map(|member| Member { subject: member.subject(), id: member.id }));
+        if !members.only_removes {
+            for id in missing {
+                add.extend(self.member(&id)?.map(|member| Member { subject: member.subject(), id: member.id }));
+            }
         }
         Ok((remove, add))
     }

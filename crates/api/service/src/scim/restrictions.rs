@@ -181,7 +181,10 @@ fn missing_locks(locks: &[Lock], from: &Object, to: &Object) -> Vec<Lock> {
 /// Returns the part of the ID that a lock and its copies share.
 fn stem(lock: &Lock) -> String {
     let id = lock.id.as_str();
-    let original = id.rsplit_once('.').filter(|_| is_copy(lock)).map_or(id, |(original, _)| original);
+    let original = match id.rsplit_once('.') {
+        Some((original, _)) if is_copy(lock) => original,
+        _ => id,
+    };
     format!("{original:.STEM_CHARS_MAX$}")
 }
 

@@ -87,7 +87,10 @@ impl Mapping {
 pub(super) fn of_issuers(mut identifiers: Vec<Value>, issuers: &[String]) -> Result<Vec<Value>, Error> {
     let is_listed = |given: &str| issuers.iter().any(|one| one.trim_end_matches('/') == given.trim_end_matches('/'));
     let foreign = identifiers.extract_if(.., |one| text(one, "iss").is_some_and(|given| !is_listed(given))).last();
-    let Some(foreign) = foreign.filter(|_| identifiers.is_empty()) else { return Ok(identifiers) };
+    if !identifiers.is_empty() {
+        return Ok(identifiers);
+    }
+    let Some(foreign) = foreign else { return Ok(identifiers) };
     let issuer = text(&foreign, "iss").unwrap_or_default();
     tracing::warn!(issuer = ?format!("{issuer:.200}"), "refused a security event about a subject of another issuer");
     let remedy = "if its subjects are this tenant's users, add `from ISSUER` to `--subject`";

@@ -27,7 +27,10 @@ pub(super) fn is_slack(webhook: &Webhook) -> bool {
 
 /// Returns the real URL of a webhook, if the decrypted secret is one.
 pub(super) fn url(webhook: &Webhook, secret: &[u8]) -> Option<WebhookUrl> {
-    str::from_utf8(secret).ok().filter(|_| is_slack(webhook))?.parse().ok()
+    if !is_slack(webhook) {
+        return None;
+    }
+    str::from_utf8(secret).ok()?.parse().ok()
 }
 
 /// Returns the message for an event. `link` leads to the console.

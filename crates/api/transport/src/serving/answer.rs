@@ -70,7 +70,10 @@ impl Answer {
             return Some(unread(self.call.account.limits().unread_bytes));
         }
         // Frames after the first belong to the same response, which has already been revalidated.
-        let response_guard = self.response_guard.as_ref().filter(|_| self.stage == Stage::Waits)?;
+        if self.stage != Stage::Waits {
+            return None;
+        }
+        let response_guard = self.response_guard.as_ref()?;
         (!response_guard.may_send()).then(response_guard::changed)
     }
 }

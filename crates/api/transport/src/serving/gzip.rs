@@ -67,14 +67,19 @@ impl Decoder {
             return Ok(Some(message));
         }
         let mut plain = vec![0; PREFIX_BYTES];
+        // One byte beyond the limit shows that the message is too large, without inflating all of it.
         let mut decoder = MultiGzDecoder::new(&message[PREFIX_BYTES..]).take(bytes_max as u64 + 1);
         let length = decoder.read_to_end(&mut plain).map_err(|error| {
             Status::internal(format!("the message is not valid gzip: {error}: correct `{ENCODING}`"))
         })?;
-        let length = u32::try_from(length).ok().filter(|_| length <= bytes_max).ok_or_else(|| {
-            let message = format!("the decompressed message exceeds the limit of {bytes_max} bytes: split the request");
-            error::status(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
-        })?;
+        let length = match u32::try_from(length) {
+            Ok(encoded) if length <= bytes_max => encoded,
+            _ => {
+                let message =
+                    format!("the decompressed message exceeds the limit of {bytes_max} bytes: split the request");
+                return Err(error::status(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message));
+            }
+        };
         plain[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
         self.recent_bytes += plain.len();
         Ok(Some(plain.into()))

@@ -131,7 +131,9 @@ pub(super) async fn send_unary(
 
 /// Sends the status that an adapter has put in [`STATUS_OVERRIDE`]. The header stays, for a node that forwarded the call.
 fn override_status(headers: &mut HeaderMap) {
-    if let Some(status) = headers.get(STATUS_OVERRIDE).filter(|_| headers.contains_key(&STATUS)).cloned() {
+    if let Some(status) = headers.get(STATUS_OVERRIDE).cloned()
+        && headers.contains_key(&STATUS)
+    {
         headers.insert(&STATUS, status);
     }
 }

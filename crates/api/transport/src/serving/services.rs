@@ -40,7 +40,11 @@ impl Services {
 
     /// Returns the position of the inline method that serves a call.
     pub(super) fn find_inline(&self, path: &str, headers: &HeaderMap) -> Option<usize> {
-        self.inline.iter().position(|method| method.serves(path, headers)).filter(|_| gzip::is_supported(headers))
+        let position = self.inline.iter().position(|method| method.serves(path, headers))?;
+        if !gzip::is_supported(headers) {
+            return None;
+        }
+        Some(position)
     }
 
     pub(super) fn own_cluster(&self, headers: &HeaderMap) -> Option<HeaderValue> {

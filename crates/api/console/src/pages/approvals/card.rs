@@ -68,10 +68,10 @@ pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Mar
         ("Risk score", risk),
         ("Entitlement", ui::id(&request.entitlement)),
         ("Requested", ui::time(request.requested_at.as_ref())),
-        ("Requested by", ui::actor(request.requested_by.as_ref().filter(|_| !is_for_self))),
+        ("Requested by", ui::actor(if is_for_self { None } else { request.requested_by.as_ref() })),
         ("Starts", ui::time(request.start.as_ref())),
-        ("Closed", ui::time(request.closed_at.as_ref().filter(|_| request.state() != State::Approved))),
-        ("Request expires", ui::countdown(request.expires.as_ref().filter(|_| is_pending))),
+        ("Closed", ui::time(if request.state() == State::Approved { None } else { request.closed_at.as_ref() })),
+        ("Request expires", ui::countdown(if is_pending { request.expires.as_ref() } else { None })),
         ("Permissions", ui::ids(&request.role_permissions)),
         ("Reviews so far", reviews(&request.reviews)),
     ]);

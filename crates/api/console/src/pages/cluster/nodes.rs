@@ -30,7 +30,7 @@ fn node(view: &View, node: &v1::Node) -> Markup {
     let facts = [
         ("Read lease", lease),
         ("Lag", peer.map(|peer| format!("{} entries, {}", peer.behind_entries, bytes(peer.behind_bytes)))),
-        ("Round trip", view.round_trip(node).filter(|_| node.reachable)),
+        ("Round trip", if node.reachable { view.round_trip(node) } else { None }),
         ("Revision", known(node.applied.to_string())),
         ("Disk free", (node.disk_free_bytes > 0).then(|| bytes(node.disk_free_bytes))),
         ("Address", Some(node.client.clone())),

@@ -5,14 +5,14 @@ use portcullis_model::RoleId;
 use portcullis_service::{Explained, Statement, Truth};
 use portcullis_wire::v1;
 
-use super::steps::Step;
+use super::steps::NestedStep;
 use crate::pages::access::{name_link, record_link};
 use crate::{Context, ui};
 
 /// The number of roles that are named.
 const ROLES_SHOWN: usize = 10;
 
-pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[Step<'_>], explained: &Explained) -> Markup {
+pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[NestedStep<'_>], explained: &Explained) -> Markup {
     let roles = explained.roles.as_slice();
     let mut findings = Findings { cx, item, roles, lines: Vec::new() };
     findings.visit(steps, &item.resource);
@@ -43,7 +43,7 @@ struct Findings<'a> {
 
 impl Findings<'_> {
     /// Visits the steps that belong to a userset or an object.
-    fn visit(&mut self, steps: &[Step<'_>], parent: &str) {
+    fn visit(&mut self, steps: &[NestedStep<'_>], parent: &str) {
         let cx = self.cx;
         let subject = ui::id(&self.item.subject);
         let is_related = steps.iter().any(|step| matches!(step.statement, Statement::Has { .. }));
@@ -74,7 +74,7 @@ impl Findings<'_> {
         }
     }
 
-    fn exclusions(&mut self, steps: &[Step<'_>]) {
+    fn exclusions(&mut self, steps: &[NestedStep<'_>]) {
         for step in steps {
             match step.statement {
                 Statement::Member { userset, truth: Truth::Holds } => {
@@ -107,7 +107,7 @@ impl Findings<'_> {
     }
 }
 
-fn holds(steps: &[Step<'_>]) -> bool {
+fn holds(steps: &[NestedStep<'_>]) -> bool {
     steps.iter().any(|step| matches!(step.statement, Statement::Member { truth: Truth::Holds, .. }))
 }
 

@@ -26,22 +26,22 @@ pub(super) enum Effect {
 }
 
 /// A step, with those that belong to it.
-pub(super) struct Step<'a> {
+pub(super) struct NestedStep<'a> {
     pub(super) statement: &'a Statement,
-    pub(super) below: Vec<Step<'a>>,
+    pub(super) below: Vec<NestedStep<'a>>,
 }
 
-pub(super) fn nest(mut steps: &[ExplainedStep]) -> Vec<Step<'_>> {
+pub(super) fn nest(mut steps: &[ExplainedStep]) -> Vec<NestedStep<'_>> {
     let mut nested = Vec::new();
     while let [first, rest @ ..] = steps {
         let below;
         (below, steps) = rest.split_at(rest.iter().take_while(|step| step.depth > first.depth).count());
-        nested.push(Step { statement: &first.statement, below: nest(below) });
+        nested.push(NestedStep { statement: &first.statement, below: nest(below) });
     }
     nested
 }
 
-pub(super) fn tree(item: &v1::CheckItem, decision: Decision, steps: &[Step<'_>]) -> Vertex {
+pub(super) fn tree(item: &v1::CheckItem, decision: Decision, steps: &[NestedStep<'_>]) -> Vertex {
     let by_schema = steps.iter().find_map(member);
     let mut root = Vertex { name: format!("{}#{}", item.resource, item.permission), ..by_schema.unwrap_or_default() };
     root.children.extend(tried_grants(steps).or_else(|| path(steps)));
@@ -58,7 +58,7 @@ pub(super) fn tree(item: &v1::CheckItem, decision: Decision, steps: &[Step<'_>])
     root
 }
 
-fn statements<'a>(steps: &[Step<'a>]) -> impl Iterator<Item = &'a Statement> {
+fn statements<'a>(steps: &[NestedStep<'a>]) -> impl Iterator<Item = &'a Statement> {
     steps.iter().map(|step| step.statement)
 }
 
@@ -67,7 +67,7 @@ fn vertex(edge: &str, name: &str) -> Vertex {
 }
 
 /// Returns the search for a grant, if it found none that certainly applies.
-fn tried_grants(steps: &[Step<'_>]) -> Option<Vertex> {
+fn tried_grants(steps: &[NestedStep<'_>]) -> Option<Vertex> {
     let note = |statement: &Statement| match statement {
         // With a schema, the steps do not list the subject's groups.
         Statement::Holders(names) => Some(format!("to {} or any group of the subject", names.join(", "))),
@@ -82,7 +82,7 @@ fn tried_grants(steps: &[Step<'_>]) -> Option<Vertex> {
 }
 
 /// Returns the path through the grant that allows the check.
-fn path(steps: &[Step<'_>]) -> Option<Vertex> {
+fn path(steps: &[NestedStep<'_>]) -> Option<Vertex> {
     let mut found = statements(steps).find_map(grant)?;
     found
         .notes
@@ -97,7 +97,7 @@ fn path(steps: &[Step<'_>]) -> Option<Vertex> {
 }
 
 /// Returns a relation or permission with its result, and everything below it.
-fn member(step: &Step<'_>) -> Option<Vertex> {
+fn member(step: &NestedStep<'_>) -> Option<Vertex> {
     let (name, truth) = match step.statement {
         Statement::Member { userset, truth } => (&**userset, truth),
         Statement::Granted(truth) => ("grants", truth),
@@ -113,7 +113,7 @@ fn member(step: &Step<'_>) -> Option<Vertex> {
     Some(found)
 }
 
-fn expand(parent: &mut Vertex, steps: &[Step<'_>]) {
+fn expand(parent: &mut Vertex, steps: &[NestedStep<'_>]) {
     for step in steps {
         if *step.statement == Statement::Excluding {
             let mut excluded = Vertex::default();
@@ -147,7 +147,7 @@ fn invert(vertex: &mut Vertex) {
 }
 
 /// Returns a stored relationship, which a relation has or an arrow follows.
-fn relationship(step: &Step<'_>) -> Option<Vertex> {
+fn relationship(step: &NestedStep<'_>) -> Option<Vertex> {
     let (arrow, name, qualifier) = match step.statement {
         Statement::Arrow { from, to, qualifier } => (from.rsplit('#').next(), to, qualifier),
         Statement::Has { subject, qualifier, .. } => (None, subject, qualifier),
@@ -171,7 +171,7 @@ fn relationship(step: &Step<'_>) -> Option<Vertex> {
 }
 
 /// Returns the chain from a group down to the subject. The steps list it upwards.
-fn members(steps: &[Step<'_>]) -> Vec<Vertex> {
+fn members(steps: &[NestedStep<'_>]) -> Vec<Vertex> {
     statements(steps).fold(Vec::new(), |children, statement| match statement {
         Statement::In { member, .. } => vec![Vertex { children, ..vertex("contains", member) }],
         _ => children,
