@@ -88,7 +88,12 @@ impl CheckStream {
         };
         // The reader has removed it.
         std::mem::forget(waiting);
-        response.ok().filter(|_| sent.age(&ClockReading::now()) <= options.max_decision_age)
+        let response = response.ok()?;
+        // Access may have been revoked while a late response was on its way.
+        if sent.age(&ClockReading::now()) > options.max_decision_age {
+            return None;
+        }
+        Some(response)
     }
 
     fn send(&self, message: &v1::CheckRequest) -> Option<(Waiting<'_>, oneshot::Receiver<v1::CheckResponse>)> {

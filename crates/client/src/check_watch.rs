@@ -75,10 +75,14 @@ impl Client {
             message.tenant.clone_from(&self.options.tenant);
         }
         let (shared, watches) = &mut *self.watch_connections.lock().unwrap_or_else(PoisonError::into_inner);
-        let endpoints = shared.upgrade().filter(|_| *watches < WATCHES_PER_CONNECTION).unwrap_or_else(|| {
+        let endpoints = if *watches < WATCHES_PER_CONNECTION
+            && let Some(endpoints) = shared.upgrade()
+        {
+            endpoints
+        } else {
             *watches = 0;
             self.endpoints.with_new_connections()
-        });
+        };
         *shared = Arc::downgrade(&endpoints);
         *watches += 1;
         let mut client = self.clone();

@@ -170,7 +170,10 @@ impl Scheduler {
         let left = self.time_left(node, location).await.unwrap_or_default();
         let is_due = left.is_zero() || self.is_awaited(node);
         let mends = matches!(finding, Ok(LocationFinding::Defect(_))) && began >= term.mend_at;
-        term.failure.take_if(|_| !(is_due || mends));
+        // An earlier failure no longer matters once no backup is needed.
+        if !(is_due || mends) {
+            term.failure = None;
+        }
         if !(is_due || mends) || began < term.retry_at {
             term.examine_at = term.examine_at.min((began + left).max(term.retry_at));
             return restorable(finding?);

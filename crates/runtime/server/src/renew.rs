@@ -85,7 +85,7 @@ fn renew(
     let is_same = trust.authorities.is_empty() || certificates.eq(&credentials.node_credentials().authorities);
     // A shard can confirm the time while the root has no majority.
     let by_shard = || node.process().replicas().iter().find_map(|replica| replica.confirmed_time());
-    let confirmed = node.confirmed_time().or_else(by_shard).filter(|_| has_caught_up || is_same);
+    let confirmed = if has_caught_up || is_same { node.confirmed_time().or_else(by_shard) } else { None };
     // A certificate that is invalid across the clock's whole uncertainty interval cuts this node off from the peers
     // that would confirm the time.
     let clock = node.wall();

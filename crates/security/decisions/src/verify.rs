@@ -156,7 +156,10 @@ impl Verifier {
     pub fn finish(self, end: End) -> Result<Intact, VerifyError> {
         let sealed = self.position == Position::Sealed;
         let entry = self.chain.next;
-        if let Some(line) = self.torn.filter(|_| sealed || end == End::Sealed) {
+        // A crash can tear the last line of an open log, but not of a sealed one.
+        if let Some(line) = self.torn
+            && (sealed || end == End::Sealed)
+        {
             return Err(VerifyError::Malformed { entry, line });
         }
         if !sealed && end == End::Sealed {

@@ -207,7 +207,9 @@ impl Writer {
 
     fn sync(&mut self) -> io::Result<()> {
         self.open.standing.forget();
-        if let Some(segment) = self.segment.as_ref().filter(|_| !self.is_synced) {
+        if !self.is_synced
+            && let Some(segment) = self.segment.as_ref()
+        {
             segment.sync()?;
         }
         self.synced = Instant::now();

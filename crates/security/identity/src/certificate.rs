@@ -79,7 +79,10 @@ impl Names {
             [] | [_] => None,
             [first, ..] => return Err(CertificateError::Uris { count: uris.len(), first: Sanitized::new(first) }),
         };
-        if let Some(id) = spiffe.as_ref().filter(|_| may_sign(&certificate)) {
+        // SPIFFE does not allow a workload's certificate to sign other certificates.
+        if let Some(id) = spiffe.as_ref()
+            && may_sign(&certificate)
+        {
             return Err(CertificateError::Authority { id: id.clone() });
         }
         let time = |time: x509_parser::time::ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000));

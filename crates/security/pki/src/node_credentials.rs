@@ -174,7 +174,7 @@ impl NodeCredentials {
         hosts: &[String],
         now: SystemTime,
     ) -> Result<Option<Self>, NodeCredentialsError> {
-        let founding = self.founding.clone().filter(|_| authorities.is_empty());
+        let founding = if authorities.is_empty() { self.founding.clone() } else { None };
         let authorities = if authorities.is_empty() { founding.as_slice() } else { authorities };
         let trusted: Vec<Vec<u8>> = authorities.iter().map(|authority| authority.certificate.clone()).collect();
         let Some(signer) = authorities.last() else { return Ok(None) };

@@ -156,7 +156,7 @@ impl TlsMaterial {
         // pin its fingerprint.
         // OpenSSL follows the first issuer that it finds, so a cross-certificate would hide the root of an intermediate CA.
         let is_obsolete = matches!(&node_credentials.authorities[..], [only] if !authority::names_issuer(only, only));
-        let cross = Some(&node_credentials.cross_certificate).filter(|_| !is_obsolete);
+        let cross = if is_obsolete { None } else { Some(&node_credentials.cross_certificate) };
         let chain = std::iter::once(&node_credentials.certificate)
             .chain(cross)
             .chain(node_credentials.authorities.iter().rev());

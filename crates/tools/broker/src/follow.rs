@@ -156,7 +156,10 @@ impl Follower {
                     continue;
                 };
                 let is_selected = self.selectors.contains(&(grant.role.clone(), grant.scope.clone()));
-                let Some(grants) = desired.grants.as_mut().filter(|_| is_selected) else { continue };
+                if !is_selected {
+                    continue;
+                }
+                let Some(grants) = desired.grants.as_mut() else { continue };
                 match (ActiveGrant::of(&grant), grants.get_mut(&grant.id)) {
                     (None, _) => {
                         let ended = Vec::from_iter(grants.remove(&grant.id).map(|active| active.id));

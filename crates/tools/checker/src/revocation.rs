@@ -74,10 +74,11 @@ impl<'a> Grant<'a> {
         let grants: Vec<&Operation> =
             all(|operation| operation.action == Action::Grant && operation.may_have_written()).collect();
         // With two grants, an allow does not show which one took effect.
-        let shown_us = all(|operation| operation.is_check_answered(Answer::Allow))
-            .map(Operation::until_us)
-            .min()
-            .filter(|_| grants.len() == 1);
+        let shown_us = if grants.len() == 1 {
+            all(|operation| operation.is_check_answered(Answer::Allow)).map(Operation::until_us).min()
+        } else {
+            None
+        };
         let until_us = |grant: &Operation| shown_us.unwrap_or(u64::MAX).min(grant.until_us());
         Self {
             grants: grants.into_iter().map(|grant| (grant, until_us(grant))).collect(),

@@ -191,7 +191,8 @@ impl Network {
     }
 
     fn bandwidth(&self, link: Link) -> Option<u32> {
-        self.mbit.filter(|_| self.region_of(link.from) != self.region_of(link.to))
+        let mbit = self.mbit?;
+        if self.region_of(link.from) == self.region_of(link.to) { None } else { Some(mbit) }
     }
 
     fn chunk_bytes(&self, link: Link) -> usize {

@@ -51,7 +51,9 @@ impl Secured {
     /// Returns a node's TLS flags. A node that has not joined yet gets a join token from the `first` node.
     pub(super) async fn flags(&self, node: &NodeInfo, first: Option<&str>) -> anyhow::Result<Vec<String>> {
         let mut flags = vec!["--tls".to_owned()];
-        if let Some(first) = first.filter(|_| !node.data_dir.join("tls/papers.json").exists()) {
+        if let Some(first) = first
+            && !node.data_dir.join("tls/papers.json").exists()
+        {
             let client = Client::new(self.options(Options::new([first]))?)?;
             let token = client.create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
             let file = self.folder.join(format!("node-{}.token", node.id));

@@ -22,8 +22,11 @@ fn inode(table: &str, local_port: u16, remote_port: u16) -> Option<u64> {
     table.lines().find_map(|line| {
         let mut columns = line.split_whitespace().skip(1);
         let matches = columns.next()?.ends_with(&local) && columns.next()?.ends_with(&remote);
+        if !matches {
+            return None;
+        }
         // A closed connection with the same ports has inode 0.
-        columns.nth(6).filter(|_| matches)?.parse().ok().filter(|inode| *inode != 0)
+        columns.nth(6)?.parse().ok().filter(|inode| *inode != 0)
     })
 }
 

@@ -123,8 +123,11 @@ impl Scanner {
                 }
                 let Some(created) = self.creation(node, &change.tenant, change.revision) else { continue };
                 for activity in activities(change, expansion) {
+                    // The detector must see every activity, including those that may not raise an alert.
                     let raised = self.detector.done(&activity).into_iter().map(|raised| (raised, created));
-                    self.waiting.extend(raised.filter(|_| may_alert(change)));
+                    if may_alert(change) {
+                        self.waiting.extend(raised);
+                    }
                 }
             }
             self.reached = reached;
@@ -138,7 +141,8 @@ impl Scanner {
             self.waiting.pop_front();
         }
         self.forget_erased();
-        while let Some((Raised { tenant, alert }, created)) = self.waiting.front().filter(|_| node.events().can_alert())
+        while let Some((Raised { tenant, alert }, created)) = self.waiting.front()
+            && node.events().can_alert()
         {
             let rule = alert.rule;
             match node.events().raise(tenant, *created, alert.clone(), secret, Instant::now() + RAISE_TIMEOUT).await {

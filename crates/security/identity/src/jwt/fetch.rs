@@ -156,7 +156,9 @@ fn locate(agent: &ureq::Agent, remote: &Remote, issuer: &str) -> Result<(String,
         let found = discovery::jwks_url(&document, issuer, &remote.url);
         let found = found.map_err(|source| FetchError::Discovery { url, source })?;
         // The keys may be hosted by a third party, which must not learn the token.
-        bearer = bearer.filter(|_| is_same_origin(&found, &remote.url));
+        if !is_same_origin(&found, &remote.url) {
+            bearer = None;
+        }
         url = found.to_string();
     }
     Ok((url, bearer))

@@ -148,7 +148,11 @@ impl KeySet {
     /// Returns the key for an algorithm if there is exactly one. Used for tokens without a key ID.
     pub(super) fn only(&self, algorithm: Algorithm) -> Option<&Key> {
         let mut fit = self.0.iter().filter(|key| key.fits(algorithm));
-        fit.next().filter(|_| fit.next().is_none())
+        let first = fit.next()?;
+        if fit.next().is_some() {
+            return None;
+        }
+        Some(first)
     }
 }
 

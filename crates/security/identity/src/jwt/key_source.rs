@@ -60,7 +60,10 @@ pub(super) fn alias(issuer: &str) -> Option<&'static str> {
 
 /// Parses a URL if it is safe to fetch keys from. Keys sent over a network in plaintext could be replaced.
 pub(super) fn fetchable(text: &str) -> Option<Uri> {
-    let url: Uri = text.parse().ok().filter(|_| text.len() <= URL_BYTES_MAX)?;
+    if text.len() > URL_BYTES_MAX {
+        return None;
+    }
+    let url: Uri = text.parse().ok()?;
     let has_host = url.authority().is_some_and(|found| !found.as_str().contains('@') && !found.host().is_empty());
     let is_safe = url.scheme_str() == Some("https") || (is_plain(&url) && is_loopback(&url));
     (has_host && is_safe).then_some(url)

@@ -66,9 +66,9 @@ impl ResolvesServerCert for Resolver {
         // A joining node knows only the fingerprint of the cluster's CA.
         let pins_authority =
             hello.alpn().is_some_and(|mut offered| offered.any(|name| name == portcullis_model::NODE_CERTIFICATE_ALPN));
-        Some(match self.0.serving_certificate().filter(|_| !pins_authority) {
-            Some(serving) => serving.certified,
-            None => Arc::clone(&self.0.material().certified),
+        Some(match self.0.serving_certificate() {
+            Some(serving) if !pins_authority => serving.certified,
+            _ => Arc::clone(&self.0.material().certified),
         })
     }
 }

@@ -134,7 +134,7 @@ impl Listener {
     }
 
     async fn answer(&self, request: &Parts, anonymous: Client) -> Result<String, Refusal> {
-        let name = request.uri.path().strip_prefix(PATH).filter(|_| request.method == Method::GET);
+        let name = if request.method == Method::GET { request.uri.path().strip_prefix(PATH) } else { None };
         let name =
             name.ok_or_else(|| (StatusCode::NOT_FOUND, format!("this listener serves only `GET {PATH}TARGET`")))?;
         let client = caller(request, anonymous).map_err(|error| (StatusCode::BAD_REQUEST, format!("{error:#}")))?;

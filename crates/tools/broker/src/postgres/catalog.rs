@@ -141,7 +141,9 @@ impl Server {
             if let Some(role) = roles.get_mut(&membership.member) {
                 role.parents.push(membership.clone());
             }
-            if let Some(role) = roles.get_mut(&membership.role).filter(|_| membership.is_usable) {
+            if membership.is_usable
+                && let Some(role) = roles.get_mut(&membership.role)
+            {
                 role.members.push(membership);
             }
         }

@@ -50,7 +50,9 @@ impl Sessions {
         let members = role.members.iter().map(|one| &one.member).chain(mark.members.keys());
         let holders = members.chain([&role.name]).chain(named.map(|(user, _)| user));
         let mut gave: Vec<&String> = role.parents.iter().map(|one| &one.role).collect();
-        gave.extend(named.map(|(_, gives)| gives).filter(|_| role.parents.is_empty()));
+        if role.parents.is_empty() {
+            gave.extend(named.map(|(_, gives)| gives));
+        }
         let is_spared = |user: &&User| spares && !gave.is_empty() && gave.iter().all(|one| user.roles.contains(*one));
         let users =
             holders.filter_map(|holder| self.by_role.get(holder)).flatten().map(|position| &self.users[*position]);

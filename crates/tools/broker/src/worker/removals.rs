@@ -52,6 +52,8 @@ impl Removals {
     }
 
     pub(super) fn refusal(&self) -> Option<Failure> {
-        self.refusal.clone().filter(|_| self.due.values().any(|priority| matches!(priority, Priority::Refused(_))))
+        let refusal = self.refusal.as_ref()?;
+        let is_any_refused = self.due.values().any(|priority| matches!(priority, Priority::Refused(_)));
+        if is_any_refused { Some(refusal.clone()) } else { None }
     }
 }

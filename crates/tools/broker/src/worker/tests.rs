@@ -47,8 +47,10 @@ impl Shared {
         let mut fixture = self.fixture();
         step(&mut fixture)?;
         let result = operation(&mut fixture);
-        for (grant, _) in fixture.entries.values().filter(|_| !fixture.is_restored) {
-            assert!(fixture.record.grants.contains_key(grant), "`{grant}` gives access and is shown as removed");
+        if !fixture.is_restored {
+            for (grant, _) in fixture.entries.values() {
+                assert!(fixture.record.grants.contains_key(grant), "`{grant}` gives access and is shown as removed");
+            }
         }
         step(&mut fixture).map(|()| result)
     }
