@@ -15,7 +15,7 @@ use crate::history::{FaultEnd, FaultStart, IneffectiveFault, Record, Retired};
 use crate::nemesis::{Effect, Progress, ResolvedFault};
 use crate::observer::Observer;
 use crate::recorder::Recorder;
-use crate::schedule::{Chooser, Situation, Step};
+use crate::schedule::{Chooser, ScheduledFault, Situation};
 
 pub use context::FaultContext;
 use context::{ActiveEffects, Later};
@@ -45,7 +45,7 @@ pub struct Injector<'a> {
 struct ActiveFault {
     /// The end time, measured from the actual injection, which may be later than scheduled.
     until: Instant,
-    step: Step,
+    step: ScheduledFault,
     blow: ResolvedFault,
     /// Its progress at the last poll.
     progress: Progress,
@@ -75,7 +75,7 @@ impl<'a> Injector<'a> {
     }
 
     /// Executes the schedule, waits until `time` has elapsed, and heals all remaining faults.
-    pub async fn run(mut self, schedule: Vec<Step>, time: Duration) -> anyhow::Result<()> {
+    pub async fn run(mut self, schedule: Vec<ScheduledFault>, time: Duration) -> anyhow::Result<()> {
         let began = Instant::now();
         for step in schedule {
             self.end_until(began + Duration::from_millis(step.at_ms)).await?;
@@ -144,7 +144,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    async fn begin(&mut self, step: Step) -> anyhow::Result<()> {
+    async fn begin(&mut self, step: ScheduledFault) -> anyhow::Result<()> {
         // A fault that started late may overlap the next one. A nemesis has one active fault at a time.
         let earlier = |lasting: &ActiveFault| lasting.step.nemesis == step.nemesis && !lasting.ends_by_itself();
         while let Some(place) = self.lasting.iter().position(earlier) {
@@ -193,7 +193,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    fn strike(&self, step: &Step, what: String, victims: Vec<u64>, situation: Situation) {
+    fn strike(&self, step: &ScheduledFault, what: String, victims: Vec<u64>, situation: Situation) {
         let Situation { leader, holders, .. } = situation;
         let (at_us, nemesis) = (self.recorder.now_us(), step.nemesis.name().to_owned());
         let holders = holders.into_iter().collect();

@@ -23,7 +23,7 @@ use crate::mutants;
 use crate::observer::{self, Observer};
 use crate::recorder::Recorder;
 use crate::report;
-use crate::schedule::{self, Nemesis, Step};
+use crate::schedule::{self, Nemesis, ScheduledFault};
 use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, SHORT_TIMEOUT, SharedState, Traffic, WRITE_TIMEOUT};
 use crate::verdict::{Assessment, Verdict, analyse};
 use crate::workload::backup::{self, Backups};
@@ -115,7 +115,7 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Assessment> {
 /// Runs traffic and faults on a ready cluster, heals it and does the final reads.
 async fn torment(
     plan: &Plan,
-    schedule: Vec<Step>,
+    schedule: Vec<ScheduledFault>,
     cluster: &mut Cluster,
     (workload, desk): (&Arc<dyn Workload>, &Arc<SharedState>),
 ) -> anyhow::Result<()> {

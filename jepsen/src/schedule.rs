@@ -47,7 +47,7 @@ pub enum Target {
 
 /// One fault.
 #[derive(Clone, Debug, Serialize)]
-pub struct Step {
+pub struct ScheduledFault {
     /// Its number in time order, starting at 1.
     pub number: u32,
     /// The nemesis.
@@ -68,9 +68,9 @@ pub struct Step {
 }
 
 /// Returns the schedule of a run, which depends only on the arguments.
-pub fn plan(seed: u64, time: Duration, nemeses: &[Nemesis]) -> Vec<Step> {
+pub fn plan(seed: u64, time: Duration, nemeses: &[Nemesis]) -> Vec<ScheduledFault> {
     let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let mut steps: Vec<Step> = nemeses.iter().flat_map(|nemesis| stream(*nemesis, seed, time_ms)).collect();
+    let mut steps: Vec<ScheduledFault> = nemeses.iter().flat_map(|nemesis| stream(*nemesis, seed, time_ms)).collect();
     steps.sort_by_key(|step| (step.at_ms, step.nemesis));
     for (step, number) in steps.iter_mut().zip(1..) {
         step.number = number;
@@ -79,7 +79,7 @@ pub fn plan(seed: u64, time: Duration, nemeses: &[Nemesis]) -> Vec<Step> {
 }
 
 /// Returns the faults of one nemesis.
-fn stream(nemesis: Nemesis, seed: u64, time_ms: u64) -> Vec<Step> {
+fn stream(nemesis: Nemesis, seed: u64, time_ms: u64) -> Vec<ScheduledFault> {
     let kind = nemesis.kind();
     let mut rng = StdRng::seed_from_u64(seed ^ ((nemesis as u64 + 1) << 56));
     let mut at_ms = rng.random_range(FIRST_MS.0..=FIRST_MS.1);
@@ -92,7 +92,7 @@ fn stream(nemesis: Nemesis, seed: u64, time_ms: u64) -> Vec<Step> {
             1 => Target::Holder,
             _ => kind.draw_target(&mut rng),
         };
-        let step = Step {
+        let step = ScheduledFault {
             number: 0,
             nemesis,
             at_ms,
@@ -151,12 +151,12 @@ mod tests {
         "move: 16607+8629 Moves { seed: 14062 }, 27488+8530 Moves { seed: 58233 }",
     ];
 
-    fn of(nemesis: Nemesis, steps: &[Step]) -> Vec<&Step> {
+    fn of(nemesis: Nemesis, steps: &[ScheduledFault]) -> Vec<&ScheduledFault> {
         steps.iter().filter(|step| step.nemesis == nemesis).collect()
     }
 
     /// Formats a schedule, one string per fault.
-    fn told(steps: &[Step]) -> Vec<String> {
+    fn told(steps: &[ScheduledFault]) -> Vec<String> {
         steps.iter().map(|step| format!("{step:?}")).collect()
     }
 
@@ -240,8 +240,9 @@ mod tests {
     #[test]
     fn adding_a_nemesis_does_not_change_the_others() {
         let (one, all) = (plan(7, MINUTE, &[Nemesis::Kill]), plan(7, MINUTE, &Nemesis::ALL));
-        let times =
-            |steps: Vec<&Step>| steps.iter().map(|step| (step.at_ms, step.lasts_ms, step.rng)).collect::<Vec<_>>();
+        let times = |steps: Vec<&ScheduledFault>| {
+            steps.iter().map(|step| (step.at_ms, step.lasts_ms, step.rng)).collect::<Vec<_>>()
+        };
         assert_eq!(times(of(Nemesis::Kill, &one)), times(of(Nemesis::Kill, &all)));
     }
 

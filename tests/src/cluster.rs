@@ -167,7 +167,10 @@ impl Cluster {
             let up = self.up();
             let hashes = up.iter().map(|id| self.client(*id).state_hash(v1::StateHashRequest { revision: 0 }));
             let hashes: Vec<_> = join_all(hashes).await.into_iter().filter_map(Result::ok).collect();
-            let Some(first) = hashes.first().filter(|_| hashes.len() == up.len()) else { return Ok(None) };
+            if hashes.len() != up.len() {
+                return Ok(None);
+            }
+            let Some(first) = hashes.first() else { return Ok(None) };
             if hashes.iter().any(|hash| hash.revision != first.revision) {
                 return Ok(None);
             }

@@ -68,9 +68,10 @@ fn try_install(package: &str, programs: &[&str], faults: &str) -> Result<()> {
     if programs.iter().any(|program| Command::new(program).arg("--version").output().is_ok()) {
         return Ok(());
     }
-    let Some(prefix) = root_prefix()?.filter(|_| runs(Command::new("apt-get").arg("--version"))) else {
+    let Some(prefix) = root_prefix()? else { return Ok(()) };
+    if !runs(Command::new("apt-get").arg("--version")) {
         return Ok(());
-    };
+    }
     let line = install_line(&[package.to_owned()]);
     let install = || subprocess::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()));
     // A fresh system may have no package lists yet.

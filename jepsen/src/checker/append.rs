@@ -15,7 +15,7 @@ mod graph;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Event, History, TypedEvent};
-use crate::workload::append::{ClientAction, Content, Step, Verb};
+use crate::workload::append::{ClientAction, Content, MicroOp, Verb};
 
 use super::{Checker, Findings, Rule, Violation, about, presence, unreadable};
 use graph::Graph;
@@ -70,7 +70,7 @@ impl<'a> Txn<'a> {
     fn of(typed: &TypedEvent<'a, ClientAction>) -> Self {
         let ClientAction::Txn(asked) = &typed.deed;
         let (mut appends, mut reads) = (Vec::new(), Vec::new());
-        for Step(verb, list, content) in typed.answer.as_ref().unwrap_or(asked) {
+        for MicroOp(verb, list, content) in typed.answer.as_ref().unwrap_or(asked) {
             match (verb, content) {
                 (Verb::Append, Content::Element(element)) => appends.push((*list, *element)),
                 (Verb::R, Content::List(elements)) => reads.push((*list, elements.iter().copied().collect())),
@@ -86,7 +86,9 @@ impl Written {
         let mut written = Self::default();
         for (number, txn) in txns.iter().enumerate().filter(|(_, txn)| txn.event.may_have_happened()) {
             written.by.extend(txn.appends.iter().map(|place| (*place, number)));
-            if let Some(revision) = txn.event.revision().filter(|_| !txn.appends.is_empty()) {
+            if let Some(revision) = txn.event.revision()
+                && !txn.appends.is_empty()
+            {
                 written.at.insert(number, revision);
             }
         }
@@ -180,7 +182,7 @@ fn presence<'a>(history: &History, events: &[TypedEvent<'a, ClientAction>]) -> p
     let mut presence = presence::Presence::of(history);
     for events in events {
         let ClientAction::Txn(asked) = &events.deed;
-        for Step(verb, list, content) in events.answer.as_ref().unwrap_or(asked) {
+        for MicroOp(verb, list, content) in events.answer.as_ref().unwrap_or(asked) {
             match (verb, content) {
                 (Verb::Append, Content::Element(element)) => presence.add((*list, *element), events.event),
                 (Verb::R, Content::List(elements)) => {

@@ -178,7 +178,10 @@ impl<'a> Key<'a> {
 
     /// Returns how long an accepted call began before the revocation of its secret returned.
     fn margin_us(&self, call: &Call<'a>) -> Option<u64> {
-        let revoked_us = self.revocation(call.secret).filter(|_| call.is_accepted)?.completed_us;
+        if !call.is_accepted {
+            return None;
+        }
+        let revoked_us = self.revocation(call.secret)?.completed_us;
         revoked_us.checked_sub(call.event.invoked_us)
     }
 }

@@ -62,24 +62,24 @@ struct Register;
 
 /// An operation on the register.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum RegisterOp {
     Write(bool),
     Read(bool),
 }
 
 impl Model for Register {
     type State = bool;
-    type Op = Step;
+    type Op = RegisterOp;
     type Metadata = ();
 
     fn init() -> bool {
         false
     }
 
-    fn step(state: &bool, step: &Step) -> (bool, bool) {
+    fn step(state: &bool, step: &RegisterOp) -> (bool, bool) {
         match *step {
-            Step::Write(value) => (true, value),
-            Step::Read(value) => (value == *state, *state),
+            RegisterOp::Write(value) => (true, value),
+            RegisterOp::Read(value) => (value == *state, *state),
         }
     }
 }
@@ -88,15 +88,15 @@ impl Model for Register {
 fn register(operations: &[&Operation]) -> Vec<porcupine_rs::Operation<Register>> {
     let known = operations.iter().filter_map(|operation| {
         let step = match (operation.action, operation.answer()) {
-            (Action::Grant, _) if operation.may_have_written() => Step::Write(true),
-            (Action::Revoke, _) if operation.may_have_written() => Step::Write(false),
-            (Action::Check, Some(Answer::Allow)) => Step::Read(true),
-            (Action::Check, Some(Answer::Deny)) => Step::Read(false),
+            (Action::Grant, _) if operation.may_have_written() => RegisterOp::Write(true),
+            (Action::Revoke, _) if operation.may_have_written() => RegisterOp::Write(false),
+            (Action::Check, Some(Answer::Allow)) => RegisterOp::Read(true),
+            (Action::Check, Some(Answer::Deny)) => RegisterOp::Read(false),
             (Action::Grant | Action::Revoke | Action::Check, _) => return None,
         };
         Some((step, *operation))
     });
-    let known: Vec<(Step, &Operation)> = known.collect();
+    let known: Vec<(RegisterOp, &Operation)> = known.collect();
     let is_needed = needed(&known);
     let kept = known.into_iter().zip(is_needed).filter(|(_, is_needed)| *is_needed).map(|((step, operation), _)| {
         porcupine_rs::Operation {
@@ -112,13 +112,13 @@ fn register(operations: &[&Operation]) -> Vec<porcupine_rs::Operation<Register>>
 
 /// Returns, for each operation, false if it is a check that contains another with the same decision. The input is
 /// sorted by invocation time.
-fn needed(known: &[(Step, &Operation)]) -> Vec<bool> {
+fn needed(known: &[(RegisterOp, &Operation)]) -> Vec<bool> {
     let mut first_us = [u64::MAX; 2];
     let mut needed: Vec<bool> = known
         .iter()
         .rev()
         .map(|(step, operation)| {
-            let Step::Read(value) = step else { return true };
+            let RegisterOp::Read(value) = step else { return true };
             // A check is needed if it returns before all checks with the same decision that were invoked no earlier.
             let first_us = &mut first_us[usize::from(*value)];
             let is_needed = operation.completed_us < *first_us;

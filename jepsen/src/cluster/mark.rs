@@ -60,5 +60,8 @@ fn started(pid: u32) -> Option<u64> {
     // The program name may contain any character, and ends at the last parenthesis.
     let words: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let is_dead = matches!(*words.first()?, "Z" | "X");
-    words.get(STARTED_WORD).filter(|_| !is_dead)?.parse().ok()
+    if is_dead {
+        return None;
+    }
+    words.get(STARTED_WORD)?.parse().ok()
 }

@@ -118,7 +118,10 @@ fn forward(from: &SyncDevice, mut give: impl FnMut(&[u8])) {
 /// Returns whether a frame is too large for its link, and counts it if so.
 fn drops(limit: &Mutex<SizeLimit>, node: u64, frame: &[u8]) -> bool {
     let is_large = frame.len() > ETHERNET_HEADER_BYTES + PACKET_BYTES_LIMITED;
-    let Some(listener) = listener(frame).filter(|_| is_large) else { return false };
+    if !is_large {
+        return false;
+    }
+    let Some(listener) = listener(frame) else { return false };
     let mut limit = limit.lock().expect(UNBROKEN);
     let is_limited = limit.links.contains(&(node, listener));
     limit.dropped += u64::from(is_limited);

@@ -35,12 +35,12 @@ pub const KIND: Kind = Kind {
 #[serde(tag = "f", content = "value", rename_all = "snake_case")]
 pub enum ClientAction {
     /// The steps, executed atomically.
-    Txn(Vec<Step>),
+    Txn(Vec<MicroOp>),
 }
 
 /// One step of a transaction: the operation, the list, and the element or read result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step(pub Verb, pub u64, pub Content);
+pub struct MicroOp(pub Verb, pub u64, pub Content);
 
 /// An operation on a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ pub enum Content {
 
 impl history::Request for ClientAction {
     /// The transaction with its read results filled in.
-    type Answer = Vec<Step>;
+    type Answer = Vec<MicroOp>;
 
     fn writes(&self) -> bool {
         let Self::Txn(steps) = self;
@@ -135,7 +135,8 @@ impl Append {
         let (at, mut groups) = (worker.any(), lists(block).collect::<Vec<_>>());
         groups.shuffle(&mut worker.rng);
         groups.truncate(worker.rng.random_range(2..=groups.len()));
-        let steps: Vec<Step> = groups.iter().map(|list| Step(Verb::Append, *list, Content::Element(element))).collect();
+        let steps: Vec<MicroOp> =
+            groups.iter().map(|list| MicroOp(Verb::Append, *list, Content::Element(element))).collect();
         let links = groups.iter().map(|list| (Touch, format!("{}#member@{}", group(*list), user(element))));
         let request = updates(links);
         let answer = steps.clone();
@@ -153,7 +154,7 @@ impl Append {
             Way::Batch | Way::List => lists(block).collect(),
             Way::Lookup(list) => vec![list],
         };
-        let steps = wanted.iter().map(|list| Step(Verb::R, *list, Content::Unread)).collect();
+        let steps = wanted.iter().map(|list| MicroOp(Verb::R, *list, Content::Unread)).collect();
         let call = async {
             let read = match way {
                 Way::Batch => batch(connection, block).await,
@@ -163,7 +164,7 @@ impl Append {
             outcome::read(read.map(|(members, revision)| {
                 let read = |list: &u64| {
                     let members = members.get(list).cloned().unwrap_or_default();
-                    Step(Verb::R, *list, Content::List(members))
+                    MicroOp(Verb::R, *list, Content::List(members))
                 };
                 (wanted.iter().map(read).collect::<Vec<_>>(), revision)
             }))
@@ -306,13 +307,13 @@ mod tests {
 
     #[test]
     fn transactions_use_elle_notation() {
-        let text = |steps: &[Step]| serde_json::to_string(steps).unwrap();
+        let text = |steps: &[MicroOp]| serde_json::to_string(steps).unwrap();
         let steps = [
-            Step(Verb::Append, 3, Content::Element(7)),
-            Step(Verb::R, 4, Content::Unread),
-            Step(Verb::R, 5, Content::List(vec![1, 2])),
+            MicroOp(Verb::Append, 3, Content::Element(7)),
+            MicroOp(Verb::R, 4, Content::Unread),
+            MicroOp(Verb::R, 5, Content::List(vec![1, 2])),
         ];
         assert_eq!(text(&steps), r#"[["append",3,7],["r",4,null],["r",5,[1,2]]]"#);
-        assert_eq!(serde_json::from_str::<Vec<Step>>(&text(&steps)).unwrap(), steps);
+        assert_eq!(serde_json::from_str::<Vec<MicroOp>>(&text(&steps)).unwrap(), steps);
     }
 }

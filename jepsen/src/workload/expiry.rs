@@ -172,7 +172,10 @@ impl Expiry {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let close = current.iter().filter(|(_, window)| window.is_close(now_us)).choose(&mut worker.rng);
         let is_close = worker.rng.random_bool(0.7);
-        close.filter(|_| is_close).or_else(|| current.iter().choose(&mut worker.rng)).map(|(key, _)| *key)
+        if is_close && let Some((key, _)) = close {
+            return Some(*key);
+        }
+        current.iter().choose(&mut worker.rng).map(|(key, _)| *key)
     }
 }
 

@@ -180,7 +180,9 @@ impl Workload for Retry {
 
     fn turn<'a>(&'a self, worker: &'a mut Worker) -> BoxFuture<'a, ()> {
         async move {
-            if let Some(key) = self.used(worker).filter(|_| !self.desk.is_to_write(true)) {
+            if let Some(key) = self.used(worker)
+                && !self.desk.is_to_write(true)
+            {
                 let own = worker.own();
                 self.list(worker.id, own.node, &own.check, key).await;
             } else if worker.rng.random_bool(0.4) {

@@ -103,7 +103,10 @@ impl<'a> Workload<'a> {
         for (name, value) in &self.variables {
             call = call.replace(&format!("<{name}>"), value);
         }
-        let (user, call) = call.split_once(' ').filter(|_| call.starts_with("user:")).unwrap_or(("user:root", &call));
+        let (user, call) = match call.split_once(' ') {
+            Some(parts) if call.starts_with("user:") => parts,
+            _ => ("user:root", call.as_str()),
+        };
         let (verb, rest) = call.split_once(' ').context("the call has no body or path")?;
         let (target, body) = if verb.contains('/') {
             (format!("POST /portcullis.v1.{verb}"), rest)

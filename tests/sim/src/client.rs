@@ -67,12 +67,11 @@ pub(crate) fn keep_revoking(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Nod
                 while matches!(client.call(key, asked).await, Outcome::Unknown | Outcome::Nothing) {
                     pass(Duration::from_millis(PAUSE_MS_MAX)).await;
                 }
-                client
-                    .world
-                    .hosts
-                    .values()
-                    .filter(|_| asked.is_write())
-                    .for_each(|host| host.order(Order::Ask(key, Operation::Check)));
+                if asked.is_write() {
+                    for host in client.world.hosts.values() {
+                        host.order(Order::Ask(key, Operation::Check));
+                    }
+                }
             }
             client.host.wait_since(None);
             pass(pause).await;
@@ -234,8 +233,8 @@ impl Client {
         let command = command.proposal();
         let verb = if matches!(command.command(), Command::RevokeGrants(_)) { "revoke" } else { "grant" };
         let tenant = self.world.shape.shards.home(key).tenant();
-        let reason =
-            "r".repeat(self.world.shape.reason_bytes).parse().ok().filter(|_| self.world.shape.reason_bytes > 0);
+        let reason_bytes = self.world.shape.reason_bytes;
+        let reason = if reason_bytes > 0 { "r".repeat(reason_bytes).parse().ok() } else { None };
         let mut write_request = WriteRequest { tenant, reason, ack, ..write_request(command) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         write_request.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));

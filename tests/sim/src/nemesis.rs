@@ -143,7 +143,9 @@ impl Nemesis {
 
     /// Cuts off the leader, so that its messages in flight are lost, unless another fault is active.
     pub(crate) fn isolate_leader(&mut self, run: &mut Run) {
-        if let Some(leader) = leader(&run.world).filter(|_| self.lasting.is_empty()) {
+        if let Some(leader) = leader(&run.world)
+            && self.lasting.is_empty()
+        {
             // Long enough for an election, and for writes under the next leader.
             let lasts = self.ms(3_000, 5_000);
             self.begin_for(Fault::Isolate(leader), lasts, run);
@@ -206,7 +208,10 @@ impl Nemesis {
             | Fault::Length(..)
             | Fault::Unroster(_) => None,
         };
-        let Some(node) = was_away.filter(|_| Points::HAS_HOOKS && self.rng.random_bool(MET_AGAIN)) else { return };
+        let Some(node) = was_away else { return };
+        if !(Points::HAS_HOOKS && self.rng.random_bool(MET_AGAIN)) {
+            return;
+        }
         let point = *WHEN_BACK.choose(&mut self.rng).expect("INVARIANT: it is not empty");
         let deed = self.draw_deed(point);
         self.begin(Fault::At(node, point, deed, 0), run);
@@ -235,7 +240,10 @@ impl Nemesis {
         let free: Vec<u64> = world.shape.nodes().filter(|node| !busy.contains(node)).collect();
         let any = *free.choose(&mut self.rng)?;
         let leader = leader(world).filter(|leader| free.contains(leader));
-        let node = leader.filter(|_| self.rng.random_bool(0.4)).unwrap_or(any);
+        let node = match leader {
+            Some(leader) if self.rng.random_bool(0.4) => leader,
+            _ => any,
+        };
         let other = *free.iter().filter(|other| **other != node).collect::<Vec<_>>().choose(&mut self.rng)?;
         let ms = self.rng.random_range(50..6_000_i64);
         let signed = if self.rng.random_bool(0.5) { ms } else { -ms };
@@ -291,7 +299,10 @@ impl Nemesis {
         let deed = self.draw_deed(point);
         // Some failpoints are passed many times a second, others once per run.
         let often = world.hosts[&node].trap.counts().count(point).passed > PASSED_OFTEN;
-        let skips = [0, 1, 7, 40].choose(&mut self.rng).copied().filter(|_| often).unwrap_or_default();
+        let skips = match [0, 1, 7, 40].choose(&mut self.rng).copied() {
+            Some(skips) if often => skips,
+            _ => 0,
+        };
         Fault::At(node, point, deed, skips)
     }
 

@@ -135,9 +135,9 @@ fn run_once(seed: u64, seconds: u64) -> Result<(String, Ran)> {
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let line = |begin: &str| printed.lines().find_map(|line| line.strip_prefix(begin));
     let held = line(COUNTS).and_then(Coverage::parse).zip(line(POINTS).and_then(Passed::parse));
-    let ran = match held.filter(|_| output.status.success()) {
-        Some((covered, passed)) => Ran::Held(covered, passed),
-        None => Ran::Failed(format!("{printed}{}", String::from_utf8_lossy(&output.stderr))),
+    let ran = match held {
+        Some((covered, passed)) if output.status.success() => Ran::Held(covered, passed),
+        _ => Ran::Failed(format!("{printed}{}", String::from_utf8_lossy(&output.stderr))),
     };
     Ok((printed, ran))
 }

@@ -87,7 +87,10 @@ impl Watchers {
 
     fn tell(&self, nth: usize, moves: u64, event: &WatchEvent) {
         let one = &mut self.all()[nth];
-        let Some(stretch) = one.stretches.last_mut().filter(|_| one.moves == moves) else { return };
+        if one.moves != moves {
+            return;
+        }
+        let Some(stretch) = one.stretches.last_mut() else { return };
         stretch.upto = event.position().0;
         if let WatchEvent::Commit(commit) = event {
             let effects = commit.effects.iter().map(described).collect();
@@ -106,10 +109,11 @@ pub(crate) fn serve(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) {
         let (world, host, node) = (Arc::clone(world), Arc::clone(host), Arc::clone(node));
         tokio::spawn(async move {
             loop {
-                let moves = world.watchers.is_at(nth, host.id).filter(|_| world.phase() != Phase::Forming);
-                match moves {
-                    Some(moves) if !host.is_suspended() => watch(&world, &host, &node, nth, moves).await,
-                    Some(_) | None => {}
+                if let Some(moves) = world.watchers.is_at(nth, host.id)
+                    && world.phase() != Phase::Forming
+                    && !host.is_suspended()
+                {
+                    watch(&world, &host, &node, nth, moves).await;
                 }
                 pass(AGAIN).await;
             }

@@ -21,7 +21,7 @@ const USERS: [&str; 8] = ["u0", "u1", "u2", "u3", "u4", "u5", "u6", "u7"];
 const SEEDS: u64 = 2;
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum RecoveryEvent {
     BackUp,
     RollBack,
     Lose,
@@ -43,9 +43,9 @@ struct Sequence {
 
 impl Sequence {
     /// Revokes a user at the running cluster, stops it, takes the step, and runs a cluster again.
-    async fn take(&mut self, step: Step, user: &'static str) -> anyhow::Result<()> {
+    async fn take(&mut self, step: RecoveryEvent, user: &'static str) -> anyhow::Result<()> {
         until_restorable(&self.fleet).await?;
-        if let Step::RollBack | Step::ForceNew = step {
+        if let RecoveryEvent::RollBack | RecoveryEvent::ForceNew = step {
             self.fleet.kill('a')?;
             copy(&self.fleet, "DIR/a", "DIR/earlier")?;
             self.fleet.start('a', 1, &self.flags)?;
@@ -53,7 +53,7 @@ impl Sequence {
         self.fleet.until_done(1, &format!("revoke {user}")).await?;
         until_restorable(&self.fleet).await?;
         self.revoked.insert(user);
-        if let Step::BackUp = step {
+        if let RecoveryEvent::BackUp = step {
             must(&self.fleet, 1, "backup create DIR/backups").await?;
         }
         self.fleet.kill('a')?;
@@ -61,25 +61,25 @@ impl Sequence {
         self.judge().await?;
         self.fleet.start('a', 1, &self.flags)?;
         self.denies_revoked(1).await?;
-        if let Step::Damage = step {
+        if let RecoveryEvent::Damage = step {
             // The leader does not verify a backup that an operator made.
             must(&self.fleet, 1, "backup create DIR/backups").await?;
         }
         until_restorable(&self.fleet).await
     }
 
-    async fn apply(&mut self, step: Step) -> anyhow::Result<()> {
+    async fn apply(&mut self, step: RecoveryEvent) -> anyhow::Result<()> {
         let mut all = self.files()?;
         // A node that is killed while it writes leaves a file that nothing reads, and that may be empty.
         all.retain(|path| !path.to_string_lossy().contains(".portcullis-partial-"));
         let file = all.choose(&mut self.rng).context("the location is empty")?;
         match step {
-            Step::BackUp => return Ok(()),
-            Step::Lose => {
+            RecoveryEvent::BackUp => return Ok(()),
+            RecoveryEvent::Lose => {
                 self.taken.push(format!("  deleted {}", file.display()));
                 return Ok(fs::remove_file(file)?);
             }
-            Step::Damage => {
+            RecoveryEvent::Damage => {
                 let mut bytes = fs::read(file)?;
                 // Most kinds of damage are in the first bytes.
                 let within = if self.rng.random() { bytes.len() } else { bytes.len().min(64) };
@@ -89,17 +89,17 @@ impl Sequence {
                 self.taken.push(format!("  flipped bit {bit} of byte {at} of {} in {}", bytes.len(), file.display()));
                 return Ok(fs::write(file, bytes)?);
             }
-            Step::ChangeKey => {
+            RecoveryEvent::ChangeKey => {
                 self.flags = format!("{ARCHIVED} --backup-recipient {}", self.new_key().await?);
                 return Ok(());
             }
-            Step::ForceNew => {
+            RecoveryEvent::ForceNew => {
                 self.put_back()?;
                 let force =
                     "cluster force-new --data-dir DIR/a --confirm-others-stopped --identity-file DIR/identities";
                 return must(&self.fleet, 1, force).await.map(drop);
             }
-            Step::RollBack => {
+            RecoveryEvent::RollBack => {
                 self.put_back()?;
                 self.fleet.start('a', 1, &self.flags)?;
                 self.fleet.until_done(1, "revoke u0").await?;
@@ -108,7 +108,7 @@ impl Sequence {
                 })
                 .await?;
             }
-            Step::Restore => {}
+            RecoveryEvent::Restore => {}
         }
         self.fleet.wipe('a')?;
         let restore = "backup restore DIR/backups --identity-file DIR/identities --data-dir DIR/a --node-id 1";
@@ -168,7 +168,7 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn no_sequence_brings_an_archived_revocation_back_unnoticed() -> anyhow::Result<()> {
-        use Step::{BackUp, ChangeKey, Damage, ForceNew, Lose, Restore, RollBack};
+        use RecoveryEvent::{BackUp, ChangeKey, Damage, ForceNew, Lose, Restore, RollBack};
         for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(Ok(SEEDS), |count| count.parse())? {
             let (fleet, rng) = (Fleet::new().await?, StdRng::seed_from_u64(seed));
             let mut sequence =

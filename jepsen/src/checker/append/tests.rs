@@ -8,13 +8,13 @@ fn append(lists: &[u64], element: u64, invoked_us: u64, completed_us: u64, revis
     event(&ClientAction::Txn(steps.clone()), invoked_us, completed_us, ok(steps, revision))
 }
 
-fn appended(lists: &[u64], element: u64) -> Vec<Step> {
-    lists.iter().map(|list| Step(Verb::Append, *list, Content::Element(element))).collect()
+fn appended(lists: &[u64], element: u64) -> Vec<MicroOp> {
+    lists.iter().map(|list| MicroOp(Verb::Append, *list, Content::Element(element))).collect()
 }
 
 fn read(lists: &[(u64, &[u64])], invoked_us: u64, completed_us: u64, revision: u64) -> Event {
-    let asked = lists.iter().map(|(list, _)| Step(Verb::R, *list, Content::Unread)).collect();
-    let seen = lists.iter().map(|(list, read)| Step(Verb::R, *list, Content::List(read.to_vec())));
+    let asked = lists.iter().map(|(list, _)| MicroOp(Verb::R, *list, Content::Unread)).collect();
+    let seen = lists.iter().map(|(list, read)| MicroOp(Verb::R, *list, Content::List(read.to_vec())));
     event(&ClientAction::Txn(asked), invoked_us, completed_us, ok(seen.collect::<Vec<_>>(), revision))
 }
 

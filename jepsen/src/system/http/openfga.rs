@@ -146,9 +146,11 @@ fn any_model() -> &'static str {
 
 fn of_check(answered: anyhow::Result<(StatusCode, Value)>) -> Outcome {
     match answered {
-        Ok((status, body)) => match body["allowed"].as_bool().filter(|_| status == StatusCode::OK) {
-            Some(allowed) => Outcome::Ok { answer: if allowed { Answer::Allow } else { Answer::Deny }, revision: 0 },
-            None => Outcome::Fail { error: body["message"].to_string() },
+        Ok((status, body)) => match body["allowed"].as_bool() {
+            Some(allowed) if status == StatusCode::OK => {
+                Outcome::Ok { answer: if allowed { Answer::Allow } else { Answer::Deny }, revision: 0 }
+            }
+            _ => Outcome::Fail { error: body["message"].to_string() },
         },
         Err(error) => Outcome::Fail { error: error.to_string() },
     }

@@ -68,8 +68,12 @@ impl KeyPool {
     /// Picks a key to check, favoring those being revoked.
     pub(super) fn choose_hot(&self, rng: &mut StdRng) -> Option<Access> {
         let interests = self.lock();
-        let hot = interests.hot.iter().copied().choose(rng).filter(|_| rng.random_bool(HOT_SHARE));
-        hot.or_else(|| interests.recent.iter().copied().choose(rng))
+        if let Some(hot) = interests.hot.iter().copied().choose(rng)
+            && rng.random_bool(HOT_SHARE)
+        {
+            return Some(hot);
+        }
+        interests.recent.iter().copied().choose(rng)
     }
 
     /// Picks a key to check that is not being revoked.

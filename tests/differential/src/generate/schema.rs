@@ -100,9 +100,12 @@ impl Outline {
             (19, _) if rng.random_bool(0.3) => (object_type.as_str(), Which::Everyone),
             _ => (object_type.as_str(), Which::One),
         };
-        let caveat = self.caveats.choose(rng).filter(|_| rng.random_bool(0.35));
+        let caveat = match self.caveats.choose(rng) {
+            Some(caveat) if rng.random_bool(0.35) => Some(caveat.name.clone()),
+            _ => None,
+        };
         let expires = self.uses.contains("expiration") && rng.random_bool(0.25);
-        Allowed { object_type: object_type.to_owned(), which, caveat: caveat.map(|one| one.name.clone()), expires }
+        Allowed { object_type: object_type.to_owned(), which, caveat, expires }
     }
 
     /// Generates an expression from these names and from arrows over these relations.

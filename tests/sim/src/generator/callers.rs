@@ -105,7 +105,7 @@ impl Callers {
     pub(super) fn sign_in_again(&mut self, facts: &Facts) {
         for caller in self.tokens.iter_mut().chain([&mut self.root]) {
             let is_valid = caller.is_valid(Moment { facts, now: 0, ends_late: false });
-            if let Some(time) = facts.not_before.get(&caller.subjects[0]).filter(|_| !is_valid) {
+            if !is_valid && let Some(time) = facts.not_before.get(&caller.subjects[0]) {
                 *caller = Rc::new(Caller::with_token(&caller.subjects[0], *time));
             }
         }
@@ -140,7 +140,7 @@ impl fmt::Display for Caller {
 /// Returns the names by which a lock covers an actor, each with the usersets of the groups in its token.
 pub(super) fn names(actor: &Actor) -> Vec<(String, Vec<String>)> {
     let caller = actor.caller.to_string();
-    let groups = usersets(&caller).filter(|_| actor.verified == Verified::Token).collect();
+    let groups = if actor.verified == Verified::Token { usersets(&caller).collect() } else { Vec::new() };
     let key = if let Verified::ApiKey(id) = actor.verified { Some(format!("api_key:{id}")) } else { None };
     let others = actor.on_behalf_of.iter().map(ToString::to_string).chain(key);
     std::iter::once((caller, groups)).chain(others.map(|name| (name, Vec::new()))).collect()

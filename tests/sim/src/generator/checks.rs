@@ -123,7 +123,10 @@ impl Answered<'_> {
     /// Returns `false` if the call is a successful write, and the state right after it lacks a property.
     fn leaves(&self, is_so: &dyn Fn(&State) -> bool) -> bool {
         let is_write = self.call.method.is_write && self.reply.error.is_none() && !writes::is_dry_run(self.call);
-        let Some(revision) = self.reply.revision().filter(|_| is_write) else { return true };
+        if !is_write {
+            return true;
+        }
+        let Some(revision) = self.reply.revision() else { return true };
         // These may have several commits, and name only the last.
         let (name, is_in_shard) = (self.call.method.name(), self.ledger.latest().progress.is_some());
         let has_steps = name == "OffboardSubject" || (name == "DeleteTenant" && is_in_shard);

@@ -43,8 +43,9 @@ pub(super) fn edit(lines: &mut Vec<String>, rng: &mut StdRng) -> String {
         return "nothing".to_owned();
     };
     let mut record = records[*nth].clone();
-    let Some(value) = record.pointer_mut(pointer).filter(|_| !pointer.is_empty()) else {
-        return format!("left out {}", lines.remove(*nth));
+    let value = match record.pointer_mut(pointer) {
+        Some(value) if !pointer.is_empty() => value,
+        _ => return format!("left out {}", lines.remove(*nth)),
     };
     let old = value.clone();
     *value = changed(&old, pointer.rsplit('/').next().unwrap_or_default(), &records, rng);
@@ -139,8 +140,10 @@ fn changed(old: &Value, name: &str, records: &[Value], rng: &mut StdRng) -> Valu
         _ => {
             let words = WORDS.iter().filter(|words| words.contains(&text(old))).flat_map(|words| words.iter());
             let mut others: Vec<Value> = words.map(|word| (*word).into()).collect();
-            for record in records.iter().filter(|_| others.is_empty()).collect::<Vec<_>>() {
-                each_field(record, &mut |other, value| others.extend((other == name).then(|| value.clone())));
+            if others.is_empty() {
+                for record in records {
+                    each_field(record, &mut |other, value| others.extend((other == name).then(|| value.clone())));
+                }
             }
             others.retain(|other| other != old);
             others.choose(rng).cloned().unwrap_or_else(|| "user:eve".into())

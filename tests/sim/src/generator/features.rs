@@ -148,9 +148,12 @@ impl Features {
         let mut weights: Vec<_> =
             METHODS.iter().filter(|it| is_possible(it)).map(|method| (method, weight(method))).collect();
         let has_store = rng.random_bool(STORE_SHARE);
-        for (method, weight) in weights.iter_mut().filter(|_| has_store) {
-            let least = IN_STORE.iter().find(|(path, _)| *path == method.path).map(|(_, least)| *least);
-            *weight = least.or(method.is_openfga().then_some(READ_WEIGHT)).map_or(*weight, |least| least.max(*weight));
+        if has_store {
+            for (method, weight) in &mut weights {
+                let least = IN_STORE.iter().find(|(path, _)| *path == method.path).map(|(_, least)| *least);
+                *weight =
+                    least.or(method.is_openfga().then_some(READ_WEIGHT)).map_or(*weight, |least| least.max(*weight));
+            }
         }
         // Every tenant begins with roles and grants.
         referred.retain(|service| !["Roles", "Grants", "Shards"].contains(service));

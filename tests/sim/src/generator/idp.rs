@@ -154,7 +154,10 @@ impl Draw<'_> {
         let profile = if name.starts_with("session-") || name.ends_with("-change") { "caep" } else { "risc" };
         let kind = format!("https://schemas.openid.net/secevent/{profile}/event-type/{name}");
         let open = records.requests.values().filter(|it| it.record.is_open()).choose(self.rng);
-        let requester = open.map(|it| it.record.requested_by.caller.to_string()).filter(|_| self.chance(0.5));
+        let requester = match open {
+            Some(request) if self.chance(0.5) => Some(request.record.requested_by.caller.to_string()),
+            _ => None,
+        };
         let named = requester.as_deref().and_then(|who| NAMES.into_iter().find(|name| who.ends_with(name)));
         let subject = named.unwrap_or_else(|| pick(self.rng, &NAMES));
         let age_s = pick(self.rng, &[0, 0, 0, 0, 0, 5, RETENTION_S - 1, RETENTION_S + 1]);

@@ -284,9 +284,8 @@ impl Records {
                     old.is_some_and(|old| old.was_shortened || request.duration_ms < old.record.duration_ms);
                 let made_under = match old {
                     Some(old) => old.made_under.clone(),
-                    None => {
-                        self.entitlements.get(request.entitlement.as_str()).filter(|_| !facts.is_importing).cloned()
-                    }
+                    None if facts.is_importing => None,
+                    None => self.entitlements.get(request.entitlement.as_str()).cloned(),
                 };
                 let permissions = |review| {
                     let known =

@@ -214,7 +214,9 @@ async fn send_http(host: Arc<Host>, http: Arc<dyn HttpHandler>, call: Outgoing) 
 }
 
 fn hand_back(host: &Host, mut reply: Incoming) {
-    if let Some(node) = host.node().filter(|_| !host.trap.is_dead()) {
+    if let Some(node) = host.node()
+        && !host.trap.is_dead()
+    {
         reply.visible = node.visible().0;
         host.port.queues().replies.push(reply);
     }

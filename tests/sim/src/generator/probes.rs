@@ -44,29 +44,40 @@ impl Session {
             ([TENANT, OTHER_TENANT, SYSTEM].into_iter().filter(has_changed).collect::<Vec<_>>(), self.now_ms());
         let mut probes = Vec::new();
         let nodes = self.probed_nodes();
-        for tenant in changed.iter().filter(|_| !nodes.is_empty()) {
+        if nodes.is_empty() {
+            return;
+        }
+        for tenant in &changed {
             let mut questions: Vec<Question> =
                 (0..SAMPLES).map(|_| self.draw(Method::named("Check"), tenant).question()).collect();
             questions.retain(|question| before.at(now).answer(question) != after.at(now).answer(question));
             probes.extend(questions.iter().take(QUESTIONS_MAX).map(|question| self.check(question)));
-            if let Some(question) = questions.first().filter(|_| self.rng.random_bool(0.2)) {
+            if let Some(question) = questions.first()
+                && self.rng.random_bool(0.2)
+            {
                 probes.extend(self.lookups(question));
             }
         }
         let concerns_callers = changed.contains(&SYSTEM)
             || before.facts.not_before != after.facts.not_before
             || before.tenant(TENANT).deactivated != after.tenant(TENANT).deactivated;
-        for caller in self.callers.users().into_iter().filter(|_| concerns_callers && !nodes.is_empty()) {
-            let standing = |state: &State| {
-                let is_deactivated = state.tenant(TENANT).deactivated.contains(&caller.subjects[0]);
-                let is_key_locked = state.at(now).is_blocked(caller.key_name().as_slice(), SYSTEM);
-                let may_read = changed.contains(&SYSTEM) && state.at(now).has_right(&caller.subjects, "read", TENANT);
-                (caller.is_valid(state.at(now)) && !is_key_locked, is_deactivated, may_read)
-            };
-            let (before, after) = (standing(before), standing(after));
-            let reads =
-                if before.0 == after.0 { usize::from(before != after && self.rng.random_bool(0.25)) } else { READS };
-            probes.extend((0..reads).map(|_| self.read_by(&caller)).collect::<Vec<_>>());
+        if concerns_callers {
+            for caller in self.callers.users() {
+                let standing = |state: &State| {
+                    let is_deactivated = state.tenant(TENANT).deactivated.contains(&caller.subjects[0]);
+                    let is_key_locked = state.at(now).is_blocked(caller.key_name().as_slice(), SYSTEM);
+                    let may_read =
+                        changed.contains(&SYSTEM) && state.at(now).has_right(&caller.subjects, "read", TENANT);
+                    (caller.is_valid(state.at(now)) && !is_key_locked, is_deactivated, may_read)
+                };
+                let (before, after) = (standing(before), standing(after));
+                let reads = if before.0 == after.0 {
+                    usize::from(before != after && self.rng.random_bool(0.25))
+                } else {
+                    READS
+                };
+                probes.extend((0..reads).map(|_| self.read_by(&caller)).collect::<Vec<_>>());
+            }
         }
         for probe in probes {
             for node in &nodes {

@@ -128,9 +128,10 @@ impl Replay<'_> {
         let mut removals = survey(later);
         for change in later {
             let listed = self.store.removals(&mut removals, change)?;
-            for (tenant, added) in
-                change.effects.iter().filter_map(written).filter(|_| change.effects.len() <= EFFECTS_MAX)
-            {
+            if change.effects.len() > EFFECTS_MAX {
+                continue;
+            }
+            for (tenant, added) in change.effects.iter().filter_map(written) {
                 let added = added.to_string();
                 if [&self.state_after(change), &last].iter().any(|state| extends_lock(state, tenant, &added)) {
                     self.coverage.count("check", "LockReach");
@@ -156,7 +157,10 @@ impl Replay<'_> {
         self.store.copy_to(&folder)?;
         let mut copy = open_store(&folder, self.group)?;
         let closes_any = |change: &&&Change| pending.iter().any(|request| closes(change, request));
-        let accident = later.iter().find(closes_any).map(|it| it.revision).filter(|_| self.rng.random_bool(0.3));
+        let accident = match later.iter().find(closes_any) {
+            Some(change) if self.rng.random_bool(0.3) => Some(change.revision),
+            _ => None,
+        };
         let (mut removals, mut closed) = (survey(later), BTreeMap::new());
         for change in later {
             let found = copy.removals(&mut removals, change)?;

@@ -230,7 +230,8 @@ impl Draw<'_> {
                     items.push(item);
                 }
             }
-            if let Some(first) = items[0].as_str().filter(|_| field.kind() == Kind::String).map(str::to_owned)
+            if let Some(first) = items[0].as_str().map(str::to_owned)
+                && field.kind() == Kind::String
                 && self.chance(self.features.extremes)
             {
                 let stem = erasure::without_leaver(&first);

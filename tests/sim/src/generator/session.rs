@@ -304,7 +304,7 @@ impl Session {
             Vec::new()
         });
         let reply = Reply { messages, error, is_cut: !is_complete };
-        let written = reply.revision().filter(|_| method.is_write);
+        let written = if method.is_write { reply.revision() } else { None };
         let group = shards::named_by(&reply).unwrap_or(ROOT_GROUP);
         let mut last = self.revisions();
         raise(&mut last, ROOT_GROUP, visible);

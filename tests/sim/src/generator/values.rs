@@ -114,7 +114,13 @@ impl Draw<'_> {
             (_, "schema" | "comparison_schema") => schema(self.rng),
             (_, "reason") => format!("reason {:08x}", self.rng.random::<u32>()),
             (_, "idempotency_key") if self.chance(0.9) => {
-                let leaver = self.features.leaver.filter(|_| self.chance(0.2)).unwrap_or_default();
+                let leaver = if let Some(leaver) = self.features.leaver
+                    && self.chance(0.2)
+                {
+                    leaver
+                } else {
+                    ""
+                };
                 format!("key-{:08x}/{leaver}", self.rng.random::<u32>())
             }
             (_, "permissions_digest") if self.chance(0.97) => self.permissions_digest(),
@@ -220,7 +226,10 @@ impl Draw<'_> {
             contextual.push(if self.has_schema() && self.chance(0.5) { direct } else { self.relationship(false) });
         }
         let open = pick(self.rng, &[None, None, Some(true), Some(false)]);
-        let model = self.stored_model().filter(|_| self.chance(0.6));
+        let model = match self.stored_model() {
+            Some(model) if self.chance(0.6) => Some(model),
+            _ => None,
+        };
         Question { tenant: self.tenant.to_owned(), model, subject, permission, resource, open, contextual }
     }
 

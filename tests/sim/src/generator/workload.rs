@@ -195,7 +195,10 @@ impl Workload<'_> {
                 .retain(|user| user.is_valid(moment) && moment.is_locked(tenant, &subject(user), "") == Decision::Deny);
         }
         let caller = Rc::clone(users.choose(rng).unwrap_or(&callers.root));
-        let on_behalf_of = features.leaver.filter(|_| rng.random_bool(0.1)).map(str::to_owned).or(on_behalf_of);
+        let on_behalf_of = match features.leaver {
+            Some(leaver) if rng.random_bool(0.1) => Some(leaver.to_owned()),
+            _ => on_behalf_of,
+        };
         (Call { method, caller, on_behalf_of, tenant: tenant.to_owned(), request }, is_vain)
     }
 

@@ -66,7 +66,7 @@ fn search(flags: &[&str], expected: &[Expected]) -> Result<BTreeMap<Expected, (u
         loop {
             let next = {
                 let (seeds, found) = &mut *lock();
-                seeds.next().filter(|_| found.len() < expected.len())
+                if found.len() < expected.len() { seeds.next() } else { None }
             };
             let Some(history @ (_, seed)) = next else { return Ok(()) };
             for Finding { rule, culprit, .. } in run_apart(seed, flags)?.0 {

@@ -315,7 +315,9 @@ async fn http(server: &mut Server, facts: &mut Facts) -> anyhow::Result<()> {
     for line in metrics.await?.lines() {
         if let Some(name_and_type) = line.strip_prefix("# TYPE ") {
             facts.insert(format!("metric {name_and_type}"));
-        } else if let Some((name, rest)) = line.split_once('{').filter(|_| line.starts_with("portcullis_")) {
+        } else if line.starts_with("portcullis_")
+            && let Some((name, rest)) = line.split_once('{')
+        {
             for label in rest.split_once('}').context("the labels do not end")?.0.split(',') {
                 let key = label.split('=').next().filter(|key| FREE_LABELS.contains(key));
                 facts.insert(format!("metric {name} label {}", key.unwrap_or(label)));

@@ -34,7 +34,10 @@ pub(super) fn admits_rightly(answered: &Answered<'_>) -> Result<()> {
 }
 
 pub(super) fn locked_key_is_refused(answered: &Answered<'_>) -> Result<()> {
-    let Some(key) = answered.call.caller.key_name().filter(|_| was_admitted(answered)) else { return Ok(()) };
+    let Some(key) = answered.call.caller.key_name() else { return Ok(()) };
+    if !was_admitted(answered) {
+        return Ok(());
+    }
     ensure!(answered.ever(&|moment| moment.is_locked(SYSTEM, &key, "") == Decision::Deny), "{key} is locked");
     Ok(())
 }
@@ -69,7 +72,9 @@ pub(super) fn refuses_rightly(answered: &Answered<'_>) -> Result<()> {
 }
 
 pub(super) fn holds_at_commit(applied: &Applied<'_>) -> Result<()> {
-    if let Some(call) = applied.call.filter(|_| applied.has_effects()) {
+    if let Some(call) = applied.call
+        && applied.has_effects()
+    {
         ensure!(call.caller.is_valid(applied.facts_before()), "the credential was invalid");
         // A lock that has expired but is still stored blocks nobody.
         let is_admitted =

@@ -220,7 +220,10 @@ pub(super) fn limit_stays(applied: &Applied<'_>) -> Result<()> {
 
 pub(super) fn is_reviewed_by_reviewers(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, before, .. } = applied;
-    for effect in change.effects.iter().filter(|_| change.command.name() == "ReviewAccessRequest") {
+    if change.command.name() != "ReviewAccessRequest" {
+        return Ok(());
+    }
+    for effect in &change.effects {
         let Effect::Elevation { put: Put::Request(request), .. } = effect else { continue };
         let old = before.records(change.tenant.as_str()).requests.get(request.id.as_str()).cloned();
         let Some(entitlement) = old.and_then(|old| old.made_under) else { continue };
@@ -238,7 +241,10 @@ pub(super) fn is_reviewed_by_reviewers(applied: &Applied<'_>) -> Result<()> {
 pub(super) fn approvals_cover_role(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, before, after, .. } = applied;
     let tenant = change.tenant.as_str();
-    for effect in change.effects.iter().filter(|_| change.command.name() == "ReviewAccessRequest") {
+    if change.command.name() != "ReviewAccessRequest" {
+        return Ok(());
+    }
+    for effect in &change.effects {
         let Effect::Elevation { put: Put::Request(request), .. } = effect else { continue };
         if request.is_emergency() || !matches!(request.state, RequestState::Approved { .. }) {
             continue;
@@ -262,7 +268,10 @@ pub(super) fn approvals_cover_role(applied: &Applied<'_>) -> Result<()> {
 pub(super) fn is_not_self_certified(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, before, .. } = applied;
     let (tenant, who) = (change.tenant.as_str(), change.actor.person().to_string());
-    for effect in change.effects.iter().filter(|_| change.command.name() == "DecideAccessReview") {
+    if change.command.name() != "DecideAccessReview" {
+        return Ok(());
+    }
+    for effect in &change.effects {
         let Effect::Elevation { put: Put::ReviewedGrant(item), .. } = effect else { continue };
         if let Some(grant) =
             before.tenant(tenant).grants.get(item.grant.as_str()).filter(|grant| !grant.subject.ends_with('*'))

@@ -78,9 +78,10 @@ pub(super) fn narrowing_obeys_conditions(applied: &Applied<'_>) -> Result<()> {
 
 pub(super) fn party_can_relinquish(applied: &Applied<'_>) -> Result<()> {
     let Command::Elevate(Elevation::End(end)) = &applied.change.command else { return Ok(()) };
-    let Some(elevation::Refusal::NotHolder { who, grant }) =
-        applied.refusal().filter(|_| end.how == Ending::Relinquish)
-    else {
+    if end.how != Ending::Relinquish {
+        return Ok(());
+    }
+    let Some(elevation::Refusal::NotHolder { who, grant }) = applied.refusal() else {
         return Ok(());
     };
     let records = applied.before.records(applied.change.tenant.as_str());
@@ -113,7 +114,10 @@ pub(super) fn unused_booking_starts_no_cool_down(applied: &Applied<'_>) -> Resul
 pub(super) fn event_ends_access(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, after, .. } = applied;
     let Command::Idp(step) = &change.command else { return Ok(()) };
-    let Some(signal) = step.signal().filter(|_| applied.has_effects()) else { return Ok(()) };
+    let Some(signal) = step.signal() else { return Ok(()) };
+    if !applied.has_effects() {
+        return Ok(());
+    }
     let (tenant, who, reaction) = (change.tenant.as_str(), signal.subject.to_string(), signal.reaction);
     let is_locked = after.at(change.at.0).is_locked(tenant, &who, "") == Decision::Allow;
     ensure!(is_locked || !(reaction.deactivates || reaction.lock.is_some()), "{who} is not locked");
@@ -126,7 +130,10 @@ pub(super) fn event_ends_access(applied: &Applied<'_>) -> Result<()> {
 
 pub(super) fn inactive_user_is_deactivated(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, before, after, .. } = applied;
-    for effect in change.effects.iter().filter(|_| !before.tenant(change.tenant.as_str()).is_importing) {
+    if before.tenant(change.tenant.as_str()).is_importing {
+        return Ok(());
+    }
+    for effect in &change.effects {
         let Effect::Idp { tenant, put: idp::Put::ScimResource(entry) } = effect else { continue };
         let is_deactivated = after.tenant(tenant.as_str()).deactivated.contains(&entry.object.to_string());
         ensure!(

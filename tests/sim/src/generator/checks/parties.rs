@@ -26,7 +26,10 @@ impl Applied<'_> {
     /// Returns the request that the command reviewed, as it was and as it is.
     fn reviewed(&self) -> Option<(Request, &AccessRequest)> {
         let Self { change, before, .. } = self;
-        change.effects.iter().filter(|_| change.command.name() == "ReviewAccessRequest").find_map(|effect| {
+        if change.command.name() != "ReviewAccessRequest" {
+            return None;
+        }
+        change.effects.iter().find_map(|effect| {
             let Effect::Elevation { put: Put::Request(new), .. } = effect else { return None };
             Some((before.records(change.tenant.as_str()).requests.get(new.id.as_str())?.clone(), &**new))
         })

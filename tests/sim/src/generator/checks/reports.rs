@@ -114,7 +114,9 @@ impl Report<'_> {
         }
         for interval in intervals {
             let who = text(&interval["subject"]["subject"]);
-            if let Some(since) = interval["since"]["position"]["revision"].as_u64().filter(|_| USERS.contains(&who)) {
+            if USERS.contains(&who)
+                && let Some(since) = interval["since"]["position"]["revision"].as_u64()
+            {
                 let then = Self { revisions: (since, since), ..self };
                 then.decides(who, permission, resource, decision(&interval["subject"], Decision::Allow))?;
             }

@@ -53,7 +53,10 @@ pub(super) fn hides_predecessor(answered: &Answered<'_>) -> Result<()> {
     // A node that is asked for an old state may not know of the successor yet.
     let is_stale =
         ["minimize_latency", "at_least_as_fresh"].iter().any(|mode| call.request["consistency"].get(mode).is_some());
-    for message in reply.messages.iter().filter(|_| !is_stale) {
+    if is_stale {
+        return Ok(());
+    }
+    for message in &reply.messages {
         let mut shown = Vec::from_iter(message.get("changes").and_then(|_| message["position"]["revision"].as_u64()));
         each_field(message, &mut |name, value| {
             if name == "created_revision" && !has_moved {
@@ -112,7 +115,10 @@ pub(super) fn predecessor_gives_no_rights(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, after, .. } = applied;
     // The rights over a shard's tenant end when the root releases its name.
     let is_move = change.effects.iter().any(|effect| matches!(effect, Effect::Shard(shard::Put::Move(_))));
-    for effect in change.effects.iter().filter(|_| after.progress.is_none() && !is_move) {
+    if after.progress.is_some() || is_move {
+        return Ok(());
+    }
+    for effect in &change.effects {
         let (Effect::DropTenant(tenant) | Effect::Shard(shard::Put::NoPlacement(tenant))) = effect else { continue };
         let (scope, system, records) = (format!("tenant:{tenant}"), after.tenant(SYSTEM), after.records(SYSTEM));
         ensure!(!system.grants.values().any(|grant| grant.scope == scope), "a grant on {scope} remains");

@@ -89,11 +89,13 @@ pub(super) fn claims(call: &Call, reply: &Reply) -> Vec<(Question, Answer)> {
         }
         ("ListUsers", _) => {
             let (users, filter) = (list(&response["users"]), &request["user_filters"][0]);
+            if !text(&filter["relation"]).is_empty() {
+                return Vec::new();
+            }
             // A wildcard cannot show its exceptions.
             let is_whole = is_whole && users.iter().all(|user| user.get("wildcard").is_none());
             let found = listed(&USERS, &filter["type"], users.iter().map(|it| name(&it["object"])).collect(), is_whole);
-            let found = found.into_iter().filter(|_| text(&filter["relation"]).is_empty());
-            found.map(|(subject, answer)| (Question { subject, ..ask(request) }, answer)).collect()
+            found.into_iter().map(|(subject, answer)| (Question { subject, ..ask(request) }, answer)).collect()
         }
         _ => Vec::new(),
     }

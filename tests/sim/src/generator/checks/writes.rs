@@ -116,7 +116,10 @@ fn is_done(call: &Call, response: &Value, state: &State) -> bool {
 
 pub(super) fn retry_repeats(answered: &Answered<'_>) -> Result<()> {
     let Answered { call, reply, earlier: Some(earlier), .. } = answered else { return Ok(()) };
-    let Some(written) = earlier.revision().filter(|_| earlier.error.is_none() && !is_dry_run(call)) else {
+    if earlier.error.is_some() || is_dry_run(call) {
+        return Ok(());
+    }
+    let Some(written) = earlier.revision() else {
         return Ok(());
     };
     // A secret is returned only once, and the commits of these calls depend on what remains to be done.

@@ -125,7 +125,8 @@ impl Session {
         self.results.push(summary);
         let flight = change.reason.as_ref().and_then(|reason| self.by_reason.get(reason.as_str())).cloned();
         // Some commands copy the reason of an earlier call.
-        let call = flight.as_ref().map(|flight| &flight.call).filter(|_| change.actor.verified != Verified::Internal);
+        let call =
+            if change.actor.verified == Verified::Internal { None } else { flight.as_ref().map(|flight| &flight.call) };
         let broken = if change.effects.iter().any(|effect| matches!(effect, Effect::Move { .. })) {
             let problem = shards::arrives_whole(&self.ledgers, change, &after).err();
             Vec::from_iter(problem.map(|problem| ("a tenant arrives as it was fenced", problem)))

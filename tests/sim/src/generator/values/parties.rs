@@ -57,7 +57,9 @@ impl Draw<'_> {
                 fields[kept] = value.clone();
             }
         }
-        if let Some(options) = fields.get_mut("options").and_then(Value::as_object_mut).filter(|_| self.chance(0.8)) {
+        if let Some(options) = fields.get_mut("options").and_then(Value::as_object_mut)
+            && self.chance(0.8)
+        {
             options.retain(|name, _| name != "preconditions" && name != "ack");
         }
         *request = fields;
@@ -158,8 +160,12 @@ impl Draw<'_> {
     fn restricted_name(&mut self, with_groups: bool) -> String {
         let mut names = Vec::new();
         for request in open(&self.state.records(TENANT)) {
-            let reviewers = request.reviews.iter().map(|review| &review.by).filter(|_| self.tenant == SYSTEM);
-            for (name, groups) in reviewers.chain([&request.requested_by]).flat_map(callers::names) {
+            let mut parties: Vec<&_> = Vec::new();
+            if self.tenant == SYSTEM {
+                parties.extend(request.reviews.iter().map(|review| &review.by));
+            }
+            parties.push(&request.requested_by);
+            for (name, groups) in parties.into_iter().flat_map(callers::names) {
                 // A lock on the beneficiary stops the request by an older rule, which would hide the others.
                 names.extend((self.tenant == SYSTEM || name != request.beneficiary.to_string()).then_some(name));
                 names.extend(groups);
@@ -181,7 +187,9 @@ impl Draw<'_> {
         let found = restrictions.choose(self.rng).cloned();
         self.is_vain |= found.is_none();
         self.likely = vec![ROOT.to_owned()];
-        self.likely.extend(ADMINISTRATORS.map(str::to_owned).into_iter().filter(|_| self.tenant != SYSTEM));
+        if self.tenant != SYSTEM {
+            self.likely.extend(ADMINISTRATORS.map(str::to_owned));
+        }
         found.unwrap_or_else(|| USERS[0].to_owned())
     }
 

@@ -56,9 +56,10 @@ impl Draw<'_> {
         let Kind::Message(message) = field.kind() else {
             return Some(Value::from(match field.name() {
                 "store_id" => self.tenant.to_owned(),
-                "authorization_model_id" | "id" => {
-                    self.stored_model().filter(|_| self.chance(0.96)).unwrap_or_else(|| CHOSEN_MODEL.to_owned())
-                }
+                "authorization_model_id" | "id" => match self.stored_model() {
+                    Some(model) if self.chance(0.96) => model,
+                    _ => CHOSEN_MODEL.to_owned(),
+                },
                 "name" => self.pick(&["shop", "blog"]),
                 "type" => self.pick(&["document", "document", "folder"]),
                 "relation" => self.pick(&RELATIONS),
@@ -74,10 +75,10 @@ impl Draw<'_> {
             "Int32Value" => return Some(pick(self.rng, &[1, 2, 2, 50, 0]).into()),
             "TypeDefinition" => return Some(json!({})),
             "TupleKey" => self.written_key(),
-            "TupleKeyWithoutCondition" => {
-                let stored = self.stored_relationship().filter(|_| self.chance(0.8));
-                tuple_key(&stored.unwrap_or_else(|| self.relationship(false)))
-            }
+            "TupleKeyWithoutCondition" => match self.stored_relationship() {
+                Some(stored) if self.chance(0.8) => tuple_key(&stored),
+                _ => tuple_key(&self.relationship(false)),
+            },
             "CheckRequestTupleKey" if self.chance(0.15) => {
                 json!({"object": "group:eng", "relation": self.pick(&["member", "staff"]), "user": self.user()})
             }

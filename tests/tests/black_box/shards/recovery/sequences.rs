@@ -15,7 +15,7 @@ use crate::shards::id_of;
 const STEPS: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum RecoveryKind {
     Restore(&'static str),
     Force(&'static str),
     RestoreRoot,
@@ -24,7 +24,7 @@ enum Step {
     Whole,
 }
 
-async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyhow::Result<()> {
+async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<RecoveryKind>) -> anyhow::Result<()> {
     let mut keys = Vec::new();
     for index in 0..STEPS {
         drill.sharded.cluster.client(1).create_grant(right(&format!("service:s{index}"), "reader", "acme")).await?;
@@ -41,12 +41,12 @@ async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyh
         drill.must(&format!("key revoke {}", id_of(&keys[index]))).await?;
         drill.until_archived().await?;
         let steps = [
-            Step::Restore(shard),
-            Step::Force(shard),
-            Step::RestoreRoot,
-            Step::ForceRoot,
-            Step::RootAnd(shard),
-            Step::Whole,
+            RecoveryKind::Restore(shard),
+            RecoveryKind::Force(shard),
+            RecoveryKind::RestoreRoot,
+            RecoveryKind::ForceRoot,
+            RecoveryKind::RootAnd(shard),
+            RecoveryKind::Whole,
         ];
         let step = *steps.choose(rng).unwrap();
         taken.push(step);
@@ -62,7 +62,7 @@ async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyh
         drill.until_done(&format!("shard status {shard}")).await?;
         drill.until_done(&format!("shard status {other}")).await?;
         ensure!(drill.shard_of("acme").await? == to);
-        if let Step::Whole = step {
+        if let RecoveryKind::Whole = step {
             root_backup = format!("DIR/after-{index}.pcb");
             drill.must(&format!("backup create {root_backup}")).await?;
         }
@@ -80,14 +80,14 @@ async fn move_tenant(drill: &Drill, to: &str) -> anyhow::Result<()> {
     .await
 }
 
-async fn take(drill: &mut Drill, step: Step, root_backup: &str) -> anyhow::Result<()> {
+async fn take(drill: &mut Drill, step: RecoveryKind, root_backup: &str) -> anyhow::Result<()> {
     let lost = match step {
-        Step::Force(shard) => return drill.force(shard, &format!("--shard {shard}")).await.map(drop),
-        Step::ForceRoot => return drill.force("root", "--running-shards eu,us").await.map(drop),
-        Step::RestoreRoot => vec!["root"],
-        Step::Restore(shard) => vec![shard],
-        Step::RootAnd(shard) => vec!["root", shard],
-        Step::Whole => vec!["root", "eu", "us"],
+        RecoveryKind::Force(shard) => return drill.force(shard, &format!("--shard {shard}")).await.map(drop),
+        RecoveryKind::ForceRoot => return drill.force("root", "--running-shards eu,us").await.map(drop),
+        RecoveryKind::RestoreRoot => vec!["root"],
+        RecoveryKind::Restore(shard) => vec![shard],
+        RecoveryKind::RootAnd(shard) => vec!["root", shard],
+        RecoveryKind::Whole => vec!["root", "eu", "us"],
     };
     lost.iter().try_for_each(|shard| drill.lose(shard).map(drop))?;
     let flag = |shard: &str| {
