@@ -30,7 +30,10 @@ const WITHOUT_TENANT: &[&str] = &[
 pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<Option<String>> {
     let commands: Vec<_> = std::iter::successors(matches.subcommand(), |(_, outer)| outer.subcommand()).collect();
     let names: Vec<&str> = commands.iter().map(|(name, _)| *name).collect();
-    let Some((_, given)) = commands.last().filter(|_| !WITHOUT_TENANT.contains(&names[0])) else { return Ok(None) };
+    let Some((_, given)) = commands.last() else { return Ok(None) };
+    if WITHOUT_TENANT.contains(&names[0]) {
+        return Ok(None);
+    }
     let is_empty = |id: &str| given.try_get_raw(id).ok().flatten().is_some_and(|mut all| all.any(OsStr::is_empty));
     if let Some(id) = NEVER_EMPTY.iter().find(|id| is_empty(id)) {
         bail!("the {} is empty: give a value, or leave the flag out", id.replace('_', "-"));

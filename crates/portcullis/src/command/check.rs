@@ -28,7 +28,9 @@ pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow
         let answer = client.validate_schema(request).await?.explanation.unwrap_or_default();
         output::one(output, &answer, |answer| {
             let mut lines = vec![headline(answer.decision(), &answer.missing, None) + "  (with the draft)"];
-            lines.extend(steps(answer).filter(|_| check.explain));
+            if check.explain {
+                lines.extend(steps(answer));
+            }
             output::joined(&lines)
         });
         answer.decision()

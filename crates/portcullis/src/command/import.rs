@@ -118,7 +118,8 @@ pub(super) async fn validate(
     let (last, failure) = load(client, spool, v1::LoadRelationshipsRequest { validate_only: true, ..template }).await?;
     let Some(error) = failure else { return Ok(last) };
     let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable;
-    let line = spool.relationships().nth(usize::try_from(last.written)?).filter(|_| is_of_line).transpose()?;
+    let written = usize::try_from(last.written)?;
+    let line = if is_of_line { spool.relationships().nth(written).transpose()? } else { None };
     let location = line.map(|(number, tuple)| format!("{}: ", format.location(number, &tuple))).unwrap_or_default();
     bail!("`{}`; nothing was written: {location}{error}", path.display());
 }

@@ -87,8 +87,10 @@ fn parts(own_grant: OwnGrant) -> (String, String, Option<v1::WriteOptions>) {
 
 fn print(output: Output, grant: Option<v1::Grant>) {
     output::one(output, &grant.unwrap_or_default(), |grant| {
-        let until = grant.end.as_ref().filter(|_| state(grant) == "ACTIVE" || state(grant) == "SCHEDULED");
-        let until = until.map(|end| format!(" until {}", time(end))).unwrap_or_default();
+        let until = match &grant.end {
+            Some(end) if state(grant) == "ACTIVE" || state(grant) == "SCHEDULED" => format!(" until {}", time(end)),
+            _ => String::new(),
+        };
         let uses = grant.uses_left.map(|left| format!(", uses left: {left}")).unwrap_or_default();
         format!("{} {}{until}{uses}", grant.id, state(grant))
     });

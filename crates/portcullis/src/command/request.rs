@@ -360,9 +360,11 @@ fn print_json(status: &v1::ApprovalStatus) -> anyhow::Result<()> {
 }
 
 fn state_text(request: &v1::AccessRequest, obstacle: Option<&v1::Objection>) -> String {
-    match obstacle.filter(|_| request.state() == v1::access_request::State::Pending) {
-        Some(obstacle) => format!("PENDING, cannot be approved ({})", obstacle.reason),
-        None => request_state_text(request),
+    match obstacle {
+        Some(obstacle) if request.state() == v1::access_request::State::Pending => {
+            format!("PENDING, cannot be approved ({})", obstacle.reason)
+        }
+        _ => request_state_text(request),
     }
 }
 

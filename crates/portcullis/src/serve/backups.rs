@@ -25,8 +25,12 @@ const LOCATION_FILE: &str = "backup-to";
 pub(crate) fn last_location(data_dir: &Path, shard: Option<&ShardIdentity>) -> anyhow::Result<Option<String>> {
     let root = read(&data_dir.join(LOCATION_FILE))?;
     let Some(ShardIdentity { name, regions, .. }) = shard else { return Ok(root) };
-    let beside_root =
-        root.filter(|_| regions.is_empty()).map(|root| format!("{}/shards/{name}", root.trim_end_matches('/')));
+    // The root's location may be outside the regions to which a shard is restricted.
+    let beside_root = if regions.is_empty() {
+        root.map(|root| format!("{}/shards/{name}", root.trim_end_matches('/')))
+    } else {
+        None
+    };
     Ok(read(&shard_file(data_dir, name))?.or(beside_root))
 }
 

@@ -148,7 +148,9 @@ async fn shards_to_read(
         if shards.len() > 1 && matches!(request.from, Some(From::Index(1..))) {
             bail!("--since: each shard has its own leaf `{since}`: add --shard or --tenant, or give a time");
         }
-        if let Some(token) = token.filter(|_| shards.len() > 1) {
+        if let Some(token) = token
+            && shards.len() > 1
+        {
             shards.retain(|shard| shard.group == token.group);
             let Some(Shard { name, .. }) = shards.first() else {
                 bail!("--since: `{since}` is a token of no current shard: give a time");

@@ -38,7 +38,7 @@ pub(super) fn request(old: &Configuration, new: &Configuration) -> v1::ApplyConf
         changed(&old.entitlements, &new.entitlements).map(|(id, it)| entitlement(id.clone(), it.clone()));
     let separations = changed(&old.separations, &new.separations).map(|(id, it)| separation(id.clone(), it.clone()));
     v1::ApplyConfigurationRequest {
-        schema: new.schema.clone().filter(|_| new.schema != old.schema),
+        schema: if new.schema == old.schema { None } else { new.schema.clone() },
         roles: roles.collect(),
         delete_roles: texts(removed(&old.roles, &new.roles)),
         entitlements: entitlements.collect(),

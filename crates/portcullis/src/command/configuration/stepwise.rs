@@ -41,7 +41,7 @@ pub(super) enum Write {
 }
 
 /// Writes that must not be interleaved with others.
-struct Step {
+struct WriteGroup {
     /// `None` if the writes change nobody's access, so that they can be made at any time.
     phase: Option<Phase>,
     writes: Vec<Write>,
@@ -143,9 +143,9 @@ fn refuse_dangling_roles(old: &Configuration, new: &Configuration) -> anyhow::Re
 }
 
 /// Returns the steps in their preferred order.
-fn steps(old: &Configuration, new: &Configuration) -> Vec<Step> {
+fn steps(old: &Configuration, new: &Configuration) -> Vec<WriteGroup> {
     let mut steps = role_steps(&old.roles, &new.roles);
-    let mut add = |phase, writes| steps.push(Step { phase, writes });
+    let mut add = |phase, writes| steps.push(WriteGroup { phase, writes });
     let (replaced, created): (Vec<_>, Vec<_>) =
         changed(&old.separations, &new.separations).partition(|(id, _)| old.separations.contains_key(*id));
     for (id, separation) in created {
@@ -170,7 +170,9 @@ fn steps(old: &Configuration, new: &Configuration) -> Vec<Step> {
             add(Some(Phase::Widen), vec![Write::CreateEntitlement(id, entitlement)]);
         }
     }
-    if let Some(text) = new.schema.clone().filter(|_| new.schema != old.schema) {
+    if new.schema != old.schema
+        && let Some(text) = new.schema.clone()
+    {
         add(Some(Phase::Switch), vec![Write::Schema(text)]);
     }
     if old.routes != new.routes {
@@ -180,9 +182,9 @@ fn steps(old: &Configuration, new: &Configuration) -> Vec<Step> {
     steps
 }
 
-fn role_steps(old: &BTreeMap<RoleId, Role>, new: &BTreeMap<RoleId, Role>) -> Vec<Step> {
+fn role_steps(old: &BTreeMap<RoleId, Role>, new: &BTreeMap<RoleId, Role>) -> Vec<WriteGroup> {
     let mut steps = Vec::new();
-    let mut add = |phase, write| steps.push(Step { phase, writes: vec![write] });
+    let mut add = |phase, write| steps.push(WriteGroup { phase, writes: vec![write] });
     let mut roles: Vec<_> = changed(old, new).map(|(id, role)| (id, role, narrowed(old, new, id))).collect();
     // An heir must list a permission before its parent loses it, and keep it until its parent has gained it.
     roles.sort_by_cached_key(|(id, ..)| Reverse(ancestors(old, id).len()));

@@ -84,7 +84,8 @@ impl Group {
             let ended = tokio::time::timeout(HEARTBEAT, self.leader.wait()).await;
             is_stopped |= sent.elapsed() >= remaining.max(SILENCE_MIN);
             if let Ok(status) = ended {
-                return Ok(Some(status?).filter(|_| !is_stopped));
+                let status = status?;
+                return Ok(if is_stopped { None } else { Some(status) });
             }
             // After Ctrl-Z, nothing would read the terminal: the shell waits for this process, which must keep running.
             if let Some(child_changed) = &mut self.child_changed

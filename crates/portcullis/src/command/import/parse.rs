@@ -179,7 +179,8 @@ fn tuple(line: &str) -> anyhow::Result<Tuple> {
 /// Parses a string, or an object with the field `relationship` or with a field for each column.
 fn json_tuple(item: &Value) -> anyhow::Result<Tuple> {
     let count = item.as_object().map_or(0, serde_json::Map::len);
-    if let Some(text) = item.as_str().or(item["relationship"].as_str().filter(|_| count == 1)) {
+    let relationship = if count == 1 { item["relationship"].as_str() } else { None };
+    if let Some(text) = item.as_str().or(relationship) {
         return Ok(text.parse()?);
     }
     match COLUMNS.map(|name| item[name].as_str()) {

@@ -162,7 +162,9 @@ fn pack(groups: impl Iterator<Item = Vec<Change>>, max: Size) -> Vec<Vec<Change>
     for group in groups {
         let size = Size::of(&group);
         used = Size { changes: used.changes + size.changes, bytes: used.bytes + size.bytes };
-        if let Some(last) = commits.last_mut().filter(|_| used.fits(max)) {
+        if used.fits(max)
+            && let Some(last) = commits.last_mut()
+        {
             last.extend(group);
         } else {
             commits.push(group);
