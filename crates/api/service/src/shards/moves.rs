@@ -3,9 +3,10 @@
 //! 1. `move_tenant` checks that the tenant is not locked and that the destination can back it up. It then records the move in
 //!    the root, and returns without waiting for it.
 //! 2. The nodes take the move from `Copying` through `Releasing` to `Done`.
-//! 3. `cancel_tenant_move` asks the root for `Cancelling` instead, which the nodes take to `Cancelled`.
+//! 3. `cancel_tenant_move` asks the root for `Cancelling` instead, which the nodes take to `Cancelled`. A cancellation that
+//!    comes too late has no effect, and the move completes.
 //!
-//! INVARIANT: these calls write only to the root, whose log orders a cancellation against the change of owner.
+//! INVARIANT: these calls write only to the root, and never change the owner of a tenant themselves.
 
 use std::time::Duration;
 
