@@ -30,33 +30,35 @@ use crate::{differential, files, sdk, subprocess, test};
 
 struct Suite {
     name: &'static str,
+    /// What the suite cannot install by itself, besides Python.
+    needs: &'static str,
     run: fn(&Cargo) -> Result<()>,
 }
 
 const SUITES: &[Suite] = &[
-    Suite { name: "authzed-python", run: authzed_python },
-    Suite { name: "spicedb", run: spicedb },
-    Suite { name: "authzed-node", run: authzed_node::run },
-    Suite { name: "zed", run: zed::run },
-    Suite { name: "http", run: http::run },
-    Suite { name: "spicedb-gateway", run: spicedb_gateway::run },
-    Suite { name: "openfga", run: openfga::run },
-    Suite { name: "kubernetes", run: kubernetes::run },
-    Suite { name: "sdk", run: sdk::scenarios },
-    Suite { name: "application", run: sdk::application },
-    Suite { name: "services", run: services::run },
-    Suite { name: "proxies", run: proxies::run },
-    Suite { name: "oidc-provider", run: oidc::oidc_provider },
-    Suite { name: "keycloak", run: oidc::keycloak },
-    Suite { name: "shared-signals", run: oidc::shared_signals },
-    Suite { name: "scim", run: scim::run },
-    Suite { name: "console", run: console::run },
-    Suite { name: "openssl", run: openssl },
-    Suite { name: "prometheus", run: prometheus::run },
-    Suite { name: "stock-clients", run: stock_clients::run },
-    Suite { name: "backup", run: backup::run },
-    Suite { name: "broker", run: broker::run },
-    Suite { name: "deploy", run: deploy::run },
+    Suite { name: "authzed-python", needs: "", run: authzed_python },
+    Suite { name: "spicedb", needs: "npm", run: spicedb },
+    Suite { name: "authzed-node", needs: "Node.js 20", run: authzed_node::run },
+    Suite { name: "zed", needs: "Go 1.26", run: zed::run },
+    Suite { name: "http", needs: "Node.js 20", run: http::run },
+    Suite { name: "spicedb-gateway", needs: "Go 1.26", run: spicedb_gateway::run },
+    Suite { name: "openfga", needs: "Go 1.26, Node.js 20", run: openfga::run },
+    Suite { name: "kubernetes", needs: "micromamba, openssl", run: kubernetes::run },
+    Suite { name: "sdk", needs: "Go 1.26, Node.js 20", run: sdk::scenarios },
+    Suite { name: "application", needs: "a PostgreSQL server", run: sdk::application },
+    Suite { name: "services", needs: "Go 1.26, Node.js 20", run: services::run },
+    Suite { name: "proxies", needs: "micromamba, apt-get, OpenSSL 3", run: proxies::run },
+    Suite { name: "oidc-provider", needs: "Node.js 20, openssl", run: oidc::oidc_provider },
+    Suite { name: "keycloak", needs: "Node.js, Maven, Java 25 in JAVA_HOME", run: oidc::keycloak },
+    Suite { name: "shared-signals", needs: "Node.js, Maven, Java 25 in JAVA_HOME", run: oidc::shared_signals },
+    Suite { name: "scim", needs: "", run: scim::run },
+    Suite { name: "console", needs: "Node.js 20, chromium, openssl", run: console::run },
+    Suite { name: "openssl", needs: "OpenSSL 3", run: openssl },
+    Suite { name: "prometheus", needs: "apt-get", run: prometheus::run },
+    Suite { name: "stock-clients", needs: "Go 1.26", run: stock_clients::run },
+    Suite { name: "backup", needs: "micromamba, openssl", run: backup::run },
+    Suite { name: "broker", needs: "a PostgreSQL server, pgbouncer, micromamba, openssl, jq", run: broker::run },
+    Suite { name: "deploy", needs: "root, micromamba, buildah, ip, openssl, control groups", run: deploy::run },
 ];
 
 /// Runs the suite with this name, or all of them.
@@ -76,6 +78,12 @@ pub(crate) fn run(root: &Path, name: Option<&str>) -> Result<()> {
     }
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
+}
+
+/// Lists the suites and what each needs.
+pub(crate) fn list() -> String {
+    let lines: Vec<String> = SUITES.iter().map(|suite| format!("  {:<16} {}", suite.name, suite.needs)).collect();
+    format!("`interop` runs these suites, which need Python 3.11 or later with `venv`, and:\n{}", lines.join("\n"))
 }
 
 fn select(name: Option<&str>) -> Result<Vec<&'static Suite>> {
@@ -118,6 +126,11 @@ fn spicedb(cargo: &Cargo) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_list_says_what_a_suite_needs() {
+        assert!(list().lines().any(|line| line.split_whitespace().eq(["spicedb", "npm"])));
+    }
 
     #[test]
     fn an_unknown_suite_is_an_error_that_lists_the_known_ones() {

@@ -59,12 +59,13 @@ usage: cargo xtask COMMAND
                     filters select tests by name
                     --changed add the SDKs and the model check, unless they have passed with the same inputs
                     --full    add every other step; after an interruption or a failure, it resumes unless a file has changed
-                    --step    run only these steps, of any tier; an unknown name lists them
+                    --step    run only these steps, of any tier
                     --mirror  build in a cached copy of the checkout, so that a fresh clone reuses earlier builds
   test --black-box [FILTER...]
                     rebuild `portcullis` and run only black-box tests
   lint [--mirror]   check the format, lints and types of every language, and run `layering`, `deny` and `tidy`
-  interop [NAME]    test against other programs in pinned versions; an unknown name lists the suites
+  interop [NAME]    test against other programs in pinned versions
+  list              print the steps of `test`, and the suites of `interop` with what each needs
   bench [GROUP...] [--baseline BINARY] [--move-size N] [--scale-down N]
                     compare the release binary with its references: checks, alternatives, protocols, writes, watches,
                     lookups, footprint, large, shards, moves, aged, join
@@ -130,6 +131,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["failover", faults @ ..] => interop::stock_clients::bench(&cargo()?, faults)?,
         ["interop"] => interop::run(&root, None)?,
         ["interop", name] => interop::run(&root, Some(name))?,
+        ["list"] => println!("{}\n\n{}", test::list(&root)?, interop::list()),
         ["model", args @ ..] => model::run(&cargo()?, args)?,
         ["sim", args @ ..] => return Ok(success_or_failure(sim::run(&cargo()?, args)?)),
         ["differential", args @ ..] => return Ok(success_or_failure(differential::run(&cargo()?, args)?)),

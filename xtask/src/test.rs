@@ -79,6 +79,18 @@ pub(crate) fn black_box(cargo: &Cargo, filters: &[&str]) -> Result<Command> {
     Executables::build(cargo, cargo.root(), BLACK_BOX_TARGETS)?.black_box(filters)
 }
 
+/// Lists the steps that each tier adds.
+pub(crate) fn list(checkout: &Path) -> Result<String> {
+    let plans = jepsen::plans(checkout)?;
+    let steps = all_steps(&Options::default(), &plans);
+    let headings = [(Tier::Default, "`test` runs"), (Tier::Changed, "`--changed` adds"), (Tier::Full, "`--full` adds")];
+    let lines = headings.map(|(tier, heading)| {
+        let names: Vec<&str> = steps.iter().filter(|step| step.tier == tier).map(|step| step.name).collect();
+        format!("{heading}: {}", names.join(" "))
+    });
+    Ok(lines.join("\n"))
+}
+
 struct Step<'a> {
     name: &'a str,
     tier: Tier,
@@ -246,6 +258,13 @@ mod tests {
         assert_eq!(check(&["--step", "upgrade,sim"]).unwrap(), "sim upgrade");
         let error = check(&["--step", "simulation"]).unwrap_err().to_string();
         assert!(error.contains("`simulation`") && error.contains("sim, topologies"), "{error}");
+    }
+
+    #[test]
+    fn the_list_groups_the_steps_by_tier() {
+        let listed = list(&workspace::root()).unwrap();
+        let start = format!("`test` runs: {}\n`--changed` adds: python ", check(&[]).unwrap());
+        assert!(listed.starts_with(&start) && listed.ends_with(" package"), "{listed}");
     }
 
     /// A run that resumes tells steps apart by their names.
