@@ -226,9 +226,11 @@ impl Model for Moves {
         } else if state.newest < MOVES_MAX {
             steps.push(Step::Move);
         }
-        for (index, shard) in state.shards.iter().enumerate().filter(|_| state.acknowledged_writes < WRITES_MAX) {
-            if shard.role == Role::Owner || shard.answers() && self.has(Mutant::WritesAfterFence) {
-                steps.push(Step::Write(index));
+        if state.acknowledged_writes < WRITES_MAX {
+            for (index, shard) in state.shards.iter().enumerate() {
+                if shard.role == Role::Owner || shard.answers() && self.has(Mutant::WritesAfterFence) {
+                    steps.push(Step::Write(index));
+                }
             }
         }
         steps.extend(background().chain(state.sent.iter().copied().map(Step::Deliver)));

@@ -174,8 +174,9 @@ impl Archive {
 
     /// Visits the segments that end at `from` or later, in any order.
     fn visit(&self, from: Revision, visit: &mut dyn FnMut(Range)) -> Result<(), StoreError> {
-        let revision =
-            |digits: &str| digits.parse().ok().filter(|_| digits.len() == 20 && !digits.starts_with('+')).map(Revision);
+        let revision = |digits: &str| {
+            if digits.len() == 20 && !digits.starts_with('+') { digits.parse().ok().map(Revision) } else { None }
+        };
         self.store.names_after(&self.prefix(), &format!("{:020}", from.0), &mut |name| {
             if let Some((upto, after)) = name.strip_suffix(".changes").and_then(|name| name.split_once('-'))
                 && let (Some(upto), Some(after)) = (revision(upto), revision(after))

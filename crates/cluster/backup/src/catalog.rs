@@ -87,9 +87,9 @@ pub fn shard_of(store: &Store, backup: &Listed) -> Option<String> {
 
 /// Whether a location names a folder, a bucket or a prefix that ends with `/`, rather than a file.
 pub fn is_container(location: &str) -> bool {
-    match location.split_once("://").filter(|_| Store::is_url(location)) {
-        Some((_, path)) => path.ends_with('/') || !path.contains('/'),
-        None => location.ends_with('/') || Path::new(location).is_dir(),
+    match location.split_once("://") {
+        Some((_, path)) if Store::is_url(location) => path.ends_with('/') || !path.contains('/'),
+        Some(_) | None => location.ends_with('/') || Path::new(location).is_dir(),
     }
 }
 

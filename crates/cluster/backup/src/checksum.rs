@@ -42,7 +42,10 @@ pub(crate) fn sealed(value: &impl Serialize) -> String {
 
 pub(crate) fn unsealed<T: DeserializeOwned>(text: &str) -> Option<T> {
     let (json, checksum) = text.split_once('\n')?;
-    serde_json::from_str(json).ok().filter(|_| checksum == format!("{:08x}\n", crc32c::crc32c(json.as_bytes())))
+    if checksum != format!("{:08x}\n", crc32c::crc32c(json.as_bytes())) {
+        return None;
+    }
+    serde_json::from_str(json).ok()
 }
 
 pub(crate) fn unreadable(store: &Store, name: &str) -> impl FnOnce(io::Error) -> StoreError {

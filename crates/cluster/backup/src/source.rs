@@ -207,7 +207,10 @@ impl Clusters {
                         }
                     }
                 }
-                unreadable = unreadable.or(failure.filter(|_| earlier.is_none()));
+                // An unreadable backup matters only if no other backup or receipt names the cluster's predecessors.
+                if earlier.is_none() {
+                    unreadable = unreadable.or(failure);
+                }
             }
             predecessors.insert(cluster, earlier.unwrap_or_default());
         }

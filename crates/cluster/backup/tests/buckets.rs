@@ -390,7 +390,8 @@ impl State {
         let parameter = |name: &str| request.query.get(name).map_or("", String::as_str);
         let (prefix, is_azure) = (parameter("prefix"), parameter("comp") == "list");
         let row = |key: &String| {
-            let slash = key.strip_prefix(prefix)?.find('/').filter(|_| parameter("delimiter") == "/");
+            let rest = key.strip_prefix(prefix)?;
+            let slash = if parameter("delimiter") == "/" { rest.find('/') } else { None };
             Some(match (slash.map(|slash| &key[..=prefix.len() + slash]), is_azure) {
                 (Some(folder), false) => format!("<CommonPrefixes><Prefix>{folder}</Prefix></CommonPrefixes>"),
                 (Some(folder), true) => format!("<BlobPrefix><Name>{folder}</Name></BlobPrefix>"),
@@ -417,7 +418,10 @@ impl State {
 }
 
 fn credentials(request: &Request) -> Option<Response> {
-    let last = request.path.rsplit('/').next().filter(|_| !request.path.starts_with("/bucket"))?;
+    if request.path.starts_with("/bucket") {
+        return None;
+    }
+    let last = request.path.rsplit('/').next()?;
     Some(ok(match last {
         "sts" => {
             "<R><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>WEB</AccessKeyId>\
@@ -431,8 +435,9 @@ fn credentials(request: &Request) -> Option<Response> {
 }
 
 fn range(request: &Request, data: &[u8]) -> Response {
-    let Some(range) = request.headers.get("range").filter(|_| !data.is_empty()) else {
-        return Response { body: data.to_vec(), ..ok("") };
+    let range = match request.headers.get("range") {
+        Some(range) if !data.is_empty() => range,
+        Some(_) | None => return Response { body: data.to_vec(), ..ok("") },
     };
     let (first, last) = range.trim_start_matches("bytes=").split_once('-').unwrap();
     let (first, last) = (first.parse().unwrap(), last.parse::<usize>().unwrap().min(data.len() - 1));

@@ -160,7 +160,7 @@ impl RaftLogStorage<Types> for LogStore {
         let last = registered.last().map(|(last, _)| *last);
         let leases = Arc::clone(&self.leases);
         let flushed = move |written: io::Result<()>| {
-            let stored = last.filter(|_| written.is_ok());
+            let stored = if written.is_ok() { last } else { None };
             leases.points.pass(Point::LogAppendBeforeCallback);
             callback.io_completed(written);
             leases.points.pass(Point::LogAppendCalledBack);

@@ -87,7 +87,9 @@ impl Group {
                 .notify_meanwhile(committed, forwarder.map(|forwarder| (forwarder, sessions.clone())), appended)
                 .await;
             // A failed proposal is never reported as committed, only through `done`.
-            if let Some(id) = committed.filter(|_| done.is_empty()) {
+            if let Some(id) = committed
+                && done.is_empty()
+            {
                 let entry = leased(stored_id(&id));
                 let is_notified_now =
                     |reply: &Reply| ack == Ack::Quorum || tells_repeated && reply.revision.0 < entry.index;

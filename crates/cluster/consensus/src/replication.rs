@@ -44,7 +44,10 @@ impl Group {
     /// Returns the progress of replication, or `None` if this node is not the leader.
     pub fn replication(&self) -> Option<Replication> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let matched = metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader)?;
+        if metrics.state != ServerState::Leader {
+            return None;
+        }
+        let matched = metrics.replication.as_ref()?;
         let peer = |(id, _): (&u64, _)| {
             let acknowledged = matched.get(id).copied().flatten().map(|id| id.index);
             let behind_bytes = self.log_sizes.bytes_after(acknowledged);

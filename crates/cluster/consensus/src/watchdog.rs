@@ -97,7 +97,10 @@ fn sample(confirmer: &Confirmer, followers: &Followers, timing: Timing) -> Optio
         return None;
     }
     let metrics = confirmer.raft.metrics().borrow_watched().clone();
-    let matched = metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader)?;
+    if metrics.state != ServerState::Leader {
+        return None;
+    }
+    let matched = metrics.replication.as_ref()?;
     let term = metrics.current_term;
     let membership = metrics.membership_config.membership();
     let voter = |id: u64| {

@@ -89,7 +89,7 @@ impl Span {
 
     /// Opens a child of the span that this task is [polled within](Self::within), if there is one.
     pub(crate) fn child(name: &'static str, kind: Kind) -> Self {
-        let parent = TRACER.get().and_then(|_| CURRENT.try_with(|current| *current).ok());
+        let parent = if TRACER.get().is_some() { CURRENT.try_with(|current| *current).ok() } else { None };
         parent.map_or(Self(None), |parent| Self::open(name, kind, Some(parent)))
     }
 

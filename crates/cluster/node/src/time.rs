@@ -130,7 +130,7 @@ impl Node {
         let alarms = [
             self.clock_deviation_ms().map(|by_ms| Alarm::ClockDeviates { by_ms }),
             (!is_confirmed && by_ms > 0).then_some(Alarm::TimeUnconfirmed { by_ms }),
-            self.log_ahead_ms(&now).filter(|_| is_confirmed).map(|by_ms| Alarm::TimeAhead { by_ms }),
+            if is_confirmed { self.log_ahead_ms(&now).map(|by_ms| Alarm::TimeAhead { by_ms }) } else { None },
         ];
         alarms.into_iter().flatten()
     }

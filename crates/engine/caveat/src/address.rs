@@ -62,7 +62,10 @@ impl Range {
         let (address, bits) = text.split_once('/')?;
         let address: IpAddr = address.parse().ok()?;
         let plain = bits.bytes().all(|digit| digit.is_ascii_digit()) && (bits == "0" || !bits.starts_with('0'));
-        IpNet::new(address, bits.parse().ok().filter(|_| plain)?).ok().map(Self)
+        if !plain {
+            return None;
+        }
+        IpNet::new(address, bits.parse().ok()?).ok().map(Self)
     }
 
     /// Returns whether the range contains `address`. An address never matches a range of the other IP version.

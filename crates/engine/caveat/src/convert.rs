@@ -87,7 +87,10 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
 /// Parses CEL's form of a duration or, after version 8, any form that a flag takes.
 fn duration(edition: Edition, text: &str) -> Option<Span> {
     Span::parse(text).or_else(|| {
-        let duration = model::parse::duration(text).ok().filter(|_| edition.has_flag_forms())?;
+        if !edition.has_flag_forms() {
+            return None;
+        }
+        let duration = model::parse::duration(text).ok()?;
         i64::try_from(duration.as_nanos()).ok().map(Span::new)
     })
 }

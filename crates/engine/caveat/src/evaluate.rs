@@ -201,7 +201,10 @@ impl<'p> Evaluation<'p> {
                 }
                 continue;
             };
-            let Some(key) = key.key().filter(|_| !matches!(key, Value::Double(_))) else {
+            if matches!(key, Value::Double(_)) {
+                return wrong_operands(Function::Index, &[key]);
+            }
+            let Some(key) = key.key() else {
                 return wrong_operands(Function::Index, &[key]);
             };
             if values.contains_key(&key) {

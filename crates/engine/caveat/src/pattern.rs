@@ -52,13 +52,14 @@ impl Pattern {
             Ok(syntax::parse_with(&translated, &syntax).ok())
         };
         let is_current = edition >= Edition::V9;
-        let parsed = is_current.then(|| re2::translated(source)).flatten().map(&mut parse).transpose()?.flatten();
+        let parsed =
+            if is_current && let Some(translated) = re2::translated(source) { parse(translated)? } else { None };
         let parsed = match parsed {
             Some(parsed) => parsed,
             None => parse(v8::translated(source))?.ok_or(PatternProblem::Syntax)?,
         };
         budget.charge_alphabet(&parsed)?;
-        let alphabet = is_current.then(|| Alphabet::of(&parsed)).flatten();
+        let alphabet = if is_current { Alphabet::of(&parsed) } else { None };
         let parsed = match &alphabet {
             Some(alphabet) => alphabet.rewritten(&parsed),
             None => parsed,

@@ -16,7 +16,7 @@ pub(crate) enum Zone {
 
 impl Zone {
     pub(crate) fn parse(edition: Edition, text: &str) -> Result<Self, Box<Error>> {
-        let named = || TimeZone::named(text).filter(|_| edition >= Edition::V9).map(Self::Named);
+        let named = || if edition >= Edition::V9 { TimeZone::named(text).map(Self::Named) } else { None };
         let zone = zone_seconds(text).map(Self::Fixed).or_else(named);
         zone.ok_or_else(|| Box::new(Error::NotZone { given: shortened(text) }))
     }

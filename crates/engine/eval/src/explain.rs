@@ -109,7 +109,7 @@ fn explain_every_path<'a, S: Snapshot>(
     }
     rows.sort_by_cached_key(|evaluated| snapshot.grant_id(evaluated.row.handle));
     let (locked, lock_reasons) = locks(&mut joined, snapshot)?;
-    let winner = rows.iter().find(|evaluated| evaluated.value().is_yes()).filter(|_| locked.is_no());
+    let winner = if locked.is_no() { rows.iter().find(|evaluated| evaluated.value().is_yes()) } else { None };
     let (path, mut steps, mut truncated) = match winner {
         Some(winner) if !by_schema.is_yes() => {
             let permission =
@@ -191,12 +191,14 @@ fn flat(statements: impl IntoIterator<Item = Statement>) -> Vec<ExplainedStep> {
 /// order of lock ID.
 fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<Statement>), Error> {
     let mut reasons = lock_reasons(joined, snapshot)?;
-    for other in snapshot.has_locks().then(|| snapshot.for_locks()).into_iter().flatten() {
-        let mut further = lock_reasons(&mut joined.over(&other), &other)?;
-        further.retain(|(row, covers, _)| {
-            !reasons.iter().any(|known| known.0 == *row && (known.1.is_yes() || known.1 == *covers))
-        });
-        reasons.extend(further);
+    if snapshot.has_locks() {
+        for other in snapshot.for_locks() {
+            let mut further = lock_reasons(&mut joined.over(&other), &other)?;
+            further.retain(|(row, covers, _)| {
+                !reasons.iter().any(|known| known.0 == *row && (known.1.is_yes() || known.1 == *covers))
+            });
+            reasons.extend(further);
+        }
     }
     reasons.sort_by_cached_key(|(row, ..)| snapshot.lock(row.handle).map(|lock| lock.id.clone()));
     let locked = reasons.iter().fold(joined.deactivated(), |locked, (_, covers, _)| locked.or(covers.clone()));

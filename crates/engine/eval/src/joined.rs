@@ -376,7 +376,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         if let Some(failure) = self.failure(value) {
             return Err(failure);
         }
-        let grant = self.grant.filter(|_| value.is_yes()).map(|grant| self.snapshot.grant_id(grant));
+        let grant = if value.is_yes() { self.grant.map(|grant| self.snapshot.grant_id(grant)) } else { None };
         Ok(Outcome::new(value, grant, self.is_lessened, self.visited(), self.ends()))
     }
 

@@ -205,7 +205,9 @@ fn check_each_resource<S: Snapshot>(
             joined.switch_resource(resource, hint);
             value = joined.value_of(&mut scratch, item, query.permission)?;
         }
-        if let Some(scope) = query.within.filter(|_| !value.is_no()) {
+        if let Some(scope) = query.within
+            && !value.is_no()
+        {
             value = value.and(joined.is_within(&mut scratch, scope, budget)?);
         }
         verdicts.push(verdict(&joined, &value)?);

@@ -143,7 +143,9 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             let groups = self.members.path_to(row.subject);
             // Only plain groups have a chain. Any other userset is explained like a permission.
             let item = self.members.program.item_of(snapshot.type_of(row.subject.object), row.subject.relation);
-            if let Some(item) = item.filter(|_| groups.is_empty() && self.members.checked.subject != Some(row.subject))
+            if let Some(item) = item
+                && groups.is_empty()
+                && self.members.checked.subject != Some(row.subject)
             {
                 self.item(row.subject.object, &snapshot.name(row.subject), item, depth + 1)?;
             }
@@ -203,7 +205,9 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 self.say(depth + 1, step);
             }
             let item = self.members.program.item_of(snapshot.type_of(edge.node.object), edge.node.relation);
-            if let (true, Some(item)) = (way.is_empty(), item) {
+            if way.is_empty()
+                && let Some(item) = item
+            {
                 let name = snapshot.name(edge.node);
                 self.item(edge.node.object, &name, item, depth + 1)?;
             }

@@ -149,7 +149,8 @@ pub fn trace<'a, S: Snapshot>(
         step.answer = step_answer(&value);
     }
     let outcome = joined.outcome(&value)?;
-    let outcome = Outcome { grant: grant.filter(|_| value.is_yes()).or(outcome.grant), ..outcome };
+    let grant = if value.is_yes() { grant.or(outcome.grant) } else { outcome.grant };
+    let outcome = Outcome { grant, ..outcome };
     Ok(Traced { outcome, step, truncated })
 }
 
@@ -424,7 +425,10 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 break;
             }
             let item = self.members.program.item_of(snapshot.type_of(edge.node.object), edge.node.relation);
-            let Some(item) = item.filter(|_| self.members.checked.subject != Some(edge.node)) else { continue };
+            let Some(item) = item else { continue };
+            if self.members.checked.subject == Some(edge.node) {
+                continue;
+            }
             let is_group = self.members.program.item(item).kind.is_group();
             if is_group && self.members.item(edge.node.object, item)?.is_no() {
                 continue;

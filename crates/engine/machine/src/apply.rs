@@ -50,7 +50,11 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     // The lookup precedes the decision, because a retry must get the original result even if the state has changed.
     // Eviction is lazy, so an expired record may still be stored.
     let is_held = moves::is_held(state, envelope.version, &envelope.tenant)?;
-    let key = envelope.idempotency.as_ref().filter(|_| !is_held).map(|idempotency| record_key(&envelope, idempotency));
+    let key = if is_held {
+        None
+    } else {
+        envelope.idempotency.as_ref().map(|idempotency| record_key(&envelope, idempotency))
+    };
     let mut repeated = match &key {
         Some(key) => state.idempotency_record(key)?.filter(|old| !is_expired(old, clock)),
         None => None,

@@ -320,7 +320,7 @@ mod tests {
                 let mut own = applied.change.clone();
                 own.effects.retain(|effect| !matches!(effect, Effect::Forget { .. }));
                 let keeps_reason = self.1.version >= since::DECLARED_ERASURE && !has(format!("{own:?}"));
-                assert_eq!(erased.reason, own.reason.filter(|_| keeps_reason));
+                assert_eq!(erased.reason, if keeps_reason { own.reason } else { None });
                 assert_eq!((erased.revision, erased.at), (applied.change.revision, applied.change.at));
                 assert_eq!(self.1.of(&erased), None);
             }

@@ -29,7 +29,7 @@ impl Schema {
 
     /// Returns the name that a relation's relationships are stored under.
     pub fn stored_name<'a>(&self, relation: &'a str) -> &'a str {
-        relation.strip_suffix(DIRECT_SUFFIX).filter(|_| self.is_model()).unwrap_or(relation)
+        if self.is_model() { relation.strip_suffix(DIRECT_SUFFIX).unwrap_or(relation) } else { relation }
     }
 
     /// Returns the relation that has the relationships that are stored under a name.
@@ -37,7 +37,8 @@ impl Schema {
         let definition = self.definition(object_type)?;
         match definition.relation(name) {
             None if self.is_model() => definition.relation(&[name, DIRECT_SUFFIX].concat()),
-            found => found.filter(|_| self.stored_name(name) == name),
+            Some(found) if self.stored_name(name) == name => Some(found),
+            Some(_) | None => None,
         }
     }
 
@@ -52,7 +53,10 @@ impl Schema {
 
     /// Returns the operand of a permission that stands for its own tuples, if one of those is enough to have it.
     pub fn sufficient_tuples(&self, object_type: &TypeName, name: &RelationName) -> Option<&Expression> {
-        let definition = self.definition(object_type).filter(|_| self.is_model())?;
+        if !self.is_model() {
+            return None;
+        }
+        let definition = self.definition(object_type)?;
         let Member::Permission(permission) = definition.member(name.as_str())? else { return None };
         let Expression::Union(operands) = &permission.expression else { return None };
         let is_own = |direct: &RelationName| direct != name && self.stored_name(direct.as_str()) == name.as_str();
@@ -72,7 +76,7 @@ impl Schema {
 
     /// Returns the graph's node for the relationships that are stored under a name, or else for the member of that name.
     pub(crate) fn node_storing(&self, object_type: &TypeName, name: &str) -> Option<usize> {
-        let relation = self.is_model().then(|| self.relation_storing(object_type, name)).flatten();
+        let relation = if self.is_model() { self.relation_storing(object_type, name) } else { None };
         self.graph().id(object_type, relation.map_or(name, |relation| relation.name.as_str()))
     }
 }

@@ -57,7 +57,8 @@ impl Accident {
         cluster.groups.retain(|shard, _| self.restores.iter().all(|(lost, _)| lost != shard));
 
         let waits = self.restores[0].0 == ROOT && self.restores.len() > 1 && !cluster.groups.is_empty();
-        for (shard, backup) in self.restores.iter().take(usize::from(self.repeats && waits)).chain(&self.restores) {
+        let repeated = if self.repeats && waits { self.restores.first() } else { None };
+        for (shard, backup) in repeated.into_iter().chain(&self.restores) {
             cluster.groups.remove(shard);
             // The later backups do not continue this history, and a restore does not choose them again.
             cluster.history.get_mut(shard).unwrap().truncate(backup + 1);

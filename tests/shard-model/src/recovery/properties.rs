@@ -39,7 +39,9 @@ impl Expected {
         let generations: BTreeSet<Revision> = tenants().filter_map(|it| Some(before.owner(&it)?.1)).collect();
         let live = before.live_rights();
         let mut removals: BTreeSet<Removal> = survivors.values().flat_map(|group| &group.removals).cloned().collect();
-        removals.extend(root.removals.iter().filter(|_| reapplies).cloned());
+        if reapplies {
+            removals.extend(root.removals.iter().cloned());
+        }
         // An earlier accident has lost the others.
         removals.retain(|removal| match removal {
             Removal::Right(id) => !live.contains(id),

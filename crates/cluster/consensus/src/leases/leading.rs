@@ -53,8 +53,10 @@ impl Leases {
         // confirmed the previous leader's last round, so the fence is then measured from now.
         let elected = portcullis_lease::round::is_majority(voters, &ballots.keys().copied().collect());
         let granted: Vec<Promise> = ballots.into_values().collect();
-        let shortened = Fence::promised(&granted, terms, holding.clone());
-        let fence = shortened.filter(|_| elected).unwrap_or_else(|| Fence::new(&now, terms, holding));
+        let fence = match Fence::promised(&granted, terms, holding.clone()) {
+            Some(shortened) if elected => shortened,
+            Some(_) | None => Fence::new(&now, terms, holding),
+        };
         tracing::info!(term, fenced_for = ?fence.left(&now), "this node became the leader");
         core.voter.led();
         let log = core.holder.log().clone();

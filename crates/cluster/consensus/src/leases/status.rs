@@ -125,7 +125,7 @@ impl Leases {
         let left = core.holder.expiry().map_or(Duration::ZERO, |expiry| expiry.left(&now));
         let leader = core.leader.as_ref();
         LeaseStatus {
-            epoch: core.holder.epoch().filter(|_| !left.is_zero()).map(|epoch| epoch.0),
+            epoch: if left.is_zero() { None } else { core.holder.epoch().map(|epoch| epoch.0) },
             left,
             refusal: refusal(&core),
             visible: core.holder.visible(),

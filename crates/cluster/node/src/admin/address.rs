@@ -178,7 +178,8 @@ impl<'n> Admin<'n> {
         }
         self.node.process.announced.lock().insert(from, announcement.address);
         let routes = [routes, self.node.process.announced.all()].concat();
-        Answer::Announced(Announced { verdict, leader: self.node.leader().filter(|_| self.is_in_contact()), routes })
+        let leader = if self.is_in_contact() { self.node.leader() } else { None };
+        Answer::Announced(Announced { verdict, leader, routes })
     }
 
     async fn follow_move(self, id: NodeId, old: &str, announcement: &Announcement) -> Verdict {

@@ -155,7 +155,7 @@ fn successor(
 ) -> Option<NodeId> {
     let stays = |id: &NodeId| voters.last().is_some_and(|new| new.contains(id)) && !is_retired(*id);
     let electorate = able.iter().copied().chain([leader]).collect();
-    able.iter().copied().find(stays).filter(|_| is_quorum(voters, &electorate))
+    if is_quorum(voters, &electorate) { able.iter().copied().find(stays) } else { None }
 }
 
 #[cfg(test)]

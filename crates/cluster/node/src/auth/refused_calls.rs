@@ -103,7 +103,9 @@ impl Recent {
             for text in [&mut call.caller, &mut call.message].into_iter().chain(&mut call.on_behalf_of) {
                 is_named |= erasure.in_text(text).map(|erased| *text = erased).is_some();
             }
-            call.source = call.source.filter(|_| !is_named);
+            if is_named {
+                call.source = None;
+            }
         }
     }
 
@@ -157,7 +159,13 @@ mod tests {
     #[test]
     fn a_flood_is_counted_and_hides_no_other_caller() {
         let mut recent = Recent::default();
-        assert_eq!((0..5_000).filter(|_| recent.record(&call("user:eve", 1))).count(), 60);
+        let mut recorded = 0;
+        for _ in 0..5_000 {
+            if recent.record(&call("user:eve", 1)) {
+                recorded += 1;
+            }
+        }
+        assert_eq!(recorded, 60);
         assert_eq!(recent.calls.back().unwrap().suppressed, 4_940);
         assert!(recent.record(&call("user:bob", 2)));
         assert!(recent.record(&call("user:eve", 60_000)));

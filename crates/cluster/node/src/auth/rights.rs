@@ -133,7 +133,10 @@ impl Admission {
     /// verifier must still check that a token is valid, because its issuer may have revoked a key.
     pub fn cached(&self) -> Option<CachedAdmission> {
         let Decided { request, served, until, .. } = &**self.decided.as_ref()?;
-        let counted = served.counted.filter(|_| *until > ANY_TIME)?;
+        if *until <= ANY_TIME {
+            return None;
+        }
+        let counted = served.counted?;
         Some(CachedAdmission { actor: self.actor.clone(), request: Arc::clone(request), counted, until: *until })
     }
 
@@ -327,7 +330,7 @@ impl<'n> Auth<'n> {
                 })
             };
             let mut value = holds(read_context.now(self.node))?.decided().ok_or(CheckError::Undecided)?;
-            if let (true, Some(until)) = (value, until) {
+            if value && let Some(until) = until {
                 value = holds(just_before(until))?.lower;
             }
             Ok(Evaluated { value, allows: value })
@@ -379,7 +382,7 @@ impl<'n> Auth<'n> {
             };
             let (coverage, exists) = covers(read_context.now(self.node))?;
             let mut is_all = coverage.decided().ok_or(CheckError::Undecided)?;
-            if let (true, Some(until)) = (is_all, until) {
+            if is_all && let Some(until) = until {
                 is_all = covers(just_before(until))?.0.lower;
             }
             Ok(Evaluated { value: (exists, is_all), allows: is_all })

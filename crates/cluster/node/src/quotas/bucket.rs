@@ -60,15 +60,22 @@ mod tests {
     #[test]
     fn allows_a_one_second_burst_and_then_the_refill_rate() {
         let bucket = Bucket::default();
-        let taken = (0..100).filter(|_| bucket.take(ms(5_000), 1, 10).is_ok()).count();
-        assert_eq!(taken, 10);
+        let burst = |now| {
+            let mut taken = 0;
+            for _ in 0..100 {
+                if bucket.take(now, 1, 10).is_ok() {
+                    taken += 1;
+                }
+            }
+            taken
+        };
+        assert_eq!(burst(ms(5_000)), 10);
         assert_eq!(bucket.take(ms(5_000), 1, 10), Err(Some(ms(100))));
         assert_eq!(bucket.take(ms(5_099), 1, 10), Err(Some(ms(1))));
         assert_eq!(bucket.take(ms(5_100), 1, 10), Ok(()));
         assert_eq!(bucket.take(ms(5_100), 1, 10), Err(Some(ms(100))));
         // After a long idle period the bucket is full, but not above capacity.
-        let taken = (0..100).filter(|_| bucket.take(ms(60_000), 1, 10).is_ok()).count();
-        assert_eq!(taken, 10);
+        assert_eq!(burst(ms(60_000)), 10);
     }
 
     #[test]

@@ -250,9 +250,10 @@ impl Checks<'_> {
         tenant: &TenantId,
         holds: impl Fn(&ReadContext<'_>) -> bool,
     ) -> bool {
-        let Some(mut counted) = served.counted.filter(|_| !self.node.process.faults.has(Fault::EmitTouched)) else {
+        let Some(mut counted) = served.counted else { return true };
+        if self.node.process.faults.has(Fault::EmitTouched) {
             return true;
-        };
+        }
         loop {
             match self.node.group.emit() {
                 Ok(last) if !last.may_revoke(counted, tenant) => return true,

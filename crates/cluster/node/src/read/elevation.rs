@@ -315,7 +315,8 @@ impl Reads<'_> {
         };
         // A later tenant of the same name may have a grant with the same id.
         let is_same_tenant = self.tenant_created(tenant).is_some_and(|created| created <= revision);
-        Ok(terms?.filter(|_| is_same_tenant))
+        let terms = terms?;
+        Ok(if is_same_tenant { terms } else { None })
     }
 
     /// Evaluates an access request as a dry run.

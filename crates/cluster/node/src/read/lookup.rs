@@ -402,7 +402,10 @@ impl Lookup {
 
     /// Removes the access that has ended between the first page and this one.
     async fn narrow(&mut self, found: Vec<Found>) -> Result<Vec<Found>, DecideError> {
-        let Some((view, now)) = self.present.as_ref().filter(|_| !found.is_empty()) else { return Ok(found) };
+        if found.is_empty() {
+            return Ok(found);
+        }
+        let Some((view, now)) = self.present.as_ref() else { return Ok(found) };
         let count = found.len();
         let kept = self.prepared.request.evaluate(
             &self.pool,

@@ -42,7 +42,7 @@ impl Node {
         let next = blocking(move || {
             let is_exact = reader.change(position.last)?.is_some_and(|change| change.at >= time);
             let next = reader.changes(position.last, visible, ReadLimits { records: 1, bytes: 0 })?;
-            Ok(next.records.first().map(|record| record.change.revision).filter(|_| !is_exact))
+            Ok(if is_exact { None } else { next.records.first().map(|record| record.change.revision) })
         });
         // A time between the last restored change and the restore is unknown. A restore's first change follows its
         // membership entry, and that follows the skipped revisions.

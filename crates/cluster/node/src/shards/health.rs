@@ -39,7 +39,7 @@ impl<'n> Shards<'n> {
         let (status, members) = self.node.status().await;
         let alarms = members.iter().flat_map(|member| member.alarms.iter().map(|it| (member.node.id, it.to_string())));
         ShardHealth {
-            leader: status.leader.filter(|_| self.is_ready()),
+            leader: if self.is_ready() { status.leader } else { None },
             unreachable: members.iter().filter(|member| member.version.is_none()).map(|it| it.node.id).collect(),
             alarms: alarms.collect(),
         }

@@ -393,7 +393,9 @@ async fn start(root: &Arc<Node>, shard: GroupId, name: &str) -> Option<Weak<Node
     let (root, started) = (Arc::downgrade(root), Arc::downgrade(&replica));
     tokio::spawn(async move {
         let why = replica.failed().await;
-        if let Some(root) = root.upgrade().filter(|_| !replica.is_stopping.load(Ordering::Acquire)) {
+        if let Some(root) = root.upgrade()
+            && !replica.is_stopping.load(Ordering::Acquire)
+        {
             root.fail_permanently(format!("shard `{name}` has failed: {why}"));
         }
     });

@@ -98,7 +98,7 @@ impl Shards<'_> {
 
     pub fn residence(self, tenant: &TenantId) -> Residence {
         let resident = &self.node.reader.view().resident;
-        resident.created(tenant).filter(|_| !resident.is_held(tenant))
+        if resident.is_held(tenant) { None } else { resident.created(tenant) }
     }
 
     /// Returns whether the rights over a tenant extend to others, which any shard may own.
@@ -184,8 +184,10 @@ impl Node {
     fn location_of(&self, tenant: &TenantId) -> Option<Location> {
         let resident: &Resident = &self.reader.view().resident;
         if resident.owns(tenant) {
-            let placed = self.reader.placement(tenant).ok()?.filter(|_| !self.is_root());
-            let created = placed.map(|placed| placed.generation).or(resident.created(tenant))?;
+            let created = match self.reader.placement(tenant).ok()? {
+                Some(placed) if !self.is_root() => placed.generation,
+                Some(_) | None => resident.created(tenant)?,
+            };
             let epoch = resident.arrival(tenant).map_or(created, |arrival| arrival.id);
             return Some(Location { epoch, shard: self.group_id });
         }

@@ -198,8 +198,11 @@ pub(crate) async fn follow_addresses(node: Weak<Node>) {
         tokio::time::sleep(ADDRESSES_EVERY).await;
         let Some(node): Option<Arc<Node>> = node.upgrade() else { return };
         let status = node.group_status();
+        if !status.leads {
+            continue;
+        }
         let directory = node.process.directory();
-        for member in status.nodes.iter().filter(|_| status.leads) {
+        for member in &status.nodes {
             let Some(registered) = directory.nodes.get(&member.id).filter(|peer| **peer != member.peer) else {
                 continue;
             };

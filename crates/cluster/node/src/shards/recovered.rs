@@ -69,7 +69,9 @@ impl ShardIdentity {
                 node.shards().refresh(deadline).await
             };
             let obstacle = asked.await.err();
-            if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != reported) {
+            if obstacle != reported
+                && let Some(obstacle) = &obstacle
+            {
                 tracing::warn!(%obstacle, shard = self.name, "the root has not taken a recovered shard back yet");
             }
             reported = obstacle;

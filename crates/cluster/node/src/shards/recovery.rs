@@ -45,7 +45,9 @@ pub(crate) async fn run_recovery(node: Weak<Node>) {
             continue;
         }
         let obstacle = node.shards().recover().await.err();
-        if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != reported) {
+        if obstacle != reported
+            && let Some(obstacle) = &obstacle
+        {
             tracing::warn!(%obstacle, "a recovery cannot continue yet");
         }
         reported = obstacle;

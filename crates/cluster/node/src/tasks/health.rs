@@ -318,7 +318,9 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
         {
             tracing::warn!(%alarm, "this machine's clock is unreliable");
         }
-        if let Some(by_ms) = node.clock_deviation_ms().filter(|_| node.group_status().leads) {
+        if let Some(by_ms) = node.clock_deviation_ms()
+            && node.group_status().leads
+        {
             tracing::error!(by_ms, "the leader's clock is wrong; transferring leadership");
             hand_over(&node).await;
         }
@@ -376,14 +378,15 @@ struct MemberReport {
 
 async fn fetch_report(node: &Arc<Node>, member: &NodeStatus) -> MemberReport {
     let about = node.fetch_status(member).await;
-    MemberReport {
-        disk: about.as_ref().filter(|_| member.role != NodeRole::Learner).and_then(|about| {
-            let free_bytes = about.disk_free_bytes?;
-            let reserve_bytes = about.disk_reserve_bytes;
-            Some(LowDisk { node: member.id, free_bytes, reserve_bytes })
-        }),
-        command_version: about.as_ref().map(|about| about.command_version),
-    }
+    let disk = if member.role != NodeRole::Learner
+        && let Some(about) = &about
+        && let Some(free_bytes) = about.disk_free_bytes
+    {
+        Some(LowDisk { node: member.id, free_bytes, reserve_bytes: about.disk_reserve_bytes })
+    } else {
+        None
+    };
+    MemberReport { disk, command_version: about.as_ref().map(|about| about.command_version) }
 }
 
 async fn hand_over(node: &Arc<Node>) {

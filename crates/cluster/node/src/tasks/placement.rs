@@ -76,7 +76,10 @@ impl Admin<'_> {
         loop {
             let status = self.node.group.status();
             let learner = status.nodes.iter().find(|node| node.id == id && node.role == NodeRole::Learner);
-            let Some(learner) = learner.filter(|_| status.leads) else { return Ok(()) };
+            if !status.leads {
+                return Ok(());
+            }
+            let Some(learner) = learner else { return Ok(()) };
             let about = self.node.fetch_status(learner).await;
             if about
                 .as_ref()

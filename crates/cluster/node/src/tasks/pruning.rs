@@ -29,7 +29,10 @@ impl History<'_> {
         let may_prune = self.node.leader() == Some(self.node.id())
             && self.node.shards().root_recovery().is_ok_and(|recovery| !recovery.is_pending())
             && self.node.active_version().is_some_and(|version| version >= since::CHANGE_PRUNING);
-        let Some(clock) = self.node.confirmed_clock().filter(|_| may_prune) else { return Ok(false) };
+        let Some(clock) = self.node.confirmed_clock() else { return Ok(false) };
+        if !may_prune {
+            return Ok(false);
+        }
         let by = clock.earliest().minus_ms(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
         let floor = self.node.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
         let reader = self.node.reader.clone();

@@ -65,8 +65,10 @@ fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {
         return None;
     }
-    let stored = node.reader.history_retention_s().ok()?.filter(|_| !node.process.config.is_history_retention_set);
-    let retention = stored.map_or(node.process.config.history_retention, Duration::from_secs);
+    let retention = match node.reader.history_retention_s().ok()? {
+        Some(stored) if !node.process.config.is_history_retention_set => Duration::from_secs(stored),
+        Some(_) | None => node.process.config.history_retention,
+    };
     let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let by = node.confirmed_clock()?.earliest().minus_ms(retention_ms);
     let begins = node.reader.history_floor().ok()?;

@@ -71,7 +71,10 @@ fn expires_at(grant: &Grant, terms: Option<&Terms>) -> Option<Timestamp> {
 /// expires now.
 fn defer_short_grants(node: &Node, ends: &mut Vec<DueEnd>, latest: Timestamp) -> Duration {
     let mut wait = POLL_EVERY;
-    let Some(present) = (!ends.is_empty()).then(|| node.reader.present().ok()).flatten() else { return wait };
+    if ends.is_empty() {
+        return wait;
+    }
+    let Ok(present) = node.reader.present() else { return wait };
     ends.retain(|due| {
         let grant = present.grant(&due.tenant, &due.id).ok().flatten();
         let terms = present.terms(&due.tenant, &due.id).ok().flatten();

@@ -112,7 +112,11 @@ pub(crate) async fn reset_after_first_sync(node: Weak<Node>) {
         if !report.findings.is_empty() {
             return;
         }
-        let Some(clock) = node.confirmed_clock().filter(|_| node.visible() == examined) else { continue };
+        let Some(clock) = node.confirmed_clock() else { continue };
+        // The report does not cover a change that was made meanwhile.
+        if node.visible() != examined {
+            continue;
+        }
         if propose(&node, clock, Command::ResetTime(ResetTime)).await {
             tracing::warn!(from = %report.logged, to = %report.now, "the clocks stepped back, and the time of the log was reset");
         }
@@ -195,14 +199,16 @@ impl TimeReport {
 fn grant_findings(grant: &Grant, change: &Change) -> impl Iterator<Item = (&'static str, Timestamp)> {
     let has_run_out = matches!(change.command, Command::ExpireGrants(_));
     let has_begun = grant.state == GrantState::Active;
-    let findings = [
-        grant.window.start.filter(|_| has_begun).map(|start| ("GRANT_BEGAN_EARLY", start)),
-        grant.window.end.filter(|_| has_run_out).map(|end| ("GRANT_ENDED_EARLY", end)),
-        grant
-            .window
-            .end
-            .filter(|_| grant.state.is_live() && !matches!(change.command, Command::StartGrants(_)))
-            .map(|end| ("GRANT_MAY_END_LATE", end)),
-    ];
-    findings.into_iter().flatten()
+    let may_end_late = grant.state.is_live() && !matches!(change.command, Command::StartGrants(_));
+    let mut findings = Vec::new();
+    if has_begun && let Some(start) = grant.window.start {
+        findings.push(("GRANT_BEGAN_EARLY", start));
+    }
+    if has_run_out && let Some(end) = grant.window.end {
+        findings.push(("GRANT_ENDED_EARLY", end));
+    }
+    if may_end_late && let Some(end) = grant.window.end {
+        findings.push(("GRANT_MAY_END_LATE", end));
+    }
+    findings.into_iter()
 }

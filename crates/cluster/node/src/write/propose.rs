@@ -272,7 +272,9 @@ impl<'n> Writes<'n> {
                 }
                 Attempt::Unknown(why) => {
                     unknown = Some(why);
-                    write_request.idempotency_key.take_if(|_| self.node.process.faults.has(Fault::RetryWithoutKey));
+                    if self.node.process.faults.has(Fault::RetryWithoutKey) {
+                        write_request.idempotency_key = None;
+                    }
                 }
             }
             if Instant::now() + LEADER_PAUSE >= deadline {
@@ -492,7 +494,9 @@ struct Proposing<'a> {
 
 impl Drop for Proposing<'_> {
     fn drop(&mut self) {
-        if let Some(permit) = self.permit.take().filter(|_| tokio::runtime::Handle::try_current().is_ok()) {
+        if let Some(permit) = self.permit.take()
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
             hold_until_visible(self.group, self.group.status().last_log.unwrap_or(0), None, permit);
         }
     }

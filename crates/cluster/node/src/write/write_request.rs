@@ -127,8 +127,12 @@ impl WriteRequest {
 
     /// Refuses a write with an escaped ID while the cluster may have nodes that cannot decode it.
     pub(crate) fn check_ids(&self, version: u32) -> Result<(), EscapedId> {
-        let escaped = (version < since::ESCAPED_IDS).then(|| portcullis_machine::escaped_id(self)).flatten();
-        escaped.map_or(Ok(()), |id| Err(EscapedId { id, version }))
+        if version < since::ESCAPED_IDS
+            && let Some(id) = portcullis_machine::escaped_id(self)
+        {
+            return Err(EscapedId { id, version });
+        }
+        Ok(())
     }
 
     /// Hashes the request for idempotency. Excludes the idempotency key and the caller, which identify the record.
@@ -139,14 +143,15 @@ impl WriteRequest {
         // The preconditions that the service adds are not part of the request.
         let preconditions: Vec<&Precondition> =
             self.preconditions.iter().filter(|precondition| precondition.target().is_some()).collect();
-        let unclaimed = self.proposal.without_claims().filter(|_| version >= since::DIGEST_WITHOUT_CLAIMS);
         // Once a shard's tenant is released, a repetition of its deletion reaches the root, and must find this record.
         let unclaimed = if let Command::Shard(step) = self.proposal.command()
             && let Step::ReleaseTenant(release) = &**step
         {
             Some(DeleteTenant { id: release.id.clone() }.proposal().untyped())
+        } else if version >= since::DIGEST_WITHOUT_CLAIMS {
+            self.proposal.without_claims()
         } else {
-            unclaimed
+            None
         };
         let action = WithMetadata(self.metadata.as_ref(), unclaimed.as_ref().unwrap_or(&self.proposal));
         let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, action));

@@ -77,7 +77,7 @@ impl Log {
         let path = folder.join("entries");
         let flaws = wal::flaws(&path).map_err(|source| OpenError::Io { path: path.clone(), source })?;
         let drops_records = options.faults.has(Fault::RecoveryDropsRecords);
-        if let Some(CorruptRecord { path, at }) = flaws.first().filter(|_| !drops_records) {
+        if !drops_records && let Some(CorruptRecord { path, at }) = flaws.first() {
             return Err(damaged(path, &format!("the record at byte {at} is corrupt")));
         }
         let recovery = if drops_records { DBRecoveryMode::PointInTime } else { RECOVERY };

@@ -186,8 +186,12 @@ impl TenantOverlay {
         // The names need keys even if nothing stored mentions them, or the evaluator could not reach the edge.
         let (subject, userset) = self.added.ends(index, relationship);
         let certainty = if is_allowed { Bounds::YES } else { Bounds::MAYBE };
-        let key = NonZeroU32::new(u32::MAX - number(self.given.qualifiers.len())).filter(|_| !qualifier.is_none());
-        self.given.qualifiers.extend(key.map(|_| qualifier.clone()));
+        // These keys count down from the maximum, so that they do not collide with those of stored qualifiers.
+        let key =
+            if qualifier.is_none() { None } else { NonZeroU32::new(u32::MAX - number(self.given.qualifiers.len())) };
+        if key.is_some() {
+            self.given.qualifiers.push(qualifier.clone());
+        }
         // As in OpenFGA, a condition overrides only that of a direct tuple. Hiding a stored userset or parent could lift a ban.
         let is_direct = || {
             let Relationship { resource, relation, subject } = relationship;

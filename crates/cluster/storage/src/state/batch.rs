@@ -183,7 +183,9 @@ impl<'a> Batch<'a> {
         if let Some(old) = old {
             self.replaced.push(&key, old);
         }
-        if let Some(old) = old.filter(|_| table.keeps_history()) {
+        if let Some(old) = old
+            && table.keeps_history()
+        {
             let created = row::revision(old).map_err(|error| StoreError::damaged(&key, error))?;
             // A version written by this same change was never visible, so it needs no history.
             if created < self.revision {
@@ -202,7 +204,10 @@ impl<'a> Batch<'a> {
         old: Option<&[u8]>,
         value: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
-        if let Some(old) = old.filter(|_| self.erasure.is_some() && table.tag == CHANGE.info.tag) {
+        if let Some(old) = old
+            && self.erasure.is_some()
+            && table.tag == CHANGE.info.tag
+        {
             self.keep_original(&decode(key.as_bytes(), old)?, None)?;
         }
         if table.is_hashed() {
@@ -215,7 +220,9 @@ impl<'a> Batch<'a> {
             }
         }
         // Grant usage is accounted for by the caller, which knows whether the grant has ended.
-        if let Some(tenant) = tenant.filter(|_| table.meter != Meter::LiveGrant) {
+        if let Some(tenant) = tenant
+            && table.meter != Meter::LiveGrant
+        {
             self.count(tenant, table, &key, old, value.as_deref());
         }
         if table.tag == HISTORY_TAG {

@@ -100,14 +100,16 @@ impl Batch<'_> {
         } else {
             return Ok(());
         };
-        for table in [&ADMITTED_NODE, &RETIRED_NODE].into_iter().filter(|_| frees_ids) {
-            let rows: Vec<_> = self.reads.rows(&table.prefix(self.keys, Global)).collect::<Result<_, _>>()?;
-            for (key, _) in rows {
-                let node =
-                    NodeId(u64::from_be_bytes(suffix(&key).try_into().map_err(|_| StoreError::malformed(&key))?));
-                self.delete(table, Global, node)?;
-                if self.reads.get(&REGISTRATION, Global, node)?.is_some() {
-                    self.delete(&REGISTRATION, Global, node)?;
+        if frees_ids {
+            for table in [&ADMITTED_NODE, &RETIRED_NODE] {
+                let rows: Vec<_> = self.reads.rows(&table.prefix(self.keys, Global)).collect::<Result<_, _>>()?;
+                for (key, _) in rows {
+                    let node =
+                        NodeId(u64::from_be_bytes(suffix(&key).try_into().map_err(|_| StoreError::malformed(&key))?));
+                    self.delete(table, Global, node)?;
+                    if self.reads.get(&REGISTRATION, Global, node)?.is_some() {
+                        self.delete(&REGISTRATION, Global, node)?;
+                    }
                 }
             }
         }

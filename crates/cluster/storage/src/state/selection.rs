@@ -65,7 +65,8 @@ impl Selection<'_> {
     }
 
     fn by_resource(&self, from: &[u8], max: usize) -> Result<Vec<Tuple>, StoreError> {
-        let subject = self.filter.subject.as_ref().filter(|_| self.filter.resource_key.is_none());
+        // A resource ID already confines the scan to that resource, so the other order is not tried.
+        let subject = if self.filter.resource_key.is_none() { self.filter.subject.as_ref() } else { None };
         let mut reversed = subject.map(|_| (self.scan(Order::Subject, &[]), Best::new()));
         if let (Some(SubjectFilter { which: Some(_), .. }), Some((scan, best))) = (subject, &mut reversed) {
             while self.gather(scan, best, from, max)? {}
@@ -179,7 +180,10 @@ impl Selection<'_> {
     fn tuple(&self, scan: &mut Scan<'_>) -> Result<Option<Tuple>, StoreError> {
         let relationship = scan.relationship()?;
         let order = scan.order;
-        let Some(value) = scan.value()?.filter(|_| self.filter.matches(&relationship)) else { return Ok(None) };
+        let Some(value) = scan.value()? else { return Ok(None) };
+        if !self.filter.matches(&relationship) {
+            return Ok(None);
+        }
         let key = TUPLE.key(self.rows.key_space(), self.tenant, &relationship);
         let qualifier = match order {
             Order::Resource => qualifier(key.as_bytes(), value)?,

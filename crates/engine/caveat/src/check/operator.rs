@@ -183,5 +183,5 @@ fn product(one: &Kind, two: &Kind) -> Option<Kind> {
 }
 
 fn remainder(one: &Kind, two: &Kind) -> Option<Kind> {
-    product(one, two).filter(|_| *one != Kind::Double && *two != Kind::Double)
+    if *one == Kind::Double || *two == Kind::Double { None } else { product(one, two) }
 }

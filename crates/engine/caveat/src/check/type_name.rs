@@ -26,7 +26,10 @@ const NAMES: [&str; 13] = [
 impl Checker<'_> {
     /// Resolves the name of a type. A parameter or variable with the same name takes precedence.
     pub(super) fn type_named(&self, name: &str) -> Option<Part> {
-        let name = NAMES.into_iter().find(|known| *known == name).filter(|_| self.edition >= Edition::V9)?;
+        if self.edition < Edition::V9 {
+            return None;
+        }
+        let name = NAMES.into_iter().find(|known| *known == name)?;
         Some((Node::Constant(Value::Type(name)), Kind::Type))
     }
 

@@ -41,10 +41,14 @@ impl<'s> Translator<'s> {
         } else if self.accept("(?P<") || self.accept("(?<") {
             // Nothing is captured, so the name is dropped. The engine would reject some names, and repeated ones.
             let name = self.until(">")?;
-            (!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')).then_some(())?;
+            if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+                return None;
+            }
             self.pattern.push('(');
         } else if self.accept("(?") {
-            self.rest.trim_start_matches(['i', 'm', 's', 'U', '-']).starts_with([':', ')']).then_some(())?;
+            if !self.rest.trim_start_matches(['i', 'm', 's', 'U', '-']).starts_with([':', ')']) {
+                return None;
+            }
             self.pattern.push_str("(?");
         } else if let Some(length) = repetition(self.rest) {
             self.copy(length);
@@ -167,6 +171,10 @@ fn repetition(text: &str) -> Option<usize> {
 }
 
 fn code(digits: &str, radix: u32) -> Option<char> {
-    let number = u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
+    // `from_str_radix` accepts a sign, which is no digit.
+    if digits.starts_with('+') {
+        return None;
+    }
+    let number = u32::from_str_radix(digits, radix).ok()?;
     char::from_u32(number)
 }

@@ -383,7 +383,10 @@ pub(crate) fn advance_head<S: State>(
 
 /// Returns the tenant of a relay's scope, `entitlement:TENANT/ID`.
 pub fn relayed_tenant(scope: &Object) -> Option<TenantId> {
-    let (tenant, _) = scope.key.as_str().split_once('/').filter(|_| scope.object_type.as_str() == "entitlement")?;
+    if scope.object_type.as_str() != "entitlement" {
+        return None;
+    }
+    let (tenant, _) = scope.key.as_str().split_once('/')?;
     tenant.parse().ok()
 }
 

@@ -73,7 +73,8 @@ fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Best
         for key in admin_grants(state, owner, effects)?.iter().filter(|grant| is_admin_key(grant)) {
             let Subject::Object(object) = &key.subject else { continue };
             let mut is_restricted = false;
-            for name in key_of_secret(&key.subject).filter(|_| context.is_gated).iter().chain([object]) {
+            let whole_key = if context.is_gated { key_of_secret(&key.subject) } else { None };
+            for name in whole_key.iter().chain([object]) {
                 is_restricted |=
                     locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Object(it) if it == name))
                         || rights::is_deactivated(state, effects, name)?;
@@ -138,7 +139,10 @@ pub fn key_object(id: KeyId) -> Object {
 /// Returns the [`key_object`] of a subject that represents one secret of an API key.
 pub fn key_of_secret(secret: &Subject) -> Option<Object> {
     let Subject::Object(object) = secret else { return None };
-    let (id, _hash) = object.key.as_str().split_once('.').filter(|_| is_key(secret))?;
+    if !is_key(secret) {
+        return None;
+    }
+    let (id, _hash) = object.key.as_str().split_once('.')?;
     id.parse().ok().map(key_object)
 }
 

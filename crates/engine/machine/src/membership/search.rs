@@ -207,7 +207,9 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         let mut reached = BTreeMap::from([(first.clone(), Truth::Yes)]);
         let mut ahead = VecDeque::from([(first, Truth::Yes)]);
         let mut found = Truth::No;
-        while let Some(((object, name), leads)) = ahead.pop_front().filter(|_| found != Truth::Yes) {
+        while found != Truth::Yes
+            && let Some(((object, name), leads)) = ahead.pop_front()
+        {
             let schema = self.graph.schema.as_ref();
             if self.is_in_token(&object, &name) {
                 found = found.max(leads);

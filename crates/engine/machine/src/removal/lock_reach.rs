@@ -45,8 +45,12 @@ impl LockReach {
         if self.groups.contains(&added.resource) {
             return Ok(true);
         }
-        let parent = object_of(&added.subject).filter(|_| added.relation.as_str() == PARENT);
-        parent.map_or(Ok(false), |parent| self.covers(state, tenant, parent))
+        if added.relation.as_str() == PARENT
+            && let Some(parent) = object_of(&added.subject)
+        {
+            return self.covers(state, tenant, parent);
+        }
+        Ok(false)
     }
 
     fn add_group<S: State>(&mut self, state: &S, tenant: &TenantId, group: &Object) -> Read<()> {

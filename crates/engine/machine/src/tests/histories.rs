@@ -214,7 +214,9 @@ impl Act {
                 let mut note = note.clone();
                 for ((tenant, id), deliveries) in &mut note.webhooks {
                     // Sometimes keep a wrong creation revision, as for a deleted webhook.
-                    if let Some(webhook) = state.webhook(tenant, id).unwrap().filter(|_| deliveries.created.0 > 9) {
+                    if let Some(webhook) = state.webhook(tenant, id).unwrap()
+                        && deliveries.created.0 > 9
+                    {
                         deliveries.created = webhook.created;
                     }
                 }

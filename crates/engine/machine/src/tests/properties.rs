@@ -54,7 +54,10 @@ fn change_records_contain_all_effects() {
             let write_set = envelope.command.write_set(&envelope.tenant);
             prop_assert!(effects().all(|effect| write_set.covers(effect)));
             let head = Head { version: envelope.version, tenant: envelope.tenant.clone() };
-            if let Some(only) = head.only_tenant().filter(|_| applied.result.is_ok() && change.repeats.is_none()) {
+            if let Some(only) = head.only_tenant()
+                && applied.result.is_ok()
+                && change.repeats.is_none()
+            {
                 let mut touches = write_set.may_add.iter().chain(&write_set.may_remove);
                 prop_assert!(touches.all(|touch| touch.tenant() == only));
             }

@@ -44,7 +44,8 @@ impl ShardPlace {
             return Err(RebuildError::Superseded(data_dir.to_owned()));
         }
         let refuse = |why: String| Err(RebuildError::Shard(why));
-        let Some(peer) = directory.nodes.get(&node).filter(|_| directory.cluster == Some(cluster)) else {
+        let peer = if directory.cluster == Some(cluster) { directory.nodes.get(&node) } else { None };
+        let Some(peer) = peer else {
             return refuse(format!(
                 "node {node} has not heard of any shard: start it, and wait until `shard list` shows it"
             ));

@@ -97,7 +97,11 @@ impl Drop for Staging {
 impl Leftovers {
     /// Ignores failures: the next rebuild removes what remains.
     fn remove(&self) {
-        let _ = (0..REMOVALS_MAX).any(|_| remove(&self.data_dir.join(BUILDING)).is_ok());
+        for _ in 0..REMOVALS_MAX {
+            if remove(&self.data_dir.join(BUILDING)).is_ok() {
+                break;
+            }
+        }
         if self.is_new {
             let _ = fs::remove_dir(&self.data_dir);
         }

@@ -80,7 +80,10 @@ impl<'n> Auth<'n> {
     /// Returns the preconditions for a caller's writes: its rights have not been suspended since it was authorized.
     pub fn unsuspended(self, admission: &Admission) -> Vec<Precondition> {
         let is_supported = self.node.active_version().is_some_and(|version| version >= since::SUSPENSION_RECHECK);
-        let Some(decided) = admission.decided.as_ref().filter(|_| is_supported) else { return Vec::new() };
+        if !is_supported {
+            return Vec::new();
+        }
+        let Some(decided) = admission.decided.as_ref() else { return Vec::new() };
         let Decided { request, served, is_exempt, .. } = &**decided;
         let mut subjects: Vec<Object> = holders(request, &admission.actor).map(|it| it.subject.clone()).collect();
         if !subjects.is_empty() {

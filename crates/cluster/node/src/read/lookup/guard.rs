@@ -129,9 +129,10 @@ impl Checks<'_> {
 
     /// Revalidates results, evaluating them again at most `rounds` times.
     fn validity(self, guard: &LookupGuard, found: &[Found], mut rounds: usize) -> Validity {
-        let Some(mut counted) = guard.counted.filter(|_| !self.node.process.faults.has(Fault::EmitTouched)) else {
+        let Some(mut counted) = guard.counted else { return Validity::Unaffected };
+        if self.node.process.faults.has(Fault::EmitTouched) {
             return Validity::Unaffected;
-        };
+        }
         let Request { tenant, sought, .. } = &*guard.request;
         let is_late = || Instant::now() >= guard.deadline;
         let mut validity = Validity::Unaffected;
@@ -176,10 +177,9 @@ impl Checks<'_> {
         let evaluate = move |sought: &LookupQuery, stored: Stored<'_>, now, budget: &Budget<'_>| {
             let kept = sought.narrow((stored, None), &earlier, now, budget, limit::LOOKUP_VISITED_MAX)?;
             let has_wildcard = kept.iter().any(|found| found.who.one().is_none());
-            Ok((
-                kept,
-                has_wildcard.then(|| sought.dependencies((stored, None), &Budget { visited, ..*budget })).flatten(),
-            ))
+            let dependencies =
+                if has_wildcard { sought.dependencies((stored, None), &Budget { visited, ..*budget }) } else { None };
+            Ok((kept, dependencies))
         };
         let (kept, dependencies) = guard
             .request

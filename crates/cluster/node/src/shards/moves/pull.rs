@@ -57,7 +57,8 @@ pub(super) async fn run(node: Weak<Node>, of: Move) {
         Pull { of, fence: None, events: BTreeMap::new(), reached: Revision::default(), timeout: STEP_TIMEOUT };
     while let Some(node) = node.upgrade() {
         let tenant = pull.of.tenant.clone();
-        let (true, Some(Stage::Arriving(transfer))) = (leads(&node), node.shards().own_stage(&pull.of)) else {
+        let stage = if leads(&node) { node.shards().own_stage(&pull.of) } else { None };
+        let Some(Stage::Arriving(transfer)) = stage else {
             node.obstacles.lock().remove(&tenant);
             return;
         };
@@ -154,7 +155,9 @@ impl Pull {
         let behind_ms = u64::try_from(fence.at.0 - node.reached_clock().reading.0).unwrap_or(0);
         tokio::time::sleep(Duration::from_millis(behind_ms.min(CLOCK_WAIT_MS_MAX))).await;
         let mut events: Vec<_> = self.events.clone().into_iter().collect();
-        events.retain(|_| !node.process.faults.has(Fault::MoveDropsEvents));
+        if node.process.faults.has(Fault::MoveDropsEvents) {
+            events.clear();
+        }
         self.propose(node, Step::TakeOver(TakeOver { id: self.of.id, fence, webhooks, events })).await
     }
 

@@ -132,7 +132,10 @@ impl Peer {
         let threshold = if self.too_far_since.is_some() { max * 9 / 10 } else { max };
         let round_trip = progress.round_trip.filter(|round_trip| *round_trip > threshold);
         self.too_far_since = round_trip.map(|_| self.too_far_since.unwrap_or(now));
-        let round_trip = round_trip.filter(|_| self.too_far_since.is_some_and(|since| now - since >= GRACE))?;
+        let round_trip = round_trip?;
+        if self.too_far_since.is_none_or(|since| now - since < GRACE) {
+            return None;
+        }
         let remedy = if timing == Timing::LAN { "start every node with `--wide-area`" } else { "move the node closer" };
         let problem = format!(
             "the round trip to the leader is {} ms, and elections are reliable up to {} ms: {remedy}",
@@ -197,7 +200,10 @@ mod tests {
     fn silent_members_are_unreachable_and_a_lost_majority_stalls_commits() {
         let silent = |count: usize| {
             check(|second, replication| {
-                for peer in replication.peers.iter_mut().take(count).filter(|_| second < 40) {
+                if second >= 40 {
+                    return;
+                }
+                for peer in replication.peers.iter_mut().take(count) {
                     (peer.silent_for, peer.acknowledged) = (None, 0);
                 }
             })

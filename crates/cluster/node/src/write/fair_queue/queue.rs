@@ -228,7 +228,12 @@ mod tests {
         assert_eq!(come(&mut queue, START, "quiet", 1), 1);
         assert_eq!(come(&mut queue, START, "loud", 9), 3);
         let loud = tenant("loud");
-        let at_once = (0..9).filter(|_| queue.acquire(START, &loud, URGENT)).count();
+        let mut at_once = 0;
+        for _ in 0..9 {
+            if queue.acquire(START, &loud, URGENT) {
+                at_once += 1;
+            }
+        }
         assert_eq!(at_once, 5, "up to the uncontended limit");
         queue.wait(&loud, URGENT, 77).unwrap();
         assert!(!queue.acquire(START, &loud, URGENT), "an earlier urgent request is waiting");

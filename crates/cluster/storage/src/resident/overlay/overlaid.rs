@@ -3,7 +3,7 @@
 mod model;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 
 use portcullis_eval::{
@@ -143,7 +143,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         [first, last]: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
         let applies = !self.hides_given;
-        let own = given.range((node, first)..=(node, last)).filter(move |_| applies);
+        let own = if applies { given.range((node, first)..=(node, last)) } else { btree_map::Range::default() };
         let own = own.map(|(&(_, node), &GivenEdge { certainty, qualifier, .. })| Edge { node, certainty, qualifier });
         let replaces = move |edge: &GivenEdge| applies && edge.replaces;
         own.chain(edges.filter(move |edge| !given.get(&(node, edge.node)).is_some_and(replaces)))

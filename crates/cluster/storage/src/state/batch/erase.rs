@@ -100,10 +100,14 @@ impl Batch<'_> {
 
     fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
         let (tenant, table) = owner(key)?;
-        if let Some(tenant) = tenant.as_ref().filter(|_| table.tag == IDEMPOTENCY_RECORDS.info.tag) {
+        if let Some(tenant) = tenant.as_ref()
+            && table.tag == IDEMPOTENCY_RECORDS.info.tag
+        {
             return self.forget_row(tenant, key.as_bytes(), old);
         }
-        if let Some(tenant) = tenant.as_ref().filter(|_| table.tag == tables::idp::SCIM_ENTRY.info.tag) {
+        if let Some(tenant) = tenant.as_ref()
+            && table.tag == tables::idp::SCIM_ENTRY.info.tag
+        {
             return self.delete_entry_row(tenant, key.as_bytes(), old);
         }
         self.swap(tenant.as_ref(), table, key.clone(), Some(old), None)
@@ -112,7 +116,10 @@ impl Batch<'_> {
     /// Replaces a row with one that differs only in a name. The old version is not kept in the history.
     fn rename(&mut self, key: &Key, old: &[u8], renamed: Key, new: Vec<u8>) -> Result<(), StoreError> {
         let (tenant, table) = owner(key)?;
-        if let Some(tenant) = tenant.as_ref().filter(|_| table.tag == IDEMPOTENCY_RECORDS.info.tag && renamed != *key) {
+        if let Some(tenant) = tenant.as_ref()
+            && table.tag == IDEMPOTENCY_RECORDS.info.tag
+            && renamed != *key
+        {
             self.forget_row(tenant, key.as_bytes(), old)?;
             return self.remember_row(tenant, renamed.as_bytes(), &new);
         }

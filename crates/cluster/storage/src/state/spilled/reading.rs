@@ -67,7 +67,7 @@ impl<'a> Reading<'a> {
 
     /// Returns the schema, if every stored relationship fits it.
     fn schema(&self) -> Option<&'a Schema> {
-        self.of.index.program().filter(|_| !self.of.index.has_model()).map(Program::schema)
+        if self.of.index.has_model() { None } else { self.of.index.program().map(Program::schema) }
     }
 
     /// Which subjects a relation may have, if there is a schema.

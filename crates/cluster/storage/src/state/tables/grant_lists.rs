@@ -167,9 +167,11 @@ fn granted_roles(rows: &dyn Seekable, tenant: &TenantId) -> Result<Vec<Key>, Sto
 
 /// Returns the index keys of a grant by its subject, scope and role. A live grant has none.
 pub(in crate::state) fn ended_keys(keys: Keys, tenant: &TenantId, grant: &Grant) -> BTreeSet<Key> {
+    if grant.state.is_live() {
+        return BTreeSet::new();
+    }
     let lists = [GrantList::Subject(&grant.subject), GrantList::Scope(&grant.scope), GrantList::Role(&grant.role)];
-    let lists = lists.into_iter().filter(|_| !grant.state.is_live());
-    lists.map(|list| ENDED_GRANT.key(keys, tenant, (list, &grant.id))).collect()
+    lists.into_iter().map(|list| ENDED_GRANT.key(keys, tenant, (list, &grant.id))).collect()
 }
 
 /// Returns the index keys of an ended grant by its session and tags.

@@ -119,11 +119,14 @@ impl Batch<'_> {
             self.leave_groups(tenant, grant)?;
         }
         // Extending a grant changes its end time.
-        let ended = known.as_ref().and_then(|known| known.window.end).filter(|_| was_live);
-        let ends = grant.window.end.filter(|_| is_live);
-        for (end, is_due) in [(ended, false), (ends, true)] {
-            if let Some(end) = end.filter(|_| ended != ends) {
-                self.index(END_DUE.key(keys, Global, (end, tenant, id)), is_due);
+        let ended = if was_live { known.as_ref().and_then(|known| known.window.end) } else { None };
+        let ends = if is_live { grant.window.end } else { None };
+        if ended != ends {
+            if let Some(end) = ended {
+                self.index(END_DUE.key(keys, Global, (end, tenant, id)), false);
+            }
+            if let Some(end) = ends {
+                self.index(END_DUE.key(keys, Global, (end, tenant, id)), true);
             }
         }
         if let Some(start) = grant.window.start {
@@ -134,8 +137,8 @@ impl Batch<'_> {
             }
         }
         let new = row::encode(self.revision, grant);
-        let removed = old.as_deref().filter(|_| was_live);
-        let added = Some(&*new).filter(|_| is_live);
+        let removed = if was_live { old.as_deref() } else { None };
+        let added = if is_live { Some(&*new) } else { None };
         self.count(tenant, &GRANT.info, &key, removed, added);
         self.replace(Some(tenant), &GRANT.info, key, old.as_deref(), Some(new))
     }

@@ -92,7 +92,7 @@ impl<R: Source> TableReader<R> {
         })?;
         let has_more = items.len() > max;
         items.truncate(max);
-        let next = items.last().filter(|_| has_more).map(|last| place(&last.relationship).into_bytes());
+        let next = if has_more { items.last().map(|last| place(&last.relationship).into_bytes()) } else { None };
         Ok(Page { items, next })
     }
 }
@@ -146,7 +146,10 @@ impl Reads {
         let tuples = selection.first(Order::of_commands(filter), &from, max)?;
         let mut found: Vec<Relationship> = tuples.into_iter().map(|tuple| tuple.relationship).collect();
         let is_named = filter.resource_key.is_some() || filter.subject.as_ref().is_some_and(|one| one.which.is_some());
-        if let Some(floors) = floors.filter(|_| max > 0 && (!is_named || found.len() >= FLOOR_MATCHES_MIN)) {
+        if let Some(floors) = floors
+            && max > 0
+            && (!is_named || found.len() >= FLOOR_MATCHES_MIN)
+        {
             floors.set(tenant, filter, found.first());
         }
         found.sort();

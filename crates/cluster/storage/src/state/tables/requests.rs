@@ -192,8 +192,9 @@ impl LatestReader {
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Page<AccessRequest>, StoreError> {
-        let Some(reviewers) = reviewers.filter(|_| filter.of.is_none()) else {
-            return page(&self.rows, tenant, filter, predicate, after, max);
+        let reviewers = match reviewers {
+            Some(reviewers) if filter.of.is_none() => reviewers,
+            Some(_) | None => return page(&self.rows, tenant, filter, predicate, after, max),
         };
         let lists = reviewers.iter().map(List::WaitingFor).chain([List::WaitingForMany]);
         let lists: Vec<Key> = lists.map(|list| REQUEST_LIST.under(self.rows.keys(), tenant, list)).collect();

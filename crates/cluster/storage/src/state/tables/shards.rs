@@ -231,7 +231,8 @@ impl LatestReader {
         let has_more = has_more || items.len() > max;
         items.truncate(max);
         let cursor = |last: &Tenant| suffix(PLACEMENT.key(self.rows.keys(), Global, &last.id).as_bytes()).to_vec();
-        Ok(Page { next: items.last().filter(|_| has_more).map(cursor), items })
+        let next = if has_more { items.last().map(cursor) } else { None };
+        Ok(Page { items, next })
     }
 
     /// Returns a shard's progress, and its own last revision at which a caller lost a right.
@@ -314,7 +315,10 @@ impl LatestReader {
         while next > after {
             let Some(change) = self.rows.get(&CHANGE, Global, next)? else { return Ok(None) };
             let erases = change.effects.iter().any(|effect| matches!(effect, Effect::EraseSubject { .. }));
-            let Some(previous) = previous_head(&change).filter(|_| !erases && changes.len() < CHANGES_MAX) else {
+            if erases || changes.len() >= CHANGES_MAX {
+                return Ok(None);
+            }
+            let Some(previous) = previous_head(&change) else {
                 return Ok(None);
             };
             next = previous;

@@ -125,7 +125,9 @@ impl EndState {
         }
         let too_deep = |role: &RoleId| Refusal::InheritanceTooDeep { role: role.clone(), max: limit::DEPTH_MAX };
         let max = limit::DEPTH_MAX as usize;
-        if let Some(first) = path.first().filter(|_| path.len() == max) {
+        if path.len() == max
+            && let Some(first) = path.first()
+        {
             return Err(too_deep(first));
         }
         let role = self.roles.get(id).ok_or_else(|| Refusal::RoleMissing(id.clone()))?;

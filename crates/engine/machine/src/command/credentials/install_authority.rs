@@ -23,7 +23,9 @@ impl InstallAuthority {
         if trust.authorities.iter().any(|known| known.fingerprint == fingerprint) {
             return Err(Refusal::AuthorityExists(fingerprint).into());
         }
-        if let (true, Some(oldest)) = (trust.authorities.len() >= limit::AUTHORITIES_MAX, trust.authorities.first()) {
+        if trust.authorities.len() >= limit::AUTHORITIES_MAX
+            && let Some(oldest) = trust.authorities.first()
+        {
             return Err(Refusal::AuthoritiesFull { oldest: oldest.fingerprint }.into());
         }
         trust.authorities.push(self.authority.clone());

@@ -55,7 +55,7 @@ pub(super) fn steps_of<'a>(
     entitlement: Option<&'a Entitlement>,
     terms: Option<&'a RequestTerms>,
 ) -> &'a [Step] {
-    let kept = terms.and_then(|terms| terms.approval.as_ref()).filter(|_| request.awaits_judgement());
+    let kept = if request.awaits_judgement() { terms.and_then(|terms| terms.approval.as_ref()) } else { None };
     let current = entitlement.filter(|one| request.awaits_judgement() || one.modified == request.entitlement_version);
     kept.map(|rules| rules.steps.as_slice()).or(current.map(|one| one.policy.steps.as_slice())).unwrap_or_default()
 }

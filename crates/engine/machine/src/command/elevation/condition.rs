@@ -53,7 +53,7 @@ pub(super) fn check_all(policy: &Policy, old: Option<&Policy>, version: u32) -> 
     if version < since::SCHEDULE_ZONES && policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some()) {
         return Err(Refusal::EntitlementInvalid("a schedule with a time zone needs cluster version 9".to_owned()));
     }
-    let old = old.filter(|_| version >= since::PATTERN_BUDGET);
+    let old = if version >= since::PATTERN_BUDGET { old } else { None };
     let conditions = [
         ("approve-if", &policy.approve_if, old.map(|old| &old.approve_if)),
         ("deny-if", &policy.deny_if, old.map(|old| &old.deny_if)),

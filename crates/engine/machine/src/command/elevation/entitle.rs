@@ -149,7 +149,7 @@ fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Polic
     // A change of the whole configuration has compiled its conditions, each once.
     check_policy(context.version, policy, if context.end_state.is_some() { Some(policy) } else { old })?;
     // What an update keeps may have been deleted since, which must not prevent it from narrowing access.
-    let old = old.filter(|_| context.version >= since::UNIFORM_ELEVATION);
+    let old = if context.version >= since::UNIFORM_ELEVATION { old } else { None };
     if old.is_none_or(|old| old.role != policy.role) && !context.has_role(&policy.role)? {
         return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
     }

@@ -31,7 +31,9 @@ impl GrantLabelled {
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Grant>>, Stop> {
-        if let Some(first) = self.tags.first().filter(|_| self.tags.len() > limit::TAGS_MAX) {
+        if self.tags.len() > limit::TAGS_MAX
+            && let Some(first) = self.tags.first()
+        {
             let given = self.tags.len() as u64;
             let max = limit::TAGS_MAX as u64;
             return Err(Refusal::TooManyTags { given, max, first: first.clone() }.into());

@@ -42,7 +42,10 @@ pub fn preview<S: State>(
     }
     let is_denied = matches!(request.state, RequestState::Denied { .. });
     // Alone, the condition has the request recorded as denied. Beside other objections, it would go unmentioned.
-    if let Some(condition) = entitlement.policy.deny_if.as_ref().filter(|_| is_denied && !objections.is_empty()) {
+    if is_denied
+        && !objections.is_empty()
+        && let Some(condition) = entitlement.policy.deny_if.as_ref()
+    {
         let entitlement = entitlement.id.clone();
         let condition = format!("not ({condition})");
         objections.push(Refusal::RequirementNotMet { entitlement, condition, problem: String::new() }.into());

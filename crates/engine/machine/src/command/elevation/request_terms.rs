@@ -48,7 +48,10 @@ impl RequestTerms {
         request: &AccessRequest,
         total_ms: Option<u64>,
     ) -> Option<Effect> {
-        let total_ms = total_ms.filter(|_| context.version >= since::UNIFORM_ELEVATION)?;
+        if context.version < since::UNIFORM_ELEVATION {
+            return None;
+        }
+        let total_ms = total_ms?;
         self.limit_ms(request).is_none_or(|shown_ms| total_ms < shown_ms).then(|| {
             self.total_ms = Some(total_ms);
             self.clone().put(context)

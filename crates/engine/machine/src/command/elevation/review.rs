@@ -113,8 +113,10 @@ impl ReviewRequest {
         let conclusion = Conclusion { context, entitlement: entitlement.as_ref(), request: &request, terms, renews };
         let (state, mut effects) = self.conclude(&conclusion, steps)?;
         // Only a further approval reads the record. Strict entitlements have always stored it.
-        let recorded = recorded.filter(|_| is_strict || state == RequestState::Pending);
-        effects.extend(recorded.into_iter().chain(limited));
+        if is_strict || state == RequestState::Pending {
+            effects.extend(recorded);
+        }
+        effects.extend(limited);
         Ok(decided(context, AccessRequest { state, ..request }, effects))
     }
 
@@ -256,7 +258,8 @@ impl<S: State> Conclusion<'_, '_, S> {
             ApprovalStatus::Agreed => Some(Verdict::Approve),
             ApprovalStatus::Refused => Some(Verdict::Deny),
         };
-        let limit_ms = self.terms.limit_ms(request).filter(|_| limits && context.version >= since::UNIFORM_ELEVATION);
+        let limit_ms =
+            if limits && context.version >= since::UNIFORM_ELEVATION { self.terms.limit_ms(request) } else { None };
         let live = context.state.grant(context.tenant, &request.id)?.filter(|grant| grant.state.is_live());
         let effects = match (live, limit_ms) {
             (Some(grant), _) if verdict == Some(Verdict::Deny) => crate::command::revoke(context, vec![grant]).1,
@@ -301,7 +304,9 @@ pub(super) fn matching_rules<S: State>(
     who: &Subject,
     step: Option<&Step>,
 ) -> Result<Vec<u32>, Stop> {
-    if let (Subject::Object(who), true) = (who, context.version < crate::since::MEMBERSHIP_BOUNDS) {
+    if context.version < crate::since::MEMBERSHIP_BOUNDS
+        && let Subject::Object(who) = who
+    {
         // Too many groups refused the command even without a rule.
         Memberships::of(context.state, context.tenant, who, context.clock)?;
     }

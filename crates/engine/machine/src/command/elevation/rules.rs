@@ -367,9 +367,10 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     fn meets_requirement(&self) -> Result<(), Stop> {
-        let condition =
-            self.entitlement.policy.require.as_ref().filter(|_| !self.is_unchanged(|policy| &policy.require));
-        let Some(condition) = condition else { return Ok(()) };
+        let Some(condition) = &self.entitlement.policy.require else { return Ok(()) };
+        if self.is_unchanged(|policy| &policy.require) {
+            return Ok(());
+        }
         match condition::ask(self.context, condition, self.request, self.start())? {
             Answer::Holds => Ok(()),
             Answer::Fails => Err(self.not_met(condition.clone(), String::new())),
@@ -378,11 +379,14 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     fn is_not_denied(&self) -> Result<(), Stop> {
-        let condition =
-            self.entitlement.policy.deny_if.as_ref().filter(|_| !self.is_unchanged(|policy| &policy.deny_if));
+        let Some(condition) = &self.entitlement.policy.deny_if else { return Ok(()) };
+        if self.is_unchanged(|policy| &policy.deny_if) {
+            return Ok(());
+        }
         // A new request is recorded as denied, and not refused.
-        let condition = condition.filter(|_| !matches!(self.occasion, Occasion::Request(Route::Denied)));
-        let Some(condition) = condition else { return Ok(()) };
+        if matches!(self.occasion, Occasion::Request(Route::Denied)) {
+            return Ok(());
+        }
         match condition::ask(self.context, condition, self.request, self.start())? {
             Answer::Fails => Ok(()),
             Answer::Holds => Err(self.not_met(format!("not ({condition})"), String::new())),
@@ -451,9 +455,10 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     fn is_in_time(&self) -> Result<(), Stop> {
-        let Some(schedule) = self.entitlement.policy.schedule.as_ref().filter(|_| self.closes().is_none()) else {
+        let Some(schedule) = &self.entitlement.policy.schedule else { return Ok(()) };
+        if self.closes().is_some() {
             return Ok(());
-        };
+        }
         let at = self.period.begins.max(self.context.clock.reading);
         Err(Refusal::ScheduleClosed { entitlement: self.entitlement.id.clone(), schedule: schedule.clone(), at }.into())
     }

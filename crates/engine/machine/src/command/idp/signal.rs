@@ -125,7 +125,7 @@ impl ReceiveSignal {
         }
         let mut effects = vec![Put::Signal(self.received).in_tenant(tenant)];
         let Reaction { ends_elevation, lock, mut deactivates, risk } = self.reaction;
-        if let Some(end) = lock.filter(|_| !deactivates) {
+        if !deactivates && let Some(end) = lock {
             match self.locked(context, end) {
                 Ok(locked) => effects.extend(locked),
                 // The tenant has as many locks as it may have, and the subject must be denied nevertheless.

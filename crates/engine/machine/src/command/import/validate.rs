@@ -207,7 +207,7 @@ impl<'a, S: State> Importer<'a, S> {
         let is_under_entitlement = entitlement.is_some();
         let entitlement = entitlement.map(|id| state.entitlement(tenant, id)).transpose()?.flatten();
         // A grant belongs to an entitlement only if it was created after it.
-        let created = entitlement.as_ref().filter(|_| *entitlement_deleted).map_or(revision, |newer| newer.created);
+        let created = if *entitlement_deleted && let Some(newer) = &entitlement { newer.created } else { revision };
         let mut grant = Grant { created, modified: revision, ..grant.clone() };
         if grant.state.is_live() {
             self.check_live(&grant, is_under_entitlement)?;
@@ -250,7 +250,8 @@ impl<'a, S: State> Importer<'a, S> {
         let Context { state, tenant, revision, .. } = *self.context;
         self.require(state.access_request(tenant, &request.id)?.is_none(), Defect::Repeated)?;
         self.require(request.duration_ms <= limit::ELEVATION_MS_MAX || !request.is_open(), Defect::TooLarge)?;
-        let entitlement = state.entitlement(tenant, &request.entitlement)?.filter(|_| !entitlement_changed);
+        let current = state.entitlement(tenant, &request.entitlement)?;
+        let entitlement = if *entitlement_changed { None } else { current };
         self.check_request(request, entitlement.as_ref(), strict.as_ref().and_then(|strict| strict.renews.as_ref()))?;
         let entitlement_version = entitlement.map_or(Revision(0), |entitlement| entitlement.modified);
         let request = AccessRequest { entitlement_version, created: revision, modified: revision, ..request.clone() };

@@ -80,8 +80,9 @@ impl CreateShard {
         let founder = *self.voters.iter().min_by_key(led_by).ok_or(Refusal::NoVoter)?;
         self.voters.iter().try_for_each(|node| require_node(state, *node))?;
         let last = state.shards()?.last().map_or(GroupId::FIRST, |shard| shard.id);
-        let Some(id) = next_id(context, last).filter(|_| others.len() < SHARDS_MAX) else {
-            return Err(Refusal::TooMany { max: SHARDS_MAX as u64 }.into());
+        let id = match next_id(context, last) {
+            Some(id) if others.len() < SHARDS_MAX => id,
+            Some(_) | None => return Err(Refusal::TooMany { max: SHARDS_MAX as u64 }.into()),
         };
         let members = self.voters.iter().map(|node| (*node, Membership::Voter)).collect();
         let shard = Shard { members, ..Shard::new(id, self.name.clone(), self.regions.clone(), founder) };

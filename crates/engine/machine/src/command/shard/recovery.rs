@@ -145,9 +145,12 @@ impl AwaitShards {
         for node in self.nodes.iter().flatten() {
             effects.extend(register(state, node)?);
         }
-        for shard in shards.into_iter().filter(|_| self.nodes.is_none()) {
-            let state = if is_named(&shard) { Phase::Recovering } else { Phase::Deleted };
-            effects.push(Shard { state, ..shard.without_members() }.put());
+        // No node survives a new cluster id, so every shard loses its members.
+        if self.nodes.is_none() {
+            for shard in shards {
+                let state = if is_named(&shard) { Phase::Recovering } else { Phase::Deleted };
+                effects.push(Shard { state, ..shard.without_members() }.put());
+            }
         }
         let earlier = state.root_recovery()?.unwrap_or_default();
         let continues = earlier.is_pending() && !(context.version >= since::GENERATIONS && earlier.is_late());

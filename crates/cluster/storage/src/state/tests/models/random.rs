@@ -55,7 +55,10 @@ impl Model {
         let relations = RELATIONS.map(|(objects, name, possible, rewrites)| {
             let (rewrite, certain) = (rng.one_of(rewrites), possible[rng.below(2)]);
             let subjects = possible.iter().copied().filter(|it| *it == certain || rng.below(2) == 0);
-            let subjects = subjects.filter(|_| rewrite.contains("this")).collect();
+            let mut subjects: Vec<_> = subjects.collect();
+            if !rewrite.contains("this") {
+                subjects.clear();
+            }
             Relation { object_type: type_of(objects[0]), name, subjects, rewrite }
         });
         Self { relations: relations.into(), is_boolean: rng.below(2) == 0 }

@@ -113,8 +113,9 @@ impl TakeOver {
         let is_complete = transfer.has_reached(self.fence)
             && position(state)? >= self.fence.position
             && transfer.fits_below(revision);
-        let (true, Some(Cursor { last_watched, .. })) = (is_complete, transfer.cursor.clone()) else {
-            return Err(Refusal::CopyOutOfStep.into());
+        let last_watched = match &transfer.cursor {
+            Some(cursor) if is_complete => cursor.last_watched,
+            Some(_) | None => return Err(Refusal::CopyOutOfStep.into()),
         };
         // The events become the effects from 1 on, which gives them positions in this shard's log.
         let mut effects = vec![of.at(Stage::Arrived)];

@@ -456,7 +456,7 @@ impl CopiedDirectory {
         let owners: Directory = copy.iter().filter_map(owner).collect();
         let upto = copy.iter().find_map(|row| if let Row::Recoveries(it) = row { Some(it.listed_upto) } else { None });
         // A copy without `default` lists no tenants at all, so it tells of no deletion.
-        let upto = upto.filter(|_| owners.contains_key(&TenantId::default_tenant()));
+        let upto = if owners.contains_key(&TenantId::default_tenant()) { upto } else { None };
         let complete_upto = (!owners.contains_key(&TenantId::system())).then(|| upto.unwrap_or_default());
         Self { owners, complete_upto }
     }

@@ -82,8 +82,11 @@ impl<'a> Case<'a> {
         };
         let owner = shard.zip(generation);
 
-        let own = self.stays.get(&GroupId::FIRST).filter(|_| !self.is_running(GroupId::FIRST));
-        if own.is_some_and(|own| Some(own.generation) != generation || (is_settled && shard != Some(GroupId::FIRST))) {
+        // Other shards drop a losing copy when they copy the decision. The root copies nothing, so the decision drops its rows.
+        if !self.is_running(GroupId::FIRST)
+            && let Some(own) = self.stays.get(&GroupId::FIRST)
+            && (Some(own.generation) != generation || (is_settled && shard != Some(GroupId::FIRST)))
+        {
             decision.dropped.insert(self.tenant.clone());
         }
         if !is_settled {
@@ -151,10 +154,12 @@ impl<'a> Case<'a> {
         let given_up = round.recoveries.rollbacks.get(tenant).filter(|it| it.at == Revision::default());
         let was_given_up =
             |generation| given_up.is_some_and(|it| it.generation == generation && self.stays.contains_key(&it.shard));
-        let moved = self.transits.values().map(|transit| transit.of.generation).filter(|_| !round.recovery.is_late());
-        let seen = self.stays.values().map(|stay| stay.generation).chain(moved).chain(copied);
+        let mut seen: Vec<Revision> = self.stays.values().map(|stay| stay.generation).chain(copied).collect();
+        if !round.recovery.is_late() {
+            seen.extend(self.transits.values().map(|transit| transit.of.generation));
+        }
         let returns = |it| round.recovery.is_late() && (was_given_up(it) || self.evidence.unseen(it).is_some());
-        let unknown = seen.filter(|it| round.recovery.may_lack(*it) || returns(*it));
+        let unknown = seen.into_iter().filter(|it| round.recovery.may_lack(*it) || returns(*it));
         let survives = |generation: &Revision| *generation > upto || Some(*generation) == copied;
         unknown
             .chain(listed)
