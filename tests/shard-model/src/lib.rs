@@ -1,4 +1,5 @@
-//! Exhaustive models of the protocols between shards: `docs/internals/decisions/0011-shards.md` has their rules.
+//! Exhaustive models of the protocols between shards. The modules `copy`, `moves` and `recovery` of
+//! `portcullis_machine::shard` have their rules.
 //!
 //! A Raft group is one atomic state here, because the lease model checks what happens inside a group. The models keep what other
 //! groups can observe: an entry is committed before it is visible, and a message may arrive late, twice or never. That covers

@@ -97,6 +97,7 @@ fn sample(confirmer: &Confirmer, followers: &Followers, timing: Timing) -> Optio
         return None;
     }
     let metrics = confirmer.raft.metrics().borrow_watched().clone();
+    // Leadership may have ended since the first check, which only saves followers the clone.
     if metrics.state != ServerState::Leader {
         return None;
     }

@@ -50,6 +50,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     // The lookup precedes the decision, because a retry must get the original result even if the state has changed.
     // Eviction is lazy, so an expired record may still be stored.
     let is_held = moves::is_held(state, envelope.version, &envelope.tenant)?;
+    // Idempotency records are rows of the tenant, so only its owner may read or add one (M1).
     let key = if is_held {
         None
     } else {

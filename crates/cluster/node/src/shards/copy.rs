@@ -1,7 +1,11 @@
 //! Keeps a shard's copy of `system` current, and lets a write to `system` wait until every shard has it.
 //!
-//! The shard's leader asks the root every second, and at once when a write waits. `docs/internals/decisions/0011-shards.md` has
-//! the rules.
+//! 1. The shard's leader asks the root for the changes after its position: every second, and at once when a write
+//!    waits.
+//! 2. Any replica of the root supplies them, or a dump, which the leader reduces to its differences from the copy.
+//! 3. The leader proposes the rows. A waiting write is confirmed by any replica that has published its position.
+//!
+//! [`portcullis_machine::shard::copy`] has the rules, S1 to S6.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -71,6 +75,7 @@ pub(crate) async fn keep_copying(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         let at_least = *wanted.borrow_and_update();
         let status = node.group_status();
+        // A new leader's position may be stale until it has applied its term, and its batch would be refused (S2).
         if status.leads && status.has_applied_term {
             let begun = Instant::now();
             node.copy.failing_since().get_or_insert(begun);
@@ -162,6 +167,7 @@ impl<'n> Shards<'n> {
             }
             let mut listed = node.reader.present().and_then(|rows| rows.shards()).map_err(|error| unknown(&error))?;
             listed.retain(|shard| shard.state == Phase::Serving && only.is_none_or(|only| shard.id == only));
+            // A shard that has already confirmed this head need not be asked again.
             listed.retain(|shard| self.copied().get(&shard.id).is_none_or(|copied| *copied < head));
             self.read_directory().await.map_err(|error| unknown(&error))?;
             let waits = listed.into_iter().map(async |shard| {
@@ -188,6 +194,7 @@ impl<'n> Shards<'n> {
         let mut published = node.group.published();
         let mut wake_at = Instant::now();
         loop {
+            // This precedes the read, so that a publication in between still ends the wait below.
             published.mark_unchanged();
             let rows = node.reader.present().map_err(|error| ShardError::failed(&error))?;
             let (progress, _) = rows.copied_rights().map_err(|error| ShardError::failed(&error))?;

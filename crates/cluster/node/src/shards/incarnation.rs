@@ -79,6 +79,7 @@ impl Node {
             return own;
         }
         if !self.is_superseded.swap(true, Ordering::AcqRel) {
+            // The lease goes first, so that no local read is answered while the replica stops (V1).
             self.group.release_lease();
             let folder = self.process.folder_of(self.group_id);
             mark(&folder, latest);

@@ -3,6 +3,8 @@
 //! Afterwards, readers [resume](position) in the destination.
 //!
 //! INVARIANT: every request may be repeated or arrive late, because the receiver's log decides whether it is still due.
+//!
+//! [`portcullis_machine::shard::moves`] has the steps and the rules, M1 to M5.
 
 mod position;
 mod pull;
@@ -137,6 +139,7 @@ pub(crate) async fn run_moves(node: Weak<Node>) {
     loop {
         tokio::time::sleep(POLL_EVERY).await;
         for (_, task) in running.extract_if(.., |_, task| task.is_finished()) {
+            // Otherwise the panic would be lost, and the task would be started again below.
             if let Some(Err(Ok(panic))) = task.now_or_never().map(|ended| ended.map_err(JoinError::try_into_panic)) {
                 std::panic::resume_unwind(panic);
             }
@@ -219,6 +222,7 @@ impl<'n> Shards<'n> {
                 return has_changed.map(MoveReply::HasChanged).map_err(|error| ShardError::failed(&error));
             }
             MoveRequest::Status => {
+                // Only the leader runs the move, so only it knows what delays it.
                 if let Some(leader) = self.node.leader().filter(|leader| *leader != self.node.id()) {
                     let request = Request::Move(Box::new((of.clone(), MoveRequest::Status)));
                     if let Reply::Move(reply) = self.call_host(leader, self.node.group_id, request, deadline).await? {
@@ -245,6 +249,7 @@ impl<'n> Shards<'n> {
         if !is_due() {
             return Ok(());
         }
+        // The log refuses the step until the copy of `system` has this position.
         if !node.is_root() {
             self.await_own_copy(step.position_needed(), deadline).await?;
         }

@@ -1,4 +1,8 @@
 //! A shard's folder that a recovery has built, and that the root does not list yet.
+//!
+//! 1. The offline command writes a marker file, because the directory may not assign the shard to this node.
+//! 2. The node starts the replica, which asks the root to list its incarnation.
+//! 3. The marker is removed only once the directory has that incarnation, so a restart repeats the request.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

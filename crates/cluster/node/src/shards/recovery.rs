@@ -1,7 +1,9 @@
-//! Takes recovered shards, and a recovered root, back into the cluster. `docs/internals/decisions/0013-shard-recovery.md` has the rules.
+//! Takes recovered shards, and a recovered root, back into the cluster.
 //!
 //! The root's leader repeats a [`Round`]: it asks the shards what they have, and commits what the state machine's plan decides. All
 //! progress is in its log, so a new leader continues. A recovered root first adopts the newest [directory].
+//!
+//! [`portcullis_machine::shard::recovery`] has the steps and the rules, V1 to V7.
 
 mod directory;
 
@@ -77,6 +79,7 @@ impl Shards<'_> {
         let has_state = node.reader.cluster().is_ok_and(|cluster| cluster.is_some());
         if node.is_root() {
             let recovery = self.root_recovery()?;
+            // V2: a running shard may know of a revoked caller, and a lost one may have a newer copy of a tenant.
             if !recovery.running.is_empty() || (recovery.is_pending() && may_have_moved) {
                 return Err(self.unreachable(ROOT_GROUP, &Refusal::AwaitsShards(recovery.awaited())));
             }
@@ -85,7 +88,7 @@ impl Shards<'_> {
         } else if self.progress().is_some_and(|progress| progress.is_serving) {
             node.is_serving.store(true, Ordering::Release);
         } else if !(has_state && node.process.faults.has(Fault::ServesWhileForming)) {
-            // S5.
+            // S5 and V1: the copy may lack a revocation that did not wait for this shard.
             return Err(
                 self.unreachable(node.group_id, &"it has not copied `system` yet, or waits for another lost shard")
             );
@@ -187,6 +190,7 @@ impl Shards<'_> {
             return Ok(());
         }
         self.refresh(deadline()).await?;
+        // V2: a newer directory may name further nodes, whose directories are read before any round.
         if !self.root_recovery()?.running.is_empty() && self.adopt_newest_directory().await? {
             return Ok(());
         }
@@ -272,6 +276,7 @@ impl Shards<'_> {
                 self.call_node(host, shard, Request::Rights, Instant::now() + RIGHTS_TIMEOUT).await?
             };
             let Reply::Rights(position, copy) = reply else { return Err(ShardError::UnexpectedReply) };
+            // The plan takes the copy to be as of the reported position.
             if shard != ROOT_GROUP && position != evidence.reports[&shard].claim.position {
                 return Err(ShardError::failed(&Refusal::CopyOutOfStep));
             }

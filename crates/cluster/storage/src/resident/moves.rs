@@ -1,4 +1,7 @@
 //! Which tenants this shard owns, while they move.
+//!
+//! Rows alone do not mean ownership. A fenced source, a destination before its takeover and a shard that withholds a
+//! disputed tenant all *hold* rows from which they must not answer.
 
 use std::sync::Arc;
 

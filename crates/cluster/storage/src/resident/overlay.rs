@@ -139,7 +139,7 @@ pub(crate) struct Names {
 }
 
 impl PendingOverlay {
-    /// Builds a tenant's overlay from the write sets of the entries after a version. A footprint is `None` if the
+    /// Builds a tenant's overlay from the write sets of the entries after a version. A write set is `None` if the
     /// entry's write set is unknown.
     pub fn new<'a>(
         resident: &Resident,

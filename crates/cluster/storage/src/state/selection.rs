@@ -68,6 +68,7 @@ impl Selection<'_> {
         // A resource ID already confines the scan to that resource, so the other order is not tried.
         let subject = if self.filter.resource_key.is_none() { self.filter.subject.as_ref() } else { None };
         let mut reversed = subject.map(|_| (self.scan(Order::Subject, &[]), Best::new()));
+        // The rows of one subject are adjacent in subject order, and scattered over the whole tenant in resource order.
         if let (Some(SubjectFilter { which: Some(_), .. }), Some((scan, best))) = (subject, &mut reversed) {
             while self.gather(scan, best, from, max)? {}
             return Ok(std::mem::take(best).into_values().collect());
@@ -76,6 +77,8 @@ impl Selection<'_> {
         let mut found = Vec::new();
         let mut index = None;
         while self.collect(&mut scan, &mut found)? && found.len() < max {
+            // Either order may be the cheap one, so both advance and the first to finish answers. Each match gives this
+            // scan a lead of two steps, so the other does no work while at least half of the keys match.
             if let Some((other, best)) = &mut reversed
                 && other.steps < scan.steps.saturating_sub(2 * found.len())
                 && !self.gather(other, best, from, max)?
@@ -86,6 +89,7 @@ impl Selection<'_> {
             if misses < MISSES_MAX || self.filter.resource_key.is_some() {
                 continue;
             }
+            // A search of the index visits every object, so it pays only once the misses have cost as much.
             let index = index.get_or_insert_with(|| (self.index)().filter(|index| !index.is_spilled()));
             if let Some(index) = index.as_ref().filter(|index| misses > index.objects_end() as usize / OBJECTS_PER_MISS)
             {
@@ -101,6 +105,8 @@ impl Selection<'_> {
         let mut found = Vec::new();
         let mut may_reorder = self.filter.subject.as_ref().is_none_or(|subject| subject.which.is_none());
         while self.collect(&mut scan, &mut found)? && found.len() < max {
+            // The matches are sparse in this order, so finding all of them by resource and sorting them may be cheaper.
+            // That is tried once: if there are too many, this scan continues.
             if may_reorder && scan.steps - found.len() > MISSES_MAX {
                 may_reorder = false;
                 let mut all = self.by_resource(&[], REORDERED_MAX)?;
@@ -124,10 +130,12 @@ impl Selection<'_> {
         max: usize,
     ) -> Result<(), StoreError> {
         let resources = index.resources_matching(self.filter, self.ignores_ids.then_some(self.predicate));
+        // A page usually needs only the first few resources, so a heap is cheaper than sorting them all.
         let mut resources: BinaryHeap<_> = resources.into_iter().map(Reverse).collect();
         while let Some(Reverse((object_type, id))) = resources.pop() {
             let first = format!("{object_type}\0{id}\0").into_bytes();
             let end = after_all(&first);
+            // The scan never moves back, so the resources that it has passed are not returned twice.
             scan.skip_to(first);
             while scan.is_before(&end) {
                 if !self.collect(scan, found)? || found.len() == max {
@@ -160,12 +168,14 @@ impl Selection<'_> {
         let position = place(&relationship).into_bytes();
         let object_type = &relationship.resource.object_type;
         let run = format!("{}\0{}\0{object_type}:", relationship.subject, relationship.relation).into_bytes();
+        // A run is in resource order, so its rows before `from` can be skipped with one seek.
         if *position < *from {
             scan.skip_to(match from.strip_prefix(format!("{object_type}\0").as_bytes()) {
                 Some(rest) => [&run, rest.split(|byte| *byte == 0).next().unwrap_or_default()].concat(),
                 None => after_all(&run),
             });
         } else if best.len() == max && best.last_key_value().is_some_and(|(last, _)| position > *last) {
+            // The rest of this run sorts later still, but another run may have earlier matches.
             scan.skip_to(after_all(&run));
         } else if let Some(tuple) = self.tuple(scan)? {
             best.insert(position, tuple);

@@ -151,6 +151,7 @@ impl Reader {
             }
             filling.batch.next.reached = change.revision;
             for effect in change.effects.into_iter().filter(|effect| effect.describe().tenant == Some(tenant)) {
+                // Webhooks move only at the takeover, but their thresholds must precede the rows of later changes.
                 if !effect.moves_with(tenant) {
                     filling.batch.thresholds.extend(effect.thresholds());
                     continue;

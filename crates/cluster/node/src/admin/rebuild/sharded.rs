@@ -1,4 +1,8 @@
 //! The rebuilds of a cluster with shards: one shard for the running cluster, or the root.
+//!
+//! This is the offline step of [`portcullis_machine::shard::recovery`]. It checks that the node may host the group, and
+//! makes the loaded state a new incarnation with one member. A root also records which shards must report. The operator
+//! names them, because a backup cannot know of a shard that was created after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -54,6 +58,7 @@ impl ShardPlace {
         let shard = match (listed, backed_up) {
             (Some(listed), None) => listed,
             (Some(listed), Some(backed_up)) if listed.id == backed_up.id => listed,
+            // A recovered root may have forgotten the shard, or list an earlier one of its name.
             (None, Some(it)) if it.name == name && directory.recovery.is_some() && !directory.has_listed(it.id) => it,
             (Some(_), Some(it)) if it.name == name && directory.may_replace(name, it.id) => it,
             (_, Some(other)) if other.name != name => {

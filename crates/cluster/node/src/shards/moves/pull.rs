@@ -83,6 +83,7 @@ impl Pull {
         if self.fence.is_none() && self.is_cancelled(node) {
             return self.discard(node).await;
         }
+        // The takeover needs a revision above all translated ones. Padding early keeps that work out of the pause.
         let has_tables = transfer.cursor.as_ref().is_some_and(|cursor| cursor.table.is_none());
         if has_tables && !transfer.fits_below(node.visible()) {
             return pad(node, &transfer).await;
@@ -115,11 +116,13 @@ impl Pull {
             && batch.thresholds.is_empty()
             && transfer.cursor.as_ref().is_some_and(|it| it.table.is_none() && it.reached.0 + REREAD_MAX > upto.0);
         let has_thresholds = !batch.thresholds.is_empty();
+        // After the fence, even an empty batch is committed, because the stored cursor must reach the fence (M2).
         let nothing_to_commit = is_last && is_idle && self.fence.is_none();
         if !nothing_to_commit {
             self.propose(node, Step::ReceiveRows(ReceiveRows { id: self.of.id, continues: transfer.batches, batch }))
                 .await?;
         }
+        // `transfer` is from before this batch, so new thresholds may need more padding first.
         if is_last && transfer.fits_below(node.visible()) && !has_thresholds && self.fence.is_none() {
             self.request_fence(node, position).await?;
         }
@@ -152,6 +155,7 @@ impl Pull {
         } else if !node.is_root() {
             node.shards().await_own_copy(fence.position, Instant::now() + STEP_TIMEOUT).await?;
         }
+        // The source's clock may be ahead, and what has expired there should not be valid again here.
         let behind_ms = u64::try_from(fence.at.0 - node.reached_clock().reading.0).unwrap_or(0);
         tokio::time::sleep(Duration::from_millis(behind_ms.min(CLOCK_WAIT_MS_MAX))).await;
         let mut events: Vec<_> = self.events.clone().into_iter().collect();
@@ -172,6 +176,7 @@ impl Pull {
                 return Err(ShardError::failed(&"the source has ended the move"));
             };
             let was_full = self.is_full(0);
+            // The source keeps delivering until its fence, so the backlog may have shrunk.
             self.events.retain(|place, event| outbox.webhooks.iter().any(|moved| awaits(moved, *place, event.kind)));
             if self.is_full(outbox.letters_bytes) {
                 let urgency = |moved: &&MovedWebhook| (Reverse(moved.letters.len()), moved.progress.upto);
@@ -182,6 +187,7 @@ impl Pull {
                     id.unwrap_or_default()
                 )));
             }
+            // This reply had no events, and its `reached` must not become the position.
             if was_full {
                 continue;
             }
@@ -210,6 +216,7 @@ impl Pull {
     /// Returns whether the root has ended the move without this shard. The source may be gone by now.
     fn is_cancelled(&self, node: &Node) -> bool {
         let directory = node.process.directory();
+        // A directory that is older than the move, or is being recovered, may lack a move that still runs.
         directory.last_move >= self.of.id
             && directory.recovery.as_ref().is_none_or(|recovery| !recovery.is_pending())
             && directory.moves.get(&self.of.tenant).is_none_or(|listed| listed.of.id != self.of.id)

@@ -53,6 +53,7 @@ impl Shards<'_> {
         at_least: Revision,
         deadline: Instant,
     ) -> Result<MoveReply, ShardError> {
+        // The first request starts the move here, so that history is kept from the revision that the copy reads.
         if self.own_stage(&of).is_none() {
             self.step(&of, MoveStep::Leave, deadline).await?;
         }
@@ -118,6 +119,7 @@ struct Outgoing {
 impl Outgoing {
     fn read(&self, after: Revision, upto: Revision, is_fenced: bool) -> Result<Outbox, StoreError> {
         let webhooks = self.reader.present()?.moved_webhooks(&self.tenant)?;
+        // A webhook may be in the middle of a revision, so that revision is read again.
         let delivered = webhooks.iter().map(|it| Revision(it.progress.upto.revision.0.saturating_sub(1))).min();
         // Records are pruned only when they have no event that a webhook awaits.
         let after = after.max(delivered.unwrap_or(upto)).max(self.reader.pruned()?);
@@ -141,6 +143,7 @@ impl Outgoing {
                 let Some(change) = self.reader.change(places[0].revision)? else { continue };
                 let carried =
                     places.iter().filter_map(|place| Some((*place, carry(&change, place.effect, self.shard)?)));
+                // Dead letters can change until the fence, so before it they are only measured.
                 if is_fenced {
                     outbox.events.extend(carried);
                     continue;

@@ -1,10 +1,9 @@
 //! The root's leader tells the shards of a move, and records its outcome.
 //!
-//! | Phase | It has | Until |
-//! |---|---|---|
-//! | `Copying` | the destination arrive | that has taken over, or has given up |
-//! | `Cancelling` | the source cancel, and then the destination discard | the source has cancelled, or the destination has taken over |
-//! | `Releasing` | the destination settle, and the source release | the destination's backups have the tenant, and the source has deleted it |
+//! * `Copying`: it tells the destination to start, and waits until that has taken over or given up.
+//! * `Cancelling`: it tells the source to cancel, and then the destination to discard its copy. If the fence came
+//!   first, the move goes on.
+//! * `Releasing`: it waits until the destination's backups have the tenant, and then tells the source to delete it.
 //!
 //! INVARIANT: a move is listed as cancelled only when the source will never hand the tenant over.
 
@@ -71,6 +70,7 @@ async fn next_phase(shards: Shards<'_>, of: &Move, phase: MovePhase) -> Result<O
     let placed = shards.position();
     if phase == MovePhase::Releasing {
         let mut destination = shards.take_step(of.to, of, MoveStep::Settle(placed)).await?;
+        // Any replica may have answered the step, whereas the status comes from the leader.
         if destination.stage != Some(Stage::Cancelled) {
             destination = shards.move_status(of, Instant::now() + STEP_TIMEOUT).await?;
         }
@@ -86,6 +86,7 @@ async fn next_phase(shards: Shards<'_>, of: &Move, phase: MovePhase) -> Result<O
         shards.take_step(of.from, of, MoveStep::Release(placed)).await?;
         return Ok(Some(MovePhase::Done));
     }
+    // A repeated `Arrive` changes nothing, so it also serves to poll the destination.
     Ok(match shards.take_step(of.to, of, MoveStep::Arrive).await?.stage {
         Some(Stage::Arrived | Stage::Settled) => Some(MovePhase::Releasing),
         None | Some(Stage::Cancelled) if is_cancelled().await? => Some(MovePhase::Cancelled),

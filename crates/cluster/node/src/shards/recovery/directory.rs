@@ -1,4 +1,7 @@
 //! A recovered root takes the nodes and shards that it lacks from the directories of other nodes.
+//!
+//! It asks every node that it knows outside the root, and commits the differences to the newest directory. That may
+//! name further nodes, so it repeats this until it learns nothing new (V2).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,6 +42,7 @@ impl Shards<'_> {
             return Ok(true);
         }
         for shard in own.shards().filter(|shard| recovery.running.contains(&shard.name)) {
+            // This is `None` if any member has answered, which is enough.
             let errors: Option<Vec<&ShardError>> = shard.members.keys().map(|member| failures.get(member)).collect();
             if let Some(ShardError::Unreachable { why, .. }) = errors.and_then(|errors| errors.first().copied()) {
                 return Err(self.unreachable(shard.id, why));

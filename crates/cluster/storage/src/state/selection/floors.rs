@@ -36,6 +36,7 @@ impl ScanFloors {
 
     /// Records the first match of a filter, or that it has none.
     pub(in crate::state) fn set(&self, tenant: &TenantId, filter: &TupleFilter, first: Option<&Relationship>) {
+        // Keys are text, so `u8::MAX` sorts after all of them.
         let suffix = first.map_or_else(|| vec![u8::MAX], |first| Order::of_commands(filter).suffix(first));
         let mut floors = self.lock();
         floors.retain(|floor| floor.tenant != *tenant || floor.filter != *filter);

@@ -96,6 +96,7 @@ impl<'a> Scan<'a> {
         for field in &fields {
             first.extend(field.starts.first().into_iter().flatten());
             last.extend(field.starts.last().into_iter().flatten());
+            // Later fields narrow the range only while every earlier one has exactly one value.
             if !matches!(&field.starts[..], [only] if only.last() == Some(&field.terminator)) {
                 break;
             }
@@ -114,6 +115,7 @@ impl<'a> Scan<'a> {
         }
         suffix.clone_into(&mut self.current);
         suffix.clone_into(&mut self.target);
+        // No key is a prefix of another, so this rules out only the current one.
         self.target.push(u8::MAX);
         Ok(Step::Match)
     }
@@ -147,6 +149,7 @@ fn next_possible(fields: &[Field], suffix: &[u8]) -> Option<Vec<u8>> {
     for field in fields {
         let (before, rest) = suffix.split_at(start);
         if !field.starts.is_empty() && !field.starts.iter().any(|expected| rest.starts_with(expected)) {
+            // Without a later candidate for this field, an earlier field must change.
             let later = field.starts.iter().find(|expected| expected.as_slice() > rest);
             return Some(later.map_or_else(|| after_all(before), |expected| [before, expected].concat()));
         }

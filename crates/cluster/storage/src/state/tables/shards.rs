@@ -1,4 +1,7 @@
 //! The directory of shards, and the rows that the root supplies to their copies of `system`.
+//!
+//! The root follows the chain of [`Put::Head`] back to a shard's position, and converts those changes to rows. If it
+//! cannot, it supplies a dump (S3 in [`portcullis_machine::shard::copy`]).
 
 use portcullis_machine::shard::copy::{Row, Rows, listed_tenant};
 use portcullis_machine::shard::moves::{Arrival, ListedMove, Transit};
@@ -324,6 +327,7 @@ impl LatestReader {
             next = previous;
             changes.push(change.effects);
         }
+        // A position that the chain skips is not from this root's history.
         Ok((next == after).then(|| changes.into_iter().rev().flatten().collect()))
     }
 

@@ -1,7 +1,36 @@
-//! A shard's copy of `system`. `docs/internals/decisions/0011-shards.md` has the rules, S1 to S6.
+//! A shard's copy of `system`.
 //!
-//! The copy holds only what authorizes callers. It travels as [`Row`]s without revisions, and the shard stamps them with its
-//! own, because the revisions of two shards cannot be compared.
+//! Every call is authorized against `system`, which the root owns, yet a shard must keep checking and revoking while it
+//! is cut off from the root. Each shard therefore writes a copy through its own log, and authorizes callers under its
+//! own lease. A *position* is a revision of the root.
+//!
+//! 1. [`InitialiseShard`] starts an empty copy.
+//! 2. The shard's leader asks the root for the changes after its position, and proposes them as [`CopySystem`].
+//! 3. A write to `system` waits until the shards have reached its position.
+//!
+//! The copy holds only what authorizes callers. It travels as [`Row`]s without revisions, and the shard stamps them
+//! with its own, because the revisions of two shards cannot be compared.
+//!
+//! # Rules
+//!
+//! `tests/shard-model` checks these rules. The node's `shards` module enforces S1, S5 and S6.
+//!
+//! * S1. A shard copies only what is visible in the root, from any of its replicas. Otherwise it could honour a grant
+//!   that never commits.
+//! * S2. Each batch names the position that it follows, and is refused at any other. Otherwise an earlier leader's
+//!   batch could restore a right.
+//! * S3. A new shard takes a full copy, a *dump*. So does one whose next records are pruned, are too many, or include
+//!   an erasure. A dump never moves the position back, and counts as a reduction of rights.
+//! * S4. The shard records a reduction of rights under its own revision, so that writes that were authorized before it
+//!   are authorized again. Otherwise a revoked caller's write could commit.
+//! * S5. A shard serves nothing until its copy includes the entry that lists it as formed. Otherwise it could miss a
+//!   revocation that did not wait for it.
+//! * S6. A write to `system`, even one that changed nothing, succeeds only once its position is visible in every shard
+//!   that is listed as formed there, whether or not that shard serves yet. A write that cannot leave access in another
+//!   shard need not wait.
+//!
+//! An unreachable shard keeps accepting a revoked caller. An operator can *block* the caller there, with a lock that
+//! copying leaves alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -344,6 +373,7 @@ fn write_tenant<S: State>(
     if known == generation || context.state.transit(id)?.is_some_and(|transit| !transit.stage.is_finished()) {
         return Ok(());
     }
+    // The name is now free, elsewhere or of another generation, which must not inherit these rows.
     if known.is_some() && context.state.has_tenant(id)? {
         effects.push(Effect::DropTenant(id.clone()));
     }
@@ -449,6 +479,7 @@ impl CopySystem {
         let current = current.filter(|current| current.position == self.continues && self.continues < self.position);
         let mut progress = Progress { position: self.position, ..current.ok_or(Refusal::CopyOutOfStep)? };
         let mut effects = Vec::new();
+        // V5: disputes are applied first, so that no row of this batch drops or creates a withheld tenant.
         let known = context.state.recoveries()?;
         let copied = self.rows.iter().find_map(|row| if let Row::Recoveries(new) = row { Some(&**new) } else { None });
         let before: BTreeSet<&TenantId> = known.withheld_by(progress.shard).collect();
@@ -459,7 +490,7 @@ impl CopySystem {
         for row in &self.rows {
             row.write(context, &mut progress, &withheld, &mut effects)?;
         }
-        // S4.
+        // S4: writes that were authorized before this entry must be authorized again.
         effects.extend(self.reduces_rights.then_some(Effect::RightsReduced(context.revision)));
         effects.push(Effect::Shard(Put::Progress(progress)));
         Ok(((), effects))

@@ -1,8 +1,8 @@
-//! Moves a tenant between shards while it is in use. `docs/internals/decisions/0012-moves.md` has the rules, M1 to M5.
+//! Moves a tenant between shards while it is in use.
 //!
 //! 1. The root [lists](listing) the move.
 //! 2. The [destination] copies the tenant's rows, [translates](restamp) their revisions, and follows the tenant's changes.
-//! 3. The source commits a fence, which is one of the [steps](step).
+//! 3. The source commits a *fence*, the [step] that ends its ownership.
 //! 4. The destination takes over once it has everything before that fence.
 //! 5. The root lists the new owner, and the source deletes its copy.
 //!
@@ -11,6 +11,25 @@
 //!
 //! INVARIANT: the fence is only the [`Stage`]. Whatever it stops asks [`Stage::is_held`], so any step that replaces the stage undoes
 //! all of it.
+//!
+//! The two logs have no common order, so each party stores its own progress: the root a [`MovePhase`], and the source
+//! and the destination a [`Stage`]. Calls pause only around steps 3 and 4, for a time that does not grow with the
+//! tenant. History does not move, because the destination has already used those revisions.
+//!
+//! # Rules
+//!
+//! `tests/shard-model` checks M1 to M4.
+//!
+//! * M1. After its fence, the source changes nothing of the tenant. It hands over once the fence is visible. Otherwise
+//!   two shards could answer, or a write could be lost.
+//! * M2. The destination takes over when it has caught up with that move's fence: in the tenant's data, its undelivered
+//!   events and the copy of `system`. Otherwise a write or an event could be lost, or older rights could apply.
+//! * M3. Of the fence and a cancellation, the first in the source's log wins. Otherwise a late fence could leave the
+//!   tenant without an owner.
+//! * M4. A shard keeps the id of a tenant's last move, even after deleting the tenant, and ignores the steps of earlier
+//!   moves. Otherwise a late message could delete a returning tenant, or make a second owner.
+//! * M5. The source refuses the fence while it blocks a caller that the destination does not. Otherwise that caller
+//!   would get the tenant back.
 
 mod destination;
 mod listing;

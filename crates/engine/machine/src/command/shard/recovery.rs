@@ -1,4 +1,4 @@
-//! Recovers a shard, or the root, into a cluster that keeps its id. `docs/internals/decisions/0013-shard-recovery.md` has the rules.
+//! Recovers a shard, or the root, into a cluster that keeps its id.
 //!
 //! 1. An offline command applies [`RecoverGroup`] to the restored state, and for the root also [`AwaitShards`]. These two are never
 //!    proposed.
@@ -7,6 +7,33 @@
 //! 4. The shards copy the outcome with `system`. That drops, creates or withholds their tenants, and lets them serve.
 //!
 //! A tenant is its name and its *generation*, the root's revision that created it. A shard is its name and its id.
+//!
+//! A restored cluster keeps its old nodes out by taking a new id, which a single shard cannot do. A shard's backup is
+//! also older than what the other shards know, and a tenant's name in it may have been given to another customer since.
+//!
+//! # Rules
+//!
+//! `tests/shard-model` checks these rules on the state machine.
+//!
+//! * V1. A recovered group has a higher [`Incarnation`], which every message between nodes names. A replica that learns
+//!   of a later one stops for good, so that an old majority cannot go on serving. The group serves nothing until the
+//!   root has decided and has supplied a dump.
+//! * V2. A recovered root first adopts the newest directory. It serves no tenant that can move until every shard has
+//!   reported, because its copy may be of a tenant that has left.
+//! * V3. A recovered root takes the newest copy of `system`, and repeats its own later changes on it. Where neither of
+//!   two versions includes the other, the removals of both hold, so that no revocation is undone.
+//! * V4. That copy says which generations survive. A right stays only if some copy has it together with the surviving
+//!   generation of each tenant that it names. Otherwise a new customer could read the previous one's data.
+//! * V5. A tenant goes to the shard that serves it, or else to the one that held it last, and every other copy is
+//!   dropped. While a shard that may have a newer copy has not reported, the tenant is *disputed*, and the restored
+//!   shards *withhold* it.
+//! * V6. A recovery ends the moves in its own state, and a destination discards what it was copying from a restored
+//!   source. Only then does a fenced source resume, or both parties could own the tenant.
+//! * V7. Every shard learns which revisions each recovery has lost, and which tenants have returned to an older copy.
+//!   Otherwise it would accept the token of a lost revocation.
+//!
+//! Copies from cluster version 10 have the generations only of their own shard's tenants, so V4 ends more rights. While
+//! that version is active, a restored shard with a disputed tenant waits as a whole, and V7 does not hold.
 
 mod evidence;
 mod plan;
@@ -152,6 +179,7 @@ impl AwaitShards {
                 effects.push(Shard { state, ..shard.without_members() }.put());
             }
         }
+        // A state from the middle of an earlier recovery still lacks what that one lacked.
         let earlier = state.root_recovery()?.unwrap_or_default();
         let continues = earlier.is_pending() && !(context.version >= since::GENERATIONS && earlier.is_late());
         let known = if continues { earlier.known } else { self.known };
@@ -179,6 +207,7 @@ impl RecoverGroup {
         let mut effects = restart_group(context, self.cluster, self.node, state.trust()?.authorities)?;
         let incarnation = Incarnation { number: self.succession.first, series: self.series };
         effects.push(Effect::Shard(Put::Incarnation(incarnation)));
+        // V1 and V6. In the root, `AwaitShards` has already ended the moves and stopped the serving.
         if let Some(progress) = state.shard_progress()? {
             effects.extend(end_moves(state)?);
             effects.push(Effect::Shard(Put::Progress(Progress { is_serving: false, ..progress })));
@@ -203,6 +232,7 @@ impl ReclaimShard {
             Some(shard) if shard.is_deleted() || shard.name != self.name => {
                 return Err(Refusal::Missing(self.name.clone()).into());
             }
+            // The shard repeats its request until it sees itself listed.
             Some(shard) if shard.incarnation >= self.incarnation => return Ok(((), effects)),
             Some(shard) => shard.clone(),
             None => {

@@ -74,6 +74,7 @@ impl ReceiveRows {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let (of, before) = arriving(context, self.id)?;
         let Batch { rows, thresholds, next } = &self.batch;
+        // An earlier leader's batch, or one from another snapshot of the source, does not continue this copy.
         if before.batches != self.continues || before.cursor.is_some_and(|cursor| cursor.since != next.since) {
             return Err(Refusal::CopyOutOfStep.into());
         }
@@ -109,7 +110,8 @@ impl TakeOver {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, revision, clock, .. } = *context;
         let (of, transfer) = arriving(context, self.id)?;
-        // M2.
+        // M2: the copy must have all that the source had at its fence, and later writes must get higher revisions than
+        // its rows.
         let is_complete = transfer.has_reached(self.fence)
             && position(state)? >= self.fence.position
             && transfer.fits_below(revision);
@@ -133,6 +135,7 @@ impl TakeOver {
             },
             last_watched,
         })));
+        // Without the placement, copying it from the root later would create the tenant again.
         if state.shard_progress()?.is_some() {
             let placement = Placement { tenant: of.tenant.clone(), shard: of.to, generation: of.generation };
             effects.push(Effect::Shard(shard::Put::Placement(placement)));

@@ -99,6 +99,7 @@ impl AdvanceMove {
             return Ok(((), Vec::new()));
         };
         let Move { tenant, generation, to: shard, .. } = of.clone();
+        // The root lists the new owner only after the takeover. Its own tenants have no placement.
         let placed = (self.phase == Releasing).then(|| {
             if shard == GroupId::FIRST {
                 Put::NoPlacement(tenant)

@@ -50,6 +50,7 @@ impl StepMove {
         match self.step {
             MoveStep::Leave | MoveStep::Arrive => stage.is_none(),
             MoveStep::Pause | MoveStep::Fence(_) => matches!(stage, Some(Stage::Leaving { .. })),
+            // A cancellation may overtake the first step. Recording it keeps that step from starting the move.
             MoveStep::Cancel => matches!(stage, None | Some(Stage::Leaving { .. })),
             MoveStep::Release(_) | MoveStep::Resume(_) => matches!(stage, Some(Stage::Fenced { .. })),
             MoveStep::Discard => matches!(stage, None | Some(Stage::Arriving(_))),

@@ -1,4 +1,8 @@
 //! What each shard reports in a recovery, and what the cluster remembers of its recoveries.
+//!
+//! A [`Report`] has a [`Stay`] for each tenant that the shard has. Stays are ordered, so the root finds the newest copy
+//! without comparing the revisions of two shards (V5). [`Recoveries`] records the losses, so that every shard refuses
+//! their tokens (V7).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +96,7 @@ impl Report {
         let shard = progress.map_or(GroupId::FIRST, |progress| progress.shard);
         let transits = state.transits()?.into_iter().map(|transit| (transit.of.tenant.clone(), transit)).collect();
         let mut stays = if progress.is_some() { placed_stays(state)? } else { root_stays(state, &transits)? };
+        // A copy that an earlier recovery chose must outrank the backups from the moves that it undid.
         for (tenant, stay) in &mut stays {
             if let Some(rollback) = recoveries.rollbacks.get(tenant)
                 && (rollback.shard, rollback.generation) == (shard, stay.generation)
@@ -143,6 +148,7 @@ impl Recoveries {
             if old.at > new.at {
                 std::mem::swap(&mut old, &mut new);
             }
+            // The later rollback names the owner, but what the earlier one lost stays lost.
             for (shard, upto) in old.lost_upto {
                 let known = new.lost_upto.entry(shard).or_default();
                 *known = upto.max(*known);
@@ -182,6 +188,7 @@ fn root_stays<S: Records>(state: &S, transits: &BTreeMap<TenantId, Transit>) -> 
     let mut stays = BTreeMap::new();
     for own in state.tenants()? {
         let transit = transits.get(&own.id);
+        // A partial copy can never become the tenant.
         if transit.is_some_and(|transit| matches!(transit.stage, Stage::Arriving(_))) {
             continue;
         }

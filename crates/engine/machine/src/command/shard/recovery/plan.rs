@@ -139,6 +139,7 @@ impl Round {
 
     /// Returns the shards other than the root whose reports count.
     pub fn shards_to_ask(&self) -> impl Iterator<Item = &Shard> {
+        // The running shards come first, so that the root can serve `system` before the lost ones are restored.
         let is_first_round = !self.recovery.running.is_empty();
         let counts = move |shard: &Shard| !is_first_round || self.recovery.running.contains(&shard.name);
         self.shards.iter().filter(move |shard| !shard.members.is_empty() && counts(shard))
@@ -201,6 +202,7 @@ impl Round {
         let copy = newest.and_then(|(shard, _)| evidence.copies.get(&shard));
         let directory = copy.map(|rows| CopiedDirectory::read(rows));
         let mut decision = self.unchanged();
+        // Each round finds the disputes anew, whereas losses accumulate (V7).
         decision.recoveries.disputes.clear();
         for report in evidence.reports.values() {
             decision.recoveries.merge(&report.recoveries);
@@ -227,6 +229,7 @@ impl Round {
                 decision.owners.assignments.push(Assignment { tenant: tenant.clone(), before, after });
             }
         }
+        // V6: a destination that is still copying could take over after the decision, and become a second owner.
         if !discards.is_empty() {
             return Plan::Discard(discards);
         }
@@ -234,6 +237,7 @@ impl Round {
         decision.recoveries.rollbacks.retain(|tenant, _| !is_gone(tenant));
 
         let RootRecovery { running, lost, .. } = &self.recovery;
+        // Rights come after tenants, because they depend on the surviving generations (V4).
         if self.recovery.is_pending() || !skipped.is_empty() {
             decision.rows = rights::merge(self, evidence, copy.map(Vec::as_slice), &generations, &skipped, &mut losses);
             // With a name here, the decision is refused if the root's rights have changed since this round began.

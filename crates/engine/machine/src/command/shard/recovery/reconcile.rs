@@ -1,4 +1,10 @@
 //! The command with which the root takes over what shards have reported. [`plan`](super::plan) makes its decisions.
+//!
+//! A recovered root first adopts the newest directory (V2). Each round then ends with a [`Decision`], which changes
+//! rights and owners, and lets restored shards serve.
+//!
+//! INVARIANT: a decision is planned outside the log, so it is refused if the rights or owners that it replaces have
+//! changed since.
 
 use std::collections::BTreeSet;
 
@@ -102,12 +108,15 @@ impl Reconcile {
         match self {
             Self::Directory { shards, nodes, retired, version } => {
                 for shard in shards {
+                    // The operator may not have named a shard that is newer than the backup, and its report is needed
+                    // too.
                     if shard.state == Phase::Serving && !recovery.lost.contains(&shard.name) {
                         recovery.running.insert(shard.name.clone());
                     }
                     effects.push(shard.clone().put());
                 }
                 if context.version >= since::GENERATIONS {
+                    // A shard that was deleted after the backup will never report.
                     let mut names = live(state)?;
                     names.retain(|own| shards.iter().all(|shard| shard.id != own.id));
                     names.extend(shards.iter().filter(|shard| !shard.is_deleted()).cloned());

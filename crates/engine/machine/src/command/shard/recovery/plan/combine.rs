@@ -199,9 +199,11 @@ pub(super) fn insert_stricter(rows: &mut Rows, mut row: Row) {
             role.inherits.retain(|inherited| theirs.inherits.contains(inherited));
         }
         (Some(Row::Lock(_, Some(theirs))), Row::Lock(_, Some(lock))) if lock.target == theirs.target => {
+            // A lock without an end is the stricter one.
             lock.end = lock.end.zip(theirs.end).map(|(end, theirs)| end.max(theirs));
         }
         (Some(Row::Lock(_, Some(theirs))), Row::Lock(_, Some(_))) => {
+            // Both sides have used this id for different targets, and both locks must hold.
             displaced = Some(derived(theirs, theirs.target.clone(), 0));
         }
         // The one that was lifted may be an earlier one.

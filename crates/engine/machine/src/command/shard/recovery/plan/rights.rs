@@ -2,6 +2,11 @@
 //!
 //! A right names its tenants, and not their generations. But each copy of `system` comes with the generations that it was about. A
 //! right therefore stays only if some copy, the *witness*, has both that right and the surviving generation of every tenant in it.
+//!
+//! 1. Repeat the root's later changes on the newest copy, and keep the removals of every copy that it does not include
+//!    (V3).
+//! 2. End the grants whose access requests are lost, and the rights that have no witness (V4).
+//! 3. Add locks for the subjects that were locked only through a relationship that has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,10 @@
 //! Decides which generation of a tenant survives, and which shard owns it: the one with its newest data.
+//!
+//! 1. Find the generation that was not deleted (V4).
+//! 2. Find its *holder*, the shard with its newest complete copy.
+//! 3. If a shard that has not reported may have a newer copy, record a dispute and stop (V5).
+//! 4. Otherwise list the owner, and give the last move the phase from which it ends there (V6).
+//! 5. Record a rollback if the owner's copy may lack writes that another shard has accepted (V7).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +98,7 @@ impl<'a> Case<'a> {
         if !is_settled {
             let waiting = self.waiting(shard);
             decision.recoveries.disputes.extend((!waiting.is_empty()).then(|| (self.tenant.clone(), waiting)));
+            // Only a recovered root's list may be out of date. A running root keeps its entry until the dispute ends.
             let owner = if self.round.recovery.is_pending() { owner } else { self.before.owner };
             return Ownership { owner, listed: self.before.listed.clone() };
         }
@@ -147,6 +154,7 @@ impl<'a> Case<'a> {
         let exists =
             |generation: &Revision| self.holder(*generation).is_none_or(|holder| holder.arrival != Stay::DELETED);
         let copied = directory.and_then(|it| it.owners.get(tenant)).map(|(_, generation)| *generation);
+        // A complete directory decides alone. Otherwise a generation that it does not cover may still exist.
         let Some(upto) = directory.map_or(Some(Revision::default()), |it| it.complete_upto) else {
             return copied.filter(exists);
         };
@@ -326,6 +334,7 @@ impl<'a> Case<'a> {
         let Round { recovery, recoveries, shards, .. } = self.round;
         let Some(report) = self.evidence.reports.get(&shard) else { return false };
         match shards.iter().find(|listed| listed.id == shard) {
+            // Only the root reports without being listed.
             None => !recovery.is_pending() || recovery.is_late(),
             // A recovered root does not know what it had last told the shard.
             Some(listed) if recovery.running.contains(&listed.name) || recovery.lost.contains(&listed.name) => {
