@@ -91,7 +91,7 @@ enum Kind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum MoveAction {
     Move,
     Cancel,
     Write(usize),
@@ -112,34 +112,34 @@ impl Moves {
         self.0 == Some(mutant)
     }
 
-    fn step(&self, state: &mut State, step: Step) {
+    fn step(&self, state: &mut State, step: MoveAction) {
         match step {
-            Step::Move => {
+            MoveAction::Move => {
                 state.newest += 1;
                 state.is_moving = true;
                 // The fence may come at any time. Waiting for the destination only shortens the pause.
                 state.sent.insert(Message { id: state.newest, shard: 1 - state.listed, kind: Kind::Begin });
                 state.sent.insert(Message { id: state.newest, shard: state.listed, kind: Kind::Fence });
             }
-            Step::Cancel => {
+            MoveAction::Cancel => {
                 let kind = if self.has(Mutant::RootCancelsAlone) { Kind::Settled } else { Kind::Cancel };
                 state.sent.insert(Message { id: state.newest, shard: state.listed, kind });
             }
-            Step::Write(shard) => {
+            MoveAction::Write(shard) => {
                 state.shards[shard].writes += 1;
                 state.acknowledged_writes += 1;
             }
-            Step::Deliver(message) => {
+            MoveAction::Deliver(message) => {
                 let reply = self.deliver(state, message);
                 state.sent.extend(reply);
             }
-            Step::Follow(shard) => {
+            MoveAction::Follow(shard) => {
                 if state.shards[shard].role == Role::Incoming {
                     state.shards[shard].writes = state.shards[1 - shard].writes;
                 }
             }
-            Step::CopySystem(shard) => state.shards[shard].system = 1,
-            Step::Publish(shard) => {
+            MoveAction::CopySystem(shard) => state.shards[shard].system = 1,
+            MoveAction::Publish(shard) => {
                 if let Shard { role: Role::Fencing { writes, system }, epoch, .. } = state.shards[shard] {
                     state.shards[shard].role = Role::Fenced;
                     state.sent.insert(Message { id: epoch, shard: 1 - shard, kind: Kind::Handover { writes, system } });
@@ -202,7 +202,7 @@ impl Moves {
         // One round each for the fence, its visibility, the handover, the directory and the deletion.
         for _ in 0..5 {
             let messages = state.sent.iter().filter(|message| message.id == state.newest).copied();
-            for step in background().chain(messages.map(Step::Deliver)).collect::<Vec<_>>() {
+            for step in background().chain(messages.map(MoveAction::Deliver)).collect::<Vec<_>>() {
                 self.step(&mut state, step);
             }
         }
@@ -214,29 +214,29 @@ impl Moves {
 
 impl Model for Moves {
     type State = State;
-    type Action = Step;
+    type Action = MoveAction;
 
     fn init_states(&self) -> Vec<State> {
         vec![State { shards: [Shard { role: Role::Owner, ..Shard::default() }, Shard::default()], ..State::default() }]
     }
 
-    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+    fn actions(&self, state: &State, steps: &mut Vec<MoveAction>) {
         if state.is_moving {
-            steps.push(Step::Cancel);
+            steps.push(MoveAction::Cancel);
         } else if state.newest < MOVES_MAX {
-            steps.push(Step::Move);
+            steps.push(MoveAction::Move);
         }
         if state.acknowledged_writes < WRITES_MAX {
             for (index, shard) in state.shards.iter().enumerate() {
                 if shard.role == Role::Owner || shard.answers() && self.has(Mutant::WritesAfterFence) {
-                    steps.push(Step::Write(index));
+                    steps.push(MoveAction::Write(index));
                 }
             }
         }
-        steps.extend(background().chain(state.sent.iter().copied().map(Step::Deliver)));
+        steps.extend(background().chain(state.sent.iter().copied().map(MoveAction::Deliver)));
     }
 
-    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+    fn next_state(&self, state: &State, step: MoveAction) -> Option<State> {
         let mut next = state.clone();
         self.step(&mut next, step);
         (next != *state).then_some(next)
@@ -265,8 +265,8 @@ impl Model for Moves {
 }
 
 /// The steps that the shards take by themselves.
-fn background() -> impl Iterator<Item = Step> {
-    (0..2).flat_map(|shard| [Step::Publish(shard), Step::Follow(shard), Step::CopySystem(shard)])
+fn background() -> impl Iterator<Item = MoveAction> {
+    (0..2).flat_map(|shard| [MoveAction::Publish(shard), MoveAction::Follow(shard), MoveAction::CopySystem(shard)])
 }
 
 #[test]

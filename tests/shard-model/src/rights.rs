@@ -81,7 +81,7 @@ struct Transfer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum RightsAction {
     Append(Entry),
     Commit,
     RootLeaderChanges,
@@ -180,7 +180,7 @@ impl Rights {
 
 impl Model for Rights {
     type State = State;
-    type Action = Step;
+    type Action = RightsAction;
 
     fn init_states(&self) -> Vec<State> {
         let copy = SystemCopy { position: 2, revision: FIRST_REVISION + 2, has_right: true, is_listed: true };
@@ -196,46 +196,49 @@ impl Model for Rights {
         }]
     }
 
-    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+    fn actions(&self, state: &State, steps: &mut Vec<RightsAction>) {
         if state.committed < state.log.len() {
-            steps.extend([Step::Commit, Step::RootLeaderChanges]);
+            steps.extend([RightsAction::Commit, RightsAction::RootLeaderChanges]);
         } else if state.log.len() < ENTRIES_MAX {
-            steps.push(Step::Append(Entry::Revoke));
-            steps.extend((last_value(&state.log) == Some(false)).then_some(Step::Append(Entry::Grant)));
-            steps.extend((!state.is_listed(1, state.committed)).then_some(Step::Append(Entry::List(1))));
+            steps.push(RightsAction::Append(Entry::Revoke));
+            steps.extend((last_value(&state.log) == Some(false)).then_some(RightsAction::Append(Entry::Grant)));
+            steps.extend((!state.is_listed(1, state.committed)).then_some(RightsAction::Append(Entry::List(1))));
         }
-        steps.extend((state.pruned == 0 && state.committed > 2).then_some(Step::Prune));
+        steps.extend((state.pruned == 0 && state.committed > 2).then_some(RightsAction::Prune));
         let readable = if self.has(Mutant::CopiesUncommitted) { state.log.len() } else { state.committed };
         for shard in (0..2).filter(|shard| state.is_listed(*shard, state.committed)) {
             // Any replica of the root may answer, however far it lags.
             for transfer in (2..=readable).filter_map(|upto| self.fetch(state, shard, upto)) {
-                steps.push(Step::Apply(shard, transfer));
-                steps.extend(state.delayed.is_none().then_some(Step::Delay(shard, transfer)));
+                steps.push(RightsAction::Apply(shard, transfer));
+                steps.extend(state.delayed.is_none().then_some(RightsAction::Delay(shard, transfer)));
             }
-            steps.push(Step::Publish(shard));
+            steps.push(RightsAction::Publish(shard));
             steps.extend(
-                (state.write.is_none() && self.authorizes(&state.shards[shard])).then_some(Step::Authorize(shard)),
+                (state.write.is_none() && self.authorizes(&state.shards[shard]))
+                    .then_some(RightsAction::Authorize(shard)),
             );
         }
-        steps.extend(state.delayed.map(|(shard, transfer)| Step::Apply(shard, transfer)));
-        steps.extend(state.write.map(|_| Step::CommitWrite));
+        steps.extend(state.delayed.map(|(shard, transfer)| RightsAction::Apply(shard, transfer)));
+        steps.extend(state.write.map(|_| RightsAction::CommitWrite));
         let revocations = (1..=state.committed).filter(|position| state.log[position - 1] == Entry::Revoke);
-        steps.extend(revocations.filter(|position| self.may_acknowledge(state, *position)).map(Step::Acknowledge));
+        steps.extend(
+            revocations.filter(|position| self.may_acknowledge(state, *position)).map(RightsAction::Acknowledge),
+        );
     }
 
-    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+    fn next_state(&self, state: &State, step: RightsAction) -> Option<State> {
         let mut next = state.clone();
         match step {
-            Step::Append(entry) => next.log.push(entry),
-            Step::Commit => next.committed += 1,
-            Step::RootLeaderChanges => next.log.truncate(state.committed),
-            Step::Prune => next.pruned = state.committed,
-            Step::Apply(shard, transfer) => self.apply(&mut next.shards[shard], transfer),
-            Step::Delay(shard, transfer) => next.delayed = Some((shard, transfer)),
-            Step::Publish(shard) => next.shards[shard].visible = state.shards[shard].committed,
-            Step::Acknowledge(position) => next.acknowledged = state.acknowledged.max(Some(position)),
-            Step::Authorize(shard) => next.write = Some((shard, state.shards[shard].visible.revision)),
-            Step::CommitWrite => {
+            RightsAction::Append(entry) => next.log.push(entry),
+            RightsAction::Commit => next.committed += 1,
+            RightsAction::RootLeaderChanges => next.log.truncate(state.committed),
+            RightsAction::Prune => next.pruned = state.committed,
+            RightsAction::Apply(shard, transfer) => self.apply(&mut next.shards[shard], transfer),
+            RightsAction::Delay(shard, transfer) => next.delayed = Some((shard, transfer)),
+            RightsAction::Publish(shard) => next.shards[shard].visible = state.shards[shard].committed,
+            RightsAction::Acknowledge(position) => next.acknowledged = state.acknowledged.max(Some(position)),
+            RightsAction::Authorize(shard) => next.write = Some((shard, state.shards[shard].visible.revision)),
+            RightsAction::CommitWrite => {
                 let (shard, authorized_at) = next.write.take()?;
                 // This is `Precondition::RightsSince`.
                 let is_accepted = state.shards[shard].rights_reduced <= authorized_at;

@@ -202,7 +202,7 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             replaces_all: true,
         }),
         Some(Action::WriteRoutes(_)) => {
-            Action::Idp(Box::new(idp::Step::ConfigureScim(idp::ConfigureScim { settings: None })))
+            Action::Idp(Box::new(idp::IdpCommand::ConfigureScim(idp::ConfigureScim { settings: None })))
         }
         Some(Action::Idp(_)) => {
             let (id, previous_sealed_secret, sealed_secret) = ("w".parse().unwrap(), vec![1, 2], vec![3, 4]);
@@ -212,7 +212,9 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
                 sealed_secret,
             })
         }
-        Some(Action::RotateWebhookSecret(_)) => Action::Shard(Box::new(shard::Step::StampTime(shard::StampTime))),
+        Some(Action::RotateWebhookSecret(_)) => {
+            Action::Shard(Box::new(shard::ShardCommand::StampTime(shard::StampTime)))
+        }
         Some(Action::Shard(_)) => Action::ReplaceSubjects(command::ReplaceSubjects {
             resource: "group:g".parse().unwrap(),
             relation: "member".parse().unwrap(),

@@ -18,7 +18,7 @@ use crate::budget::{Error, Meter};
 use crate::key::RelationKey;
 use crate::snapshot::{NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::subject::CheckedSubject;
-use plan::{Plan, START, Step};
+use plan::{Plan, START, Transition};
 
 pub(crate) use plan::Goal;
 
@@ -133,12 +133,12 @@ impl<S: Snapshot> Walk<'_, S> {
         let plan = self.plan;
         for &(step, to) in &plan.states[from].steps {
             match step {
-                Step::Same => self.arrive(to, node.object, depth),
-                Step::Member(relation) => self.follow(node, relation, to, depth + 1, meter)?,
-                Step::Arrow { end, relation } => {
+                Transition::Same => self.arrive(to, node.object, depth),
+                Transition::Member(relation) => self.follow(node, relation, to, depth + 1, meter)?,
+                Transition::Arrow { end, relation } => {
                     self.follow(NodeKey { relation: end, ..node }, relation, to, depth + 1, meter)?;
                 }
-                Step::Grant(permission) => {
+                Transition::Grant(permission) => {
                     for row in snapshot.grants_of(node) {
                         meter.visit()?;
                         if snapshot.holds(row.role, &permission.object_type, &permission.name).upper {

@@ -79,7 +79,7 @@ pub use snapshot::{
     Snapshot, UNKNOWN,
 };
 pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing};
-pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
+pub use trace::{CaveatStep, StepAnswer, StepKind, TraceStep, Traced, trace};
 
 #[cfg(test)]
 mod tests;

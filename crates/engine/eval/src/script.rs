@@ -56,7 +56,7 @@ use crate::memory::Fact;
 use crate::outcome::Outcome;
 use crate::permissions::permissions;
 use crate::snapshot::Snapshot;
-use crate::trace::{CaveatStep, Step, StepAnswer, StepKind, trace};
+use crate::trace::{CaveatStep, StepAnswer, StepKind, TraceStep, trace};
 
 /// Separates a query from its output.
 const ARROW: &str = "->";
@@ -314,7 +314,7 @@ fn tree(expanded: &Expanded, depth: usize) -> String {
     text
 }
 
-fn step(one: &Step, depth: usize) -> String {
+fn step(one: &TraceStep, depth: usize) -> String {
     let indent = "  ".repeat(depth);
     let answer = |answer: &StepAnswer| match answer {
         StepAnswer::No => "no".to_owned(),

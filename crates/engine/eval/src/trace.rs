@@ -36,14 +36,14 @@ pub struct Traced {
     /// The decision, which is the same as that of [`check`](crate::check).
     pub outcome: Outcome,
     /// The root step, which is the check itself.
-    pub step: Step,
+    pub step: TraceStep,
     /// Whether steps were omitted.
     pub truncated: bool,
 }
 
 /// One subproblem in a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct TraceStep {
     pub object: Arc<str>,
     /// The relation or permission, or the role of a grant on the object.
     pub name: Arc<str>,
@@ -55,7 +55,7 @@ pub struct Step {
     pub expires: Option<Timestamp>,
     /// Whether the step appeared earlier or is one of its own ancestors, in which case it has no children.
     pub repeated: bool,
-    pub steps: Vec<Step>,
+    pub steps: Vec<TraceStep>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub struct CaveatStep {
     pub answer: StepAnswer,
 }
 
-impl Step {
+impl TraceStep {
     fn leaf(object: Arc<str>, name: &str, kind: StepKind, answer: StepAnswer) -> Self {
         let name = name.into();
         Self { object, name, kind, answer, caveats: Vec::new(), expires: None, repeated: false, steps: Vec::new() }
@@ -114,7 +114,7 @@ pub fn trace<'a, S: Snapshot>(
     let (mut step, truncated) = if let Some((members, key, item)) = joined.schema_root(query.permission) {
         Tracer::trace(members, key, &resource, item, STEPS_MAX)?
     } else {
-        (Step::leaf(resource, query.permission.as_str(), StepKind::Permission, StepAnswer::No), false)
+        (TraceStep::leaf(resource, query.permission.as_str(), StepKind::Permission, StepAnswer::No), false)
     };
     if !value.is_yes() && !joined.names_granted(query.permission) {
         let mut rows = Vec::new();
@@ -154,8 +154,8 @@ pub fn trace<'a, S: Snapshot>(
     Ok(Traced { outcome, step, truncated })
 }
 
-fn grant_step<S: Snapshot>(snapshot: &S, row: &GrantRow, value: &Value) -> Step {
-    Step {
+fn grant_step<S: Snapshot>(snapshot: &S, row: &GrantRow, value: &Value) -> TraceStep {
+    TraceStep {
         object: snapshot.name(NodeKey::object(row.scope)),
         name: snapshot.role_id(row.role).as_str().into(),
         kind: StepKind::Grant(snapshot.grant_id(row.handle)),
@@ -168,16 +168,20 @@ fn grant_step<S: Snapshot>(snapshot: &S, row: &GrantRow, value: &Value) -> Step 
 }
 
 /// Returns the step for a subject that may be deactivated.
-fn deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<Step> {
+fn deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<TraceStep> {
     (!deactivated.is_no()).then(|| {
         let answer = step_answer(&Value::YES.without(deactivated.clone()));
-        Step::leaf(subject.to_string().into(), "deactivation", StepKind::Lock(None), answer)
+        TraceStep::leaf(subject.to_string().into(), "deactivation", StepKind::Lock(None), answer)
     })
 }
 
 /// Adds a step for each lock that covers the subject or the resource, stopping after one that certainly does. Returns
 /// whether any does.
-fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &mut Vec<Step>) -> Result<Value, Error> {
+fn locks<S: Snapshot>(
+    joined: &mut Evaluator<'_, '_, S>,
+    snapshot: &S,
+    steps: &mut Vec<TraceStep>,
+) -> Result<Value, Error> {
     let mut scratch = Scratch::default();
     let mut found = Vec::new();
     let mut visit = |row: LockRow, covers: Value| {
@@ -193,7 +197,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &m
             break;
         }
         let answer = step_answer(&Value::YES.without(covers.clone()));
-        steps.push(Step::leaf(snapshot.name(NodeKey::object(target.object)), "lock", StepKind::Lock(id), answer));
+        steps.push(TraceStep::leaf(snapshot.name(NodeKey::object(target.object)), "lock", StepKind::Lock(id), answer));
         locked = locked.or(covers);
     }
     Ok(locked.or(joined.locked_in_other_views(&mut scratch)?))
@@ -215,7 +219,7 @@ struct Tracer<'m, 'a, 'b, S> {
 /// The parts of a step collected so far.
 #[derive(Default)]
 struct StepParts {
-    steps: Vec<Step>,
+    steps: Vec<TraceStep>,
     caveats: Vec<CaveatStep>,
     expires: Option<Timestamp>,
 }
@@ -229,14 +233,14 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         name: &Arc<str>,
         item: ItemKey,
         max: usize,
-    ) -> Result<(Step, bool), Error> {
+    ) -> Result<(TraceStep, bool), Error> {
         let mut tracer =
             Self { members, left: max, depth: 0, truncated: false, has_omitted: false, known: BTreeMap::new() };
         let (_, step) = tracer.item(object, name, item)?;
         Ok((step, tracer.truncated || tracer.has_omitted))
     }
 
-    fn item(&mut self, object: ObjectKey, object_name: &Arc<str>, key: ItemKey) -> Result<(Value, Step), Error> {
+    fn item(&mut self, object: ObjectKey, object_name: &Arc<str>, key: ItemKey) -> Result<(Value, TraceStep), Error> {
         let value = self.members.item(object, key)?;
         let item = self.members.program.item(key);
         let node = NodeKey { relation: item.name, object };
@@ -262,7 +266,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             debug_assert!(again == value || may_differ, "INVARIANT: {object_name} is {value:?}, made of {again:?}");
             self.known.insert(question, (value.clone(), so_far.expires));
         }
-        let step = Step {
+        let step = TraceStep {
             object: Arc::clone(object_name),
             name: self.members.snapshot.relation_name(item.name),
             kind: match item.kind {

@@ -166,12 +166,12 @@ commands! {
             let since = if it.put.iter().any(Route::has_extended_syntax) { EXTENDED_ROUTES } else { ROUTES };
             tenant(since, if it.put.is_empty() { AddsNot } else { AddsAlso }, Quota::Routes, Stamps, Writes)
         };
-        Idp(Box<idp::Step>) = it.declaration(), blank { it.blank_secrets(); };
+        Idp(Box<idp::IdpCommand>) = it.declaration(), blank { it.blank_secrets(); };
         SkipEntry(Box<SkipEntry>) = shard(FIRST, AddsNot, Stamps, Writes);
         SetHistoryRetention(SetHistoryRetention) = shard(STORED_RETENTION, AddsNot, Stamps, Writes);
         RotateWebhookSecret(RotateWebhookSecret) -> () = tenant(WEBHOOK_ROTATION, AddsNot, Free, Stamps, Writes),
             blank { it.previous_sealed_secret.clear(); it.sealed_secret.clear(); };
-        Shard(Box<crate::shard::Step>) = it.declaration(), blank { it.blank_secrets(); };
+        Shard(Box<crate::shard::ShardCommand>) = it.declaration(), blank { it.blank_secrets(); };
         ReplaceSubjects(ReplaceSubjects) -> Counts =
             tenant(OBJECT_WRITES, it.adds(), Quota::Replacement(it), Stamps, Removes);
         DeleteObject(DeleteObject) -> DeletedObject = tenant(OBJECT_WRITES, AddsNot, Free, Stamps, RemovesAll);
@@ -327,12 +327,14 @@ impl Command {
     /// Returns every name that [`Command::name`] can return.
     pub fn names() -> std::collections::BTreeSet<&'static str> {
         use strum::VariantNames;
-        let names = [Self::VARIANTS, Elevation::VARIANTS, idp::Step::VARIANTS, crate::shard::Step::VARIANTS].concat();
+        let names =
+            [Self::VARIANTS, Elevation::VARIANTS, idp::IdpCommand::VARIANTS, crate::shard::ShardCommand::VARIANTS]
+                .concat();
         names.into_iter().filter(|name| !matches!(*name, "Annotated" | "Elevate" | "Idp" | "Shard")).collect()
     }
 
     pub(crate) fn creates_its_tenant(&self) -> bool {
         matches!(self, Self::Initialise(_))
-            || matches!(self, Self::Shard(step) if matches!(**step, crate::shard::Step::InitialiseShard(_)))
+            || matches!(self, Self::Shard(step) if matches!(**step, crate::shard::ShardCommand::InitialiseShard(_)))
     }
 }

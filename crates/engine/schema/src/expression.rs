@@ -32,14 +32,14 @@ pub enum Expression {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrow {
     /// The relations to follow, in order. At least one, at most `limit::ARROWS_MAX`.
-    pub steps: Vec<Step>,
+    pub steps: Vec<ArrowHop>,
     /// The relation or permission to evaluate on the final objects.
     pub target: RelationName,
 }
 
 /// One relation of an arrow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct ArrowHop {
     /// The relation to follow. The first belongs to the definition itself, and each later one to the types that the
     /// previous step leads to.
     pub relation: RelationName,

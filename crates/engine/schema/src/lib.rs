@@ -44,7 +44,7 @@ pub use caveat::{Caveat, Parameter, ParameterType};
 pub use compile::{compile, compile_in};
 pub use dependency::Reference;
 pub use diff::{Change, ChangeKind, diff};
-pub use expression::{Arrow, Expression, Mode, Step};
+pub use expression::{Arrow, ArrowHop, Expression, Mode};
 pub use granted::Bypass;
 pub use layout::has_spicedb_layout;
 pub use lint::{Warning, WarningKind, lint};

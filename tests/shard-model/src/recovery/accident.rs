@@ -6,7 +6,7 @@ use std::rc::Rc;
 use portcullis_machine::command::{RestoreCluster, Succession};
 use portcullis_machine::removal::{Reapplication, Removals, Survey};
 use portcullis_machine::shard::recovery::{AwaitShards, Gap, ReclaimShard, Reconcile, RecoverGroup};
-use portcullis_machine::shard::{Records, Shard, Step};
+use portcullis_machine::shard::{Records, Shard, ShardCommand};
 use portcullis_machine::{Change, Command};
 use portcullis_model::{GroupId, Revision, TenantId};
 
@@ -73,7 +73,7 @@ impl Accident {
                 let name = listed.iter().find(|listed| listed.id == *shard).unwrap().name.clone();
                 let reclaim =
                     ReclaimShard { id: *shard, name, regions: [].into(), node: NODE, incarnation: succession.first };
-                assert!(cluster.propose(ROOT, Step::ReclaimShard(reclaim)), "{}", cluster.trace());
+                assert!(cluster.propose(ROOT, ShardCommand::ReclaimShard(reclaim)), "{}", cluster.trace());
             }
             cluster.settle()?;
             expected.check_undisputed(cluster)?;
@@ -112,7 +112,7 @@ fn restore_root(
     let keeps_cluster = !running.is_empty();
     let known = archive.map_or(succession.committed, |archive| archive.revision);
     let nodes = keeps_cluster.then(Vec::new);
-    assert!(root.step(Step::AwaitShards(AwaitShards { known, running, lost, nodes, former: [].into() })));
+    assert!(root.step(ShardCommand::AwaitShards(AwaitShards { known, running, lost, nodes, former: [].into() })));
     if keeps_cluster {
         assert!(root.step(recovery(succession)));
         // The nodes of the running shards have the last directory.
@@ -121,7 +121,7 @@ fn restore_root(
             |it: &&Shard| own.get(&it.id).is_none_or(|ours| !ours.is_deleted() && ours.incarnation <= it.incarnation);
         let shards = listed.iter().filter(is_later).cloned().collect();
         let directory = Reconcile::Directory { shards, nodes: Vec::new(), retired: Vec::new(), version: 0 };
-        assert!(root.step(Step::Reconcile(directory)));
+        assert!(root.step(ShardCommand::Reconcile(directory)));
     } else {
         let restore = RestoreCluster { cluster: CLUSTER, node: NODE, succession, authorities: Vec::new() };
         assert!(root.apply(&TenantId::system(), Command::RestoreCluster(Box::new(restore))));
@@ -132,8 +132,8 @@ fn restore_root(
     cluster.groups.insert(ROOT, Rc::new(root));
 }
 
-fn recovery(succession: Succession) -> Step {
-    Step::RecoverGroup(RecoverGroup { cluster: CLUSTER, node: NODE, succession, series: CLUSTER })
+fn recovery(succession: Succession) -> ShardCommand {
+    ShardCommand::RecoverGroup(RecoverGroup { cluster: CLUSTER, node: NODE, succession, series: CLUSTER })
 }
 
 fn reapply(root: &mut Group, archive: &Group, point: Revision) {

@@ -11,7 +11,8 @@ use portcullis_machine::memory::Memory;
 use portcullis_machine::shard::moves::{AdvanceMove, Fence, MovePhase, StartMove};
 use portcullis_machine::shard::recovery::{Gap, Ownership};
 use portcullis_machine::shard::{
-    ChangeShard, CreateShard, InitialiseShard, PlaceTenant, ROOT_NAME, Records, ReleaseTenant, Shard, ShardChange, Step,
+    ChangeShard, CreateShard, InitialiseShard, PlaceTenant, ROOT_NAME, Records, ReleaseTenant, Shard, ShardChange,
+    ShardCommand,
 };
 use portcullis_machine::{Change, Command, Envelope, Stamp, State, VERSION_SUPPORTED};
 use portcullis_model::{Actor, ClusterId, GrantFilter, GrantId, GroupId, NodeId, Revision, TenantId, Token, Verified};
@@ -99,7 +100,7 @@ impl Group {
         }
     }
 
-    pub(super) fn step(&mut self, step: Step) -> bool {
+    pub(super) fn step(&mut self, step: ShardCommand) -> bool {
         self.apply(&TenantId::system(), Command::Shard(Box::new(step)))
     }
 }
@@ -164,7 +165,7 @@ impl Cluster {
     }
 
     /// Applies a step in a shard, and returns whether that accepted it.
-    pub(super) fn propose(&mut self, shard: GroupId, step: Step) -> bool {
+    pub(super) fn propose(&mut self, shard: GroupId, step: ShardCommand) -> bool {
         let is_accepted = self.group(shard).step(step);
         if is_accepted {
             self.back_up(shard);
@@ -202,7 +203,7 @@ impl Cluster {
             self.in_system(Command::CreateTenant(CreateTenant { id: parsed(tenant) }));
             self.back_up(ROOT);
         } else {
-            self.propose(ROOT, Step::PlaceTenant(PlaceTenant { id: parsed(tenant), shard: shard.to_owned() }));
+            self.propose(ROOT, ShardCommand::PlaceTenant(PlaceTenant { id: parsed(tenant), shard: shard.to_owned() }));
         }
     }
 
@@ -221,7 +222,7 @@ impl Cluster {
         }
         if shard != ROOT {
             self.back_up(shard);
-            self.group(ROOT).step(Step::ReleaseTenant(ReleaseTenant { id, generation }));
+            self.group(ROOT).step(ShardCommand::ReleaseTenant(ReleaseTenant { id, generation }));
         }
         let ended: Vec<GrantId> = live.difference(&self.live_rights()).cloned().collect();
         self.group(ROOT)
@@ -232,14 +233,15 @@ impl Cluster {
 
     pub(super) fn start_move(&mut self, tenant: &str, to: &str) {
         self.note(format!("move {tenant} to {to}"));
-        self.propose(ROOT, Step::StartMove(StartMove { tenant: parsed(tenant), to: to.to_owned() }));
+        self.propose(ROOT, ShardCommand::StartMove(StartMove { tenant: parsed(tenant), to: to.to_owned() }));
     }
 
     pub(super) fn cancel(&mut self, tenant: &str) {
         let Some(listed) = self.root().listed_move(&parsed(tenant)).unwrap() else { return };
         self.note(format!("cancel the move of {tenant}"));
-        let cancellation = AdvanceMove { tenant: parsed(tenant), id: listed.of.id, phase: MovePhase::Cancelling };
-        self.propose(ROOT, Step::AdvanceMove(cancellation));
+        let cancellation =
+            AdvanceMove { tenant: parsed(tenant), id: listed.tenant_move.id, phase: MovePhase::Cancelling };
+        self.propose(ROOT, ShardCommand::AdvanceMove(cancellation));
     }
 
     /// Moves the tenants of a shard to the root, deletes it, and creates another of its name.
@@ -253,12 +255,10 @@ impl Cluster {
         }
         self.settle()?;
         self.note(format!("recreate shard {name}"));
-        assert!(
-            self.propose(
-                ROOT,
-                Step::ChangeShard(ChangeShard { id, name: name.to_owned(), change: ShardChange::Delete })
-            )
-        );
+        assert!(self.propose(
+            ROOT,
+            ShardCommand::ChangeShard(ChangeShard { id, name: name.to_owned(), change: ShardChange::Delete })
+        ));
         self.groups.remove(&id);
         self.create_shard(name);
         Ok(())
@@ -315,7 +315,7 @@ impl Cluster {
 
     fn create_shard(&mut self, name: &str) {
         let name = name.to_owned();
-        self.group(ROOT).step(Step::CreateShard(CreateShard {
+        self.group(ROOT).step(ShardCommand::CreateShard(CreateShard {
             name: name.clone(),
             regions: [].into(),
             voters: [NODE].into(),
@@ -323,7 +323,7 @@ impl Cluster {
         let id = self.listed(&name).unwrap().id;
         self.groups.insert(id, Rc::new(Group::empty(id)));
         self.back_up(id);
-        self.propose(ROOT, Step::ChangeShard(ChangeShard { id, name, change: ShardChange::Formed }));
+        self.propose(ROOT, ShardCommand::ChangeShard(ChangeShard { id, name, change: ShardChange::Formed }));
     }
 
     fn in_system(&mut self, command: Command) -> bool {
@@ -336,7 +336,7 @@ impl Group {
         let mut group = Self::default();
         let first =
             InitialiseShard { cluster: CLUSTER, origin: CLUSTER, shard, founder: NODE, version: VERSION_SUPPORTED };
-        assert!(group.step(Step::InitialiseShard(first)));
+        assert!(group.step(ShardCommand::InitialiseShard(first)));
         group
     }
 }

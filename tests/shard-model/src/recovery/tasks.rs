@@ -8,7 +8,7 @@ use portcullis_machine::shard::moves::{
 use portcullis_machine::shard::recovery::{
     Assignment, Decision, Evidence, Loss, Plan, Reconcile, Recoveries, Report, Round, directory,
 };
-use portcullis_machine::shard::{CopySystem, Phase, Put, Records, Step};
+use portcullis_machine::shard::{CopySystem, Phase, Put, Records, ShardCommand};
 use portcullis_machine::{Change, Command, Effect, State, VERSION_SUPPORTED};
 use portcullis_model::{GrantFilter, GroupId, Revision, TenantId, TupleFilter};
 
@@ -61,46 +61,56 @@ impl Cluster {
         let rows = dump(root, shard).changed_from(dump(own, shard)).into_vec();
         let removals = self.groups[&ROOT].removals.clone();
         self.group(shard).removals.extend(removals);
-        self.propose(shard, Step::CopySystem(CopySystem { continues, position, reduces_rights: true, rows }))
+        self.propose(shard, ShardCommand::CopySystem(CopySystem { continues, position, reduces_rights: true, rows }))
     }
 
-    fn supervise(&mut self, ListedMove { of, phase }: &ListedMove) -> bool {
+    fn supervise(&mut self, ListedMove { tenant_move, phase }: &ListedMove) -> bool {
         let root = self.root();
         let is_recovering =
             |shard: &GroupId| root.shards().unwrap().iter().any(|it| it.id == *shard && it.state == Phase::Recovering);
         if phase.is_finished()
             || root.root_recovery().unwrap().is_some_and(|recovery| recovery.is_pending())
-            || root.recoveries().unwrap().disputes.contains_key(&of.tenant)
-            || [of.from, of.to].iter().any(is_recovering)
+            || root.recoveries().unwrap().disputes.contains_key(&tenant_move.tenant)
+            || [tenant_move.from, tenant_move.to].iter().any(is_recovering)
         {
             return false;
         }
         let before = self.revisions();
-        if let Some(phase) = self.next_phase(of, *phase) {
-            self.note(format!("move {} of {} is {phase:?}", of.id, of.tenant));
-            self.propose(ROOT, Step::AdvanceMove(AdvanceMove { tenant: of.tenant.clone(), id: of.id, phase }));
+        if let Some(phase) = self.next_phase(tenant_move, *phase) {
+            self.note(format!("move {} of {} is {phase:?}", tenant_move.id, tenant_move.tenant));
+            self.propose(
+                ROOT,
+                ShardCommand::AdvanceMove(AdvanceMove {
+                    tenant: tenant_move.tenant.clone(),
+                    id: tenant_move.id,
+                    phase,
+                }),
+            );
         }
         self.revisions() != before
     }
 
     /// Takes at most one step in a shard, so that each state in between can be lost.
-    fn next_phase(&mut self, of: &Move, phase: MovePhase) -> Option<MovePhase> {
+    fn next_phase(&mut self, tenant_move: &Move, phase: MovePhase) -> Option<MovePhase> {
         let placed = self.root().shard_head().unwrap().unwrap();
         let is_cancelled = |cluster: &mut Self| {
-            Some(matches!(cluster.take(of.from, of, MoveStep::Cancel)?, None | Some(Stage::Cancelled | Stage::Left)))
+            Some(matches!(
+                cluster.take(tenant_move.from, tenant_move, MoveStep::Cancel)?,
+                None | Some(Stage::Cancelled | Stage::Left)
+            ))
         };
         if phase == MovePhase::Releasing {
-            self.take(of.to, of, MoveStep::Settle(placed))?;
-            self.take(of.from, of, MoveStep::Release(placed))?;
+            self.take(tenant_move.to, tenant_move, MoveStep::Settle(placed))?;
+            self.take(tenant_move.from, tenant_move, MoveStep::Release(placed))?;
             return Some(MovePhase::Done);
         }
         if phase == MovePhase::Cancelling && is_cancelled(self)? {
-            self.take(of.to, of, MoveStep::Discard)?;
+            self.take(tenant_move.to, tenant_move, MoveStep::Discard)?;
         }
-        match self.take(of.to, of, MoveStep::Arrive)? {
+        match self.take(tenant_move.to, tenant_move, MoveStep::Arrive)? {
             Some(Stage::Arrived | Stage::Settled) => Some(MovePhase::Releasing),
             None | Some(Stage::Cancelled) if is_cancelled(self)? => Some(MovePhase::Cancelled),
-            Some(Stage::Cancelled) => self.take(of.from, of, MoveStep::Resume(placed)).and(None),
+            Some(Stage::Cancelled) => self.take(tenant_move.from, tenant_move, MoveStep::Resume(placed)).and(None),
             _ => None,
         }
     }
@@ -109,38 +119,42 @@ impl Cluster {
     fn pull(&mut self, shard: GroupId) -> bool {
         let before = self.revisions();
         for transit in self.groups[&shard].state.transits().unwrap() {
-            let (of, Stage::Arriving(transfer)) = (&transit.of, &transit.stage) else { continue };
+            let (tenant_move, Stage::Arriving(transfer)) = (&transit.tenant_move, &transit.stage) else { continue };
             // A destination that has all rows up to the fence needs the source no more.
-            let fence = self.fences.get(&of.id).copied().filter(|fence| transfer.has_reached(*fence));
+            let fence = self.fences.get(&tenant_move.id).copied().filter(|fence| transfer.has_reached(*fence));
             let step = if let Some(fence) = fence {
-                Step::TakeOver(TakeOver { id: of.id, fence, webhooks: Vec::new(), events: Vec::new() })
+                ShardCommand::TakeOver(TakeOver { id: tenant_move.id, fence, webhooks: Vec::new(), events: Vec::new() })
             } else {
-                let Some(stage) = self.take(of.from, of, MoveStep::Leave) else { continue };
+                let Some(stage) = self.take(tenant_move.from, tenant_move, MoveStep::Leave) else { continue };
                 let (Some(Stage::Leaving { since, .. } | Stage::Fenced { since, .. }), source) =
-                    (&stage, &self.groups[&of.from])
+                    (&stage, &self.groups[&tenant_move.from])
                 else {
-                    self.take(shard, of, MoveStep::Discard);
+                    self.take(shard, tenant_move, MoveStep::Discard);
                     continue;
                 };
                 if transfer.batches > 0 && matches!(stage, Some(Stage::Leaving { .. })) {
-                    self.take(of.from, of, MoveStep::Fence(Vec::new()));
+                    self.take(tenant_move.from, tenant_move, MoveStep::Fence(Vec::new()));
                     continue;
                 }
                 if let Some(Stage::Fenced { fence, .. }) = stage {
-                    self.fences.insert(of.id, fence);
+                    self.fences.insert(tenant_move.id, fence);
                 }
-                let roles = source.state.roles(&of.tenant).into_iter();
-                let rows = roles.map(|role| Effect::PutRole { tenant: of.tenant.clone(), role }).collect();
+                let roles = source.state.roles(&tenant_move.tenant).into_iter();
+                let rows = roles.map(|role| Effect::PutRole { tenant: tenant_move.tenant.clone(), role }).collect();
                 let reached = source.revision;
                 let next = Cursor { since: *since, table: None, key: Vec::new(), reached, last_watched: reached };
                 let batch = Batch { rows, thresholds: Vec::new(), next };
-                Step::ReceiveRows(ReceiveRows { id: of.id, continues: transfer.batches, batch })
+                ShardCommand::ReceiveRows(ReceiveRows { id: tenant_move.id, continues: transfer.batches, batch })
             };
-            let is_takeover = matches!(step, Step::TakeOver(_));
+            let is_takeover = matches!(step, ShardCommand::TakeOver(_));
             // A busy shard has revisions to spare for the translated ones.
             self.group(shard).revision.0 += 1;
-            if self.group(shard).apply(&of.tenant, Command::Shard(Box::new(step))) {
-                self.note(format!("shard {shard} {} {}", if is_takeover { "takes over" } else { "copies" }, of.tenant));
+            if self.group(shard).apply(&tenant_move.tenant, Command::Shard(Box::new(step))) {
+                self.note(format!(
+                    "shard {shard} {} {}",
+                    if is_takeover { "takes over" } else { "copies" },
+                    tenant_move.tenant
+                ));
                 self.back_up(shard);
             }
         }
@@ -149,7 +163,7 @@ impl Cluster {
 
     /// Returns a shard's stage in a move if the step is not due, and `None` if it took the step or does not answer.
     #[expect(clippy::option_option, reason = "a shard may answer that it has no stage")]
-    fn take(&mut self, shard: GroupId, of: &Move, step: MoveStep) -> Option<Option<Stage>> {
+    fn take(&mut self, shard: GroupId, tenant_move: &Move, step: MoveStep) -> Option<Option<Stage>> {
         if shard != ROOT && self.root().shards().unwrap().iter().all(|it| it.id != shard || it.is_deleted()) {
             return Some(Some(Stage::Cancelled));
         }
@@ -158,15 +172,16 @@ impl Cluster {
             Some(progress) => progress.is_serving,
             None => group.state.root_recovery().unwrap().is_none_or(|recovery| recovery.running.is_empty()),
         };
-        let step = StepMove { of: of.clone(), step };
+        let step = StepMove { tenant_move: tenant_move.clone(), step };
         if !(is_serving || (shard == ROOT && step.step == MoveStep::Discard)) {
             return None;
         }
-        if !step.is_due(group.state.transit(&of.tenant).unwrap().as_ref()) {
-            return Some(group.stage(of));
+        if !step.is_due(group.state.transit(&tenant_move.tenant).unwrap().as_ref()) {
+            return Some(group.stage(tenant_move));
         }
-        let (event, mut changed) = (format!("shard {shard}: {:?} in move {}", step.step, of.id), Group::clone(group));
-        if changed.step(Step::StepMove(step)) {
+        let (event, mut changed) =
+            (format!("shard {shard}: {:?} in move {}", step.step, tenant_move.id), Group::clone(group));
+        if changed.step(ShardCommand::StepMove(step)) {
             *self.group(shard) = changed;
             self.note(event);
             self.back_up(shard);
@@ -208,12 +223,16 @@ impl Cluster {
         }
         match round.plan(&evidence) {
             Plan::Wait => return false,
-            Plan::Discard(moves) => moves.iter().for_each(|of| _ = self.take(of.to, of, MoveStep::Discard)),
+            Plan::Discard(moves) => {
+                for tenant_move in &moves {
+                    self.take(tenant_move.to, tenant_move, MoveStep::Discard);
+                }
+            }
             Plan::Decide(mut decision, losses) => {
                 self.tamper(&mut decision, &losses, &evidence);
                 self.note(describe(&evidence, &decision, &losses));
                 let before = self.root().clone();
-                assert!(self.propose(ROOT, Step::Reconcile(Reconcile::Decision(decision))), "{}", self.trace());
+                assert!(self.propose(ROOT, ShardCommand::Reconcile(Reconcile::Decision(decision))), "{}", self.trace());
                 let adopted = evidence.copies.keys().flat_map(|shard| self.groups[shard].removals.clone());
                 let adopted: Vec<_> = adopted.collect();
                 self.group(ROOT).removals.extend(adopted);
@@ -255,8 +274,12 @@ impl Group {
         Report::read(&self.state, self.revision, self.gaps.clone()).unwrap()
     }
 
-    fn stage(&self, of: &Move) -> Option<Stage> {
-        self.state.transit(&of.tenant).unwrap().filter(|transit| transit.of.id == of.id).map(|transit| transit.stage)
+    fn stage(&self, tenant_move: &Move) -> Option<Stage> {
+        self.state
+            .transit(&tenant_move.tenant)
+            .unwrap()
+            .filter(|transit| transit.tenant_move.id == tenant_move.id)
+            .map(|transit| transit.stage)
     }
 }
 
@@ -268,7 +291,7 @@ fn describe(evidence: &Evidence, decision: &Decision, losses: &[(TenantId, Loss)
         let moves = claim
             .transits
             .values()
-            .map(|it| format!("{} {:.9} in {}", it.of.tenant, format!("{:?}", it.stage), it.of.id));
+            .map(|it| format!("{} {:.9} in {}", it.tenant_move.tenant, format!("{:?}", it.stage), it.tenant_move.id));
         lines.push(format!(
             "  shard {shard} at {}: {}",
             claim.position,

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use portcullis_machine::erasure::Erasure;
 use portcullis_machine::removal::{Removals, Survey};
-use portcullis_machine::shard::Step;
+use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::shard::moves::Put;
 use portcullis_machine::{Change, Command, Effect, Unreadable};
 use portcullis_model::{Object, Revision, TenantId, Timestamp};
@@ -199,7 +199,7 @@ impl Later {
     fn each(&self, visit: &mut dyn FnMut(&Change) -> Result<(), ReplayError>) -> Result<(), ReplayError> {
         self.chain.each::<ReplayError>(self.after, &mut |segment| {
             // A restored shard takes `system` from the root.
-            let is_own = |change: &&Change| !matches!(&change.command, Command::Shard(step) if matches!(**step, Step::CopySystem(_)));
+            let is_own = |change: &&Change| !matches!(&change.command, Command::Shard(step) if matches!(**step, ShardCommand::CopySystem(_)));
             segment.records.iter().map(|record| &record.change).filter(is_own).try_for_each(&mut *visit)?;
             Ok(ControlFlow::Continue(()))
         })

@@ -46,7 +46,7 @@ struct Other {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipAction {
     Remove(NodeId),
     Promote,
     Wait,
@@ -136,18 +136,18 @@ impl<'n> Admin<'n> {
             }
             let step = match self.others(id).await {
                 Some(others) => next_step(&others, voters as usize, replace_after),
-                None => Step::Promote,
+                None => MembershipAction::Promote,
             };
             match step {
-                Step::Remove(lost) => {
+                MembershipAction::Remove(lost) => {
                     tracing::warn!(node = lost.0, replacement = id.0, "removing a lost member");
                     let removed = self.remove_as_leader(lost).await;
                     if !matches!(removed, Answer::Administered(_)) {
                         return removed;
                     }
                 }
-                Step::Promote => return self.promote_as_leader(id).await,
-                Step::Wait => {
+                MembershipAction::Promote => return self.promote_as_leader(id).await,
+                MembershipAction::Wait => {
                     return Answer::Failed(format!(
                         "the cluster has its {voters} voters, so node {id} stays a learner until one of them has been silent \
                          for {} s",
@@ -180,19 +180,20 @@ impl<'n> Admin<'n> {
     }
 }
 
-fn next_step(others: &[Other], expected: usize, replace_after: Duration) -> Step {
+fn next_step(others: &[Other], expected: usize, replace_after: Duration) -> MembershipAction {
     let voters = || others.iter().filter(|other| other.votes);
     // Among several silent voters, an equal address proves little: it may have been reassigned while its node moves.
     let is_clear = voters().filter(|voter| voter.silent_for.is_some()).count() == 1;
     let is_gone = |other: &&Other| other.is_retired || other.is_displaced && (is_clear || !other.votes);
     if let Some(gone) = others.iter().find(is_gone) {
-        return Step::Remove(gone.id);
+        return MembershipAction::Remove(gone.id);
     }
     if voters().count() < expected {
-        return Step::Promote;
+        return MembershipAction::Promote;
     }
     let lost = voters().filter(|voter| voter.silent_for.is_some_and(|silent_for| silent_for >= replace_after));
-    lost.max_by_key(|voter| (voter.is_displaced, voter.silent_for)).map_or(Step::Wait, |voter| Step::Remove(voter.id))
+    lost.max_by_key(|voter| (voter.is_displaced, voter.silent_for))
+        .map_or(MembershipAction::Wait, |voter| MembershipAction::Remove(voter.id))
 }
 
 #[cfg(test)]
@@ -203,17 +204,17 @@ mod tests {
     #[test]
     fn only_a_lost_member_gives_way() {
         for (members, expected, step) in [
-            ("v", 3, Step::Promote),
-            ("v v v", 3, Step::Wait),
-            ("v v vs", 3, Step::Wait),
-            ("v v vsl", 3, Step::Remove(NodeId(2))),
-            ("v v vsl", 5, Step::Promote),
-            ("v v vsd", 3, Step::Remove(NodeId(2))),
-            ("v vr v", 3, Step::Remove(NodeId(1))),
-            ("v sd", 3, Step::Remove(NodeId(1))),
-            ("v v v sl", 3, Step::Wait),
-            ("v v v vsd vs", 5, Step::Wait),
-            ("v v v vsdl vsl", 5, Step::Remove(NodeId(3))),
+            ("v", 3, MembershipAction::Promote),
+            ("v v v", 3, MembershipAction::Wait),
+            ("v v vs", 3, MembershipAction::Wait),
+            ("v v vsl", 3, MembershipAction::Remove(NodeId(2))),
+            ("v v vsl", 5, MembershipAction::Promote),
+            ("v v vsd", 3, MembershipAction::Remove(NodeId(2))),
+            ("v vr v", 3, MembershipAction::Remove(NodeId(1))),
+            ("v sd", 3, MembershipAction::Remove(NodeId(1))),
+            ("v v v sl", 3, MembershipAction::Wait),
+            ("v v v vsd vs", 5, MembershipAction::Wait),
+            ("v v v vsdl vsl", 5, MembershipAction::Remove(NodeId(3))),
         ] {
             let other = |(word, id): (&str, u64)| Other {
                 id: NodeId(id),

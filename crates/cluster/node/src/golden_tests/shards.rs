@@ -50,7 +50,8 @@ fn directory() -> Box<Directory> {
     let (nodes, shards, tenants) = (vec![(node, peer())], vec![(id, shard)], vec![("t", id)]);
     let (cluster, root, retired) = (Some(ClusterId([9; 16])), vec![NodeId(1)], vec![NodeId(3)]);
     let fields = (Revision(300), cluster, nodes, root, shards, tenants, retired, Trust::default(), 10_u32);
-    let fields = (fields, vec![("t", ListedMove { of: of(), phase: MovePhase::Copying })], Revision(200));
+    let fields =
+        (fields, vec![("t", ListedMove { tenant_move: tenant_move(), phase: MovePhase::Copying })], Revision(200));
     let fields = (fields, Revision(150), Some(RootRecovery::default()), vec![ClusterId([8; 16])]);
     portcullis_storage::codec::decode(&portcullis_storage::codec::encode(&fields)).unwrap()
 }
@@ -88,7 +89,7 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         Some(Request::RemoveMember(_)) => Request::Health,
         Some(Request::Health) => Request::AwaitAll,
         Some(Request::AwaitAll) => Request::IsRecorded("user:a".parse().unwrap(), "k".parse().unwrap()),
-        Some(Request::IsRecorded(..)) => Request::Move(Box::new((of(), MoveRequest::Status))),
+        Some(Request::IsRecorded(..)) => Request::Move(Box::new((tenant_move(), MoveRequest::Status))),
         Some(Request::Move(_)) => Request::Directory,
         Some(Request::Directory) => {
             let (id, name, regions) = (GroupId(2), "eu".to_owned(), [].into());
@@ -96,7 +97,7 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         }
         Some(Request::Reclaim(_)) => Request::Claim { incarnation: Revision(300), restored: [GroupId(2)].into() },
         Some(Request::Claim { .. }) => Request::Rights,
-        Some(Request::Rights) => Request::Stores(vec![of().tenant]),
+        Some(Request::Rights) => Request::Stores(vec![tenant_move().tenant]),
         Some(Request::Stores(_)) => Request::Rename(Box::new(RenameStep {
             subject: "user:a".parse().unwrap(),
             erasing: Erasing::after_search(),
@@ -130,14 +131,17 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
         Some(Reply::Health(_)) => Reply::IsRecorded(true),
         Some(Reply::IsRecorded(_)) => Reply::Move(Box::new(move_reply_after(None)?)),
         Some(Reply::Move(_)) => {
-            let stays = [(of().tenant, Stay { generation: Revision(7), arrival: Revision(200) })].into();
-            let transits = [(of().tenant, Transit { of: of(), stage: Stage::Settled })].into();
+            let stays = [(tenant_move().tenant, Stay { generation: Revision(7), arrival: Revision(200) })].into();
+            let transits =
+                [(tenant_move().tenant, Transit { tenant_move: tenant_move(), stage: Stage::Settled })].into();
             Reply::Claim(Box::new(Claim { position: Revision(300), stays, transits }))
         }
         Some(Reply::Claim(_)) => Reply::Rights(Revision(300), vec![Row::Serving]),
-        Some(Reply::Rights(..)) => {
-            Reply::Stores(vec![ListedStore { id: of().tenant, name: "n".to_owned(), created_at: Timestamp(2_000) }])
-        }
+        Some(Reply::Rights(..)) => Reply::Stores(vec![ListedStore {
+            id: tenant_move().tenant,
+            name: "n".to_owned(),
+            created_at: Timestamp(2_000),
+        }]),
         Some(Reply::Stores(_)) => Reply::Renamed(Some(Erasing::after_search())),
         Some(Reply::Renamed(_)) => Reply::IsErasing(true),
         Some(Reply::IsErasing(_)) => Reply::Draining(2),
@@ -165,7 +169,7 @@ fn error_after(previous: Option<&ShardError>) -> Option<ShardError> {
     })
 }
 
-fn of() -> Move {
+fn tenant_move() -> Move {
     Move { tenant: "t".parse().unwrap(), id: Revision(200), generation: Revision(7), from: GroupId(1), to: GroupId(2) }
 }
 

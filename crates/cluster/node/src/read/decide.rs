@@ -24,7 +24,7 @@ use crate::read::view::{Freshness, Served, ServedBy, ViewError};
 use crate::write::fair_queue::Overloaded;
 
 /// How long a decision is delayed when fault injection disables revalidation.
-const LIES: Duration = Duration::from_millis(5);
+const MUTANT_DELAY: Duration = Duration::from_millis(5);
 /// How soon a check that depends on the time is evaluated again, since a confirmation of the time publishes nothing.
 const TIME_RETRY: Duration = Duration::from_millis(100);
 
@@ -208,7 +208,7 @@ impl Checks<'_> {
             let counted = if by == ServedBy::Waiting { view.counted_without_overlay() } else { view.counted() };
             let made = Made { evaluated, view, counted };
             let emitted = if self.node.process.faults.has(Fault::EmitTouched) {
-                Box::pin(tokio::time::sleep(LIES)).await;
+                Box::pin(tokio::time::sleep(MUTANT_DELAY)).await;
                 Some(made)
             } else {
                 self.emitted(made, tenant, fail_closed, &evaluate_on)

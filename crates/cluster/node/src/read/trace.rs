@@ -1,6 +1,6 @@
 //! Evaluation traces of checks.
 
-use portcullis_eval::{self as eval, Budget, Step};
+use portcullis_eval::{self as eval, Budget, TraceStep};
 use portcullis_model::TenantId;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ const BATCH_STEPS_MAX: usize = 50_000;
 pub struct Traced {
     pub answer: Answer,
     /// The root of the trace: the check, with its subchecks below it.
-    pub step: Step,
+    pub step: TraceStep,
     pub truncated: bool,
 }
 
@@ -47,7 +47,7 @@ impl Checks<'_> {
         tenant: &TenantId,
         questions: &[CheckQuery],
         deadline: Instant,
-    ) -> Result<Option<(Vec<Result<Answer, CheckError>>, Vec<Option<Step>>, Served)>, DecideError> {
+    ) -> Result<Option<(Vec<Result<Answer, CheckError>>, Vec<Option<TraceStep>>, Served)>, DecideError> {
         self.node.metering().charge(tenant, Load::Checks(questions.len() as u64))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let mut answers = Vec::new();
@@ -91,6 +91,6 @@ impl Checks<'_> {
     }
 }
 
-fn count_steps(step: &Step) -> usize {
+fn count_steps(step: &TraceStep) -> usize {
     1 + step.steps.iter().map(count_steps).sum::<usize>()
 }

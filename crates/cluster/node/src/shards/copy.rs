@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, join_all};
 use portcullis_fault::Fault;
 use portcullis_machine::Command;
 use portcullis_machine::shard::copy::Rows;
-use portcullis_machine::shard::{CopySystem, Phase, Progress, Step};
+use portcullis_machine::shard::{CopySystem, Phase, Progress, ShardCommand};
 use portcullis_model::{GroupId, Revision};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::state::{StoreError, Supply};
@@ -119,7 +119,7 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
         let whole: Rows = rows.into_iter().collect();
         rows = read(node, move || Ok(whole.changed_from(reader.present()?.dump(shard)?).into_vec())).await?;
     }
-    let copy = Step::CopySystem(CopySystem { continues, position, reduces_rights, rows });
+    let copy = ShardCommand::CopySystem(CopySystem { continues, position, reduces_rights, rows });
     if propose(node, node.reached_clock(), Command::Shard(Box::new(copy))).await {
         Ok(())
     } else {

@@ -83,11 +83,11 @@ impl Directory {
             root_incarnation: incarnation,
             recovery,
             predecessors,
-            last_move: moves.iter().map(|listed| listed.of.id).max().unwrap_or_default(),
+            last_move: moves.iter().map(|listed| listed.tenant_move.id).max().unwrap_or_default(),
             moves: moves
                 .into_iter()
                 .filter(|it| !it.phase.is_finished())
-                .map(|it| (it.of.tenant.clone(), it))
+                .map(|it| (it.tenant_move.tenant.clone(), it))
                 .collect(),
         }
     }
@@ -107,7 +107,7 @@ impl Directory {
 
     pub(super) fn location(&self, tenant: &TenantId) -> Location {
         match self.moves.get(tenant).filter(|listed| listed.phase != MovePhase::Releasing) {
-            Some(listed) => Location::before(&listed.of),
+            Some(listed) => Location::before(&listed.tenant_move),
             None => Location { epoch: self.revision, shard: self.tenants.get(tenant).copied().unwrap_or(ROOT_GROUP) },
         }
     }

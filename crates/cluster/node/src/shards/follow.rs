@@ -24,7 +24,7 @@ use crate::node::Node;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 const ASK_EVERY: Duration = Duration::from_secs(5);
 /// How many nodes a node calls each time that it does not reach the root.
-const GREETED: usize = 5;
+const PINGED_MAX: usize = 5;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the root's members may take to be applied before the directory is read without it.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(200);
@@ -66,7 +66,7 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
             tokio::spawn(async move {
                 let shards = node.shards();
                 if shards.refresh(Instant::now() + ASK_EVERY / 5).await.is_err() {
-                    futures::join!(shards.greet_others(turn, ask_at), shards.refresh(ask_at).map(drop));
+                    futures::join!(shards.ping_others(turn, ask_at), shards.refresh(ask_at).map(drop));
                 }
             });
         }
@@ -74,7 +74,7 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
             ask_at = Instant::now() + ASK_EVERY;
             let node = Arc::clone(&node);
             let turn = turns.next().unwrap_or_default();
-            tokio::spawn(async move { node.shards().greet_others(turn, ask_at).await });
+            tokio::spawn(async move { node.shards().ping_others(turn, ask_at).await });
         }
         // A recovered root still needs the directories that the other nodes have.
         if node.process.is_sharded() && node.leader() == Some(node.id()) && shards.is_serving() {
@@ -175,10 +175,11 @@ impl<'n> Shards<'n> {
 
     /// Calls a few nodes outside the root. A former member of a recovered group may know only former members of the root, and any
     /// other node tells it to stop.
-    async fn greet_others(self, turn: usize, deadline: Instant) {
+    async fn ping_others(self, turn: usize, deadline: Instant) {
         let directory = self.node.process.directory();
         let others: Vec<NodeId> = directory.outside().map(|(id, _)| id).filter(|id| *id != self.node.id()).collect();
-        let chosen = others.iter().cycle().skip(turn * GREETED % others.len().max(1)).take(GREETED.min(others.len()));
+        let chosen =
+            others.iter().cycle().skip(turn * PINGED_MAX % others.len().max(1)).take(PINGED_MAX.min(others.len()));
         join_all(chosen.map(|id| self.call_node(*id, ROOT_GROUP, Request::Ping, deadline))).await;
     }
 

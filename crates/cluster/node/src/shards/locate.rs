@@ -36,8 +36,8 @@ pub struct Location {
 pub type Residence = Option<Revision>;
 
 impl Location {
-    pub(super) fn before(of: &portcullis_machine::shard::moves::Move) -> Self {
-        Self { epoch: Revision(of.id.0.saturating_sub(1)), shard: of.from }
+    pub(super) fn before(tenant_move: &portcullis_machine::shard::moves::Move) -> Self {
+        Self { epoch: Revision(tenant_move.id.0.saturating_sub(1)), shard: tenant_move.from }
     }
 }
 
@@ -73,7 +73,7 @@ impl Shards<'_> {
                     }
                 }
                 _ if owns => return Ok(location),
-                Some(Transit { of, stage: Stage::Arriving(_) }) if of.id <= location.epoch => {
+                Some(Transit { tenant_move, stage: Stage::Arriving(_) }) if tenant_move.id <= location.epoch => {
                     let published = replica.group.unless_cut_off(replica.group.wait_published(next, deadline)).await;
                     published.map_err(|_| ViewError::Moving(tenant.clone()))?;
                 }
@@ -191,10 +191,10 @@ impl Node {
             let epoch = resident.arrival(tenant).map_or(created, |arrival| arrival.id);
             return Some(Location { epoch, shard: self.group_id });
         }
-        let Transit { of, stage } = &**resident.transit(tenant)?;
+        let Transit { tenant_move, stage } = &**resident.transit(tenant)?;
         match stage {
-            Stage::Fenced { .. } | Stage::Left => Some(Location { epoch: of.id, shard: of.to }),
-            Stage::Arriving(_) => Some(Location::before(of)),
+            Stage::Fenced { .. } | Stage::Left => Some(Location { epoch: tenant_move.id, shard: tenant_move.to }),
+            Stage::Arriving(_) => Some(Location::before(tenant_move)),
             Stage::Leaving { .. } | Stage::Arrived | Stage::Settled | Stage::Cancelled => None,
         }
     }

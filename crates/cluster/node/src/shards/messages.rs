@@ -243,8 +243,8 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         }
         Request::Move(request) => {
             shards.require_serving(None)?;
-            let (of, request) = *request;
-            return shards.answer_move(of, request, deadline).await.map(|reply| Reply::Move(Box::new(reply)));
+            let (tenant_move, request) = *request;
+            return shards.answer_move(tenant_move, request, deadline).await.map(|reply| Reply::Move(Box::new(reply)));
         }
         Request::Found => shards.found(deadline).await?,
         Request::AddMember(id, peer, membership) => shards.admit_member(id, peer, membership, deadline).await?,

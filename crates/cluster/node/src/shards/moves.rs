@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_machine::event::Carried;
+use portcullis_machine::event::PendingEvent;
 use portcullis_machine::shard::moves::{
     Batch, Cursor, ListedMove, Move, MovePhase, MoveStep, MovedWebhook, Stage, StepMove,
 };
@@ -103,7 +103,7 @@ pub(crate) struct RowBatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outbox {
     pub(crate) webhooks: Vec<MovedWebhook>,
-    pub(crate) events: Vec<(EventPlace, Carried)>,
+    pub(crate) events: Vec<(EventPlace, PendingEvent)>,
     /// The revision up to which undelivered events were read.
     pub(crate) reached: Revision,
     /// Whether that is all so far. After the fence, the reply then has the dead letters too.
@@ -150,13 +150,17 @@ pub(crate) async fn run_moves(node: Weak<Node>) {
             continue;
         }
         if node.is_root() {
-            for ListedMove { of, .. } in node.process.directory().moves.values() {
-                running.entry((Role::Root, of.id)).or_insert_with(|| tokio::spawn(supervise::run(weak(), of.clone())));
+            for ListedMove { tenant_move, .. } in node.process.directory().moves.values() {
+                running
+                    .entry((Role::Root, tenant_move.id))
+                    .or_insert_with(|| tokio::spawn(supervise::run(weak(), tenant_move.clone())));
             }
         }
         for transit in node.reader.view().resident.transits().filter(|it| matches!(it.stage, Stage::Arriving(_))) {
-            let of = &transit.of;
-            running.entry((Role::Destination, of.id)).or_insert_with(|| tokio::spawn(pull::run(weak(), of.clone())));
+            let tenant_move = &transit.tenant_move;
+            running
+                .entry((Role::Destination, tenant_move.id))
+                .or_insert_with(|| tokio::spawn(pull::run(weak(), tenant_move.clone())));
         }
     }
 }
@@ -172,30 +176,39 @@ impl<'n> Shards<'n> {
     }
 
     /// Asks the destination how far a move is.
-    pub fn move_status(self, of: &'n Move, deadline: Instant) -> BoxFuture<'n, Result<MoveStatus, ShardError>> {
-        async move { self.ask(of.to, of, MoveRequest::Status, deadline).await?.status() }.boxed()
+    pub fn move_status(
+        self,
+        tenant_move: &'n Move,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<MoveStatus, ShardError>> {
+        async move { self.ask(tenant_move.to, tenant_move, MoveRequest::Status, deadline).await?.status() }.boxed()
     }
 
     /// Returns why a shard would take over no tenant, if it answers in time.
     pub async fn refusal_of_moves(self, tenant: &TenantId, to: GroupId, deadline: Instant) -> Option<String> {
         let (id, generation) = (NO_MOVE, Revision::default());
-        let of = Move { tenant: tenant.clone(), id, generation, from: self.node.group_id, to };
-        self.move_status(&of, deadline).await.ok()?.obstacle
+        let tenant_move = Move { tenant: tenant.clone(), id, generation, from: self.node.group_id, to };
+        self.move_status(&tenant_move, deadline).await.ok()?.obstacle
     }
 
     async fn ask(
         self,
         shard: GroupId,
-        of: &Move,
+        tenant_move: &Move,
         request: MoveRequest,
         deadline: Instant,
     ) -> Result<MoveReply, ShardError> {
-        let reply = self.call(shard, Request::Move(Box::new((of.clone(), request))), deadline).await?;
+        let reply = self.call(shard, Request::Move(Box::new((tenant_move.clone(), request))), deadline).await?;
         if let Reply::Move(reply) = reply { Ok(*reply) } else { Err(ShardError::UnexpectedReply) }
     }
 
     /// Has a shard take a step, and returns its status afterwards.
-    pub(super) async fn take_step(self, shard: GroupId, of: &Move, step: MoveStep) -> Result<MoveStatus, ShardError> {
+    pub(super) async fn take_step(
+        self,
+        shard: GroupId,
+        tenant_move: &Move,
+        step: MoveStep,
+    ) -> Result<MoveStatus, ShardError> {
         // A recovered root may list a move with a shard that has been deleted or given up since.
         if shard != GroupId::FIRST
             && self.node.is_root()
@@ -203,43 +216,47 @@ impl<'n> Shards<'n> {
         {
             return Ok(MoveStatus { stage: Some(Stage::Cancelled), obstacle: None });
         }
-        self.ask(shard, of, MoveRequest::Step(step), Instant::now() + STEP_TIMEOUT).await?.status()
+        self.ask(shard, tenant_move, MoveRequest::Step(step), Instant::now() + STEP_TIMEOUT).await?.status()
     }
 
     pub(super) async fn answer_move(
         self,
-        of: Move,
+        tenant_move: Move,
         request: MoveRequest,
         deadline: Instant,
     ) -> Result<MoveReply, ShardError> {
         match request {
-            MoveRequest::Step(step) => self.step(&of, step, deadline).await?,
-            MoveRequest::Fence(blocked) => self.fence(&of, blocked, deadline).await?,
-            MoveRequest::Rows { cursor, at_least } => return self.supply_rows(of, cursor, at_least, deadline).await,
-            MoveRequest::Events { after, at_least } => return self.supply_events(of, after, at_least, deadline).await,
+            MoveRequest::Step(step) => self.step(&tenant_move, step, deadline).await?,
+            MoveRequest::Fence(blocked) => self.fence(&tenant_move, blocked, deadline).await?,
+            MoveRequest::Rows { cursor, at_least } => {
+                return self.supply_rows(tenant_move, cursor, at_least, deadline).await;
+            }
+            MoveRequest::Events { after, at_least } => {
+                return self.supply_events(tenant_move, after, at_least, deadline).await;
+            }
             MoveRequest::HasChanged(since, filter) => {
-                let has_changed = self.has_changed(of, since, filter, deadline).await;
+                let has_changed = self.has_changed(tenant_move, since, filter, deadline).await;
                 return has_changed.map(MoveReply::HasChanged).map_err(|error| ShardError::failed(&error));
             }
             MoveRequest::Status => {
                 // Only the leader runs the move, so only it knows what delays it.
                 if let Some(leader) = self.node.leader().filter(|leader| *leader != self.node.id()) {
-                    let request = Request::Move(Box::new((of.clone(), MoveRequest::Status)));
+                    let request = Request::Move(Box::new((tenant_move.clone(), MoveRequest::Status)));
                     if let Reply::Move(reply) = self.call_host(leader, self.node.group_id, request, deadline).await? {
                         return Ok(*reply);
                     }
                 }
             }
         }
-        Ok(MoveReply::Status(self.own_status(&of)))
+        Ok(MoveReply::Status(self.own_status(&tenant_move)))
     }
 
-    pub(super) async fn step(self, of: &Move, step: MoveStep, deadline: Instant) -> Result<(), ShardError> {
+    pub(super) async fn step(self, tenant_move: &Move, step: MoveStep, deadline: Instant) -> Result<(), ShardError> {
         let node = self.node;
-        let step = StepMove { of: of.clone(), step };
+        let step = StepMove { tenant_move: tenant_move.clone(), step };
         let is_due = || {
             let view = node.reader.view();
-            let known = view.resident.transit(&of.tenant);
+            let known = view.resident.transit(&tenant_move.tenant);
             step.is_due(known.map(|known| &**known))
         };
         // A replica that is behind may wrongly think that the step is not due.
@@ -257,24 +274,27 @@ impl<'n> Shards<'n> {
         node.group.wait_published(written.revision.0, deadline).await.map_err(|error| ShardError::failed(&error))
     }
 
-    fn own_stage(self, of: &Move) -> Option<Stage> {
+    fn own_stage(self, tenant_move: &Move) -> Option<Stage> {
         let view = self.node.reader.view();
-        view.resident.transit(&of.tenant).filter(|it| it.of.id == of.id).map(|it| it.stage.clone())
+        view.resident
+            .transit(&tenant_move.tenant)
+            .filter(|it| it.tenant_move.id == tenant_move.id)
+            .map(|it| it.stage.clone())
     }
 
-    fn own_status(self, of: &Move) -> MoveStatus {
-        let mut stage = self.own_stage(of);
+    fn own_status(self, tenant_move: &Move) -> MoveStatus {
+        let mut stage = self.own_stage(tenant_move);
         let obstacle = match &mut stage {
             Some(Stage::Arriving(transfer)) => {
                 // The key is data of the tenant, and the root may be elsewhere.
                 transfer.cursor.iter_mut().for_each(|cursor| cursor.key.clear());
-                self.node.obstacles.lock().get(&of.tenant).cloned()
+                self.node.obstacles.lock().get(&tenant_move.tenant).cloned()
             }
-            Some(Stage::Settled) if !self.is_backed_up(&of.tenant) => Some(format!(
+            Some(Stage::Settled) if !self.is_backed_up(&tenant_move.tenant) => Some(format!(
                 "the backups of shard `{}` do not have the tenant yet: see `backup status`",
                 self.node.shard_name()
             )),
-            None if of.id == NO_MOVE => self.node.obstacles.missing_location.get().cloned(),
+            None if tenant_move.id == NO_MOVE => self.node.obstacles.missing_location.get().cloned(),
             Some(_) | None => None,
         };
         MoveStatus { stage, obstacle }
@@ -307,26 +327,30 @@ impl<'n> Shards<'n> {
             .map_err(|error| self.unreachable(node.group_id, &error))?;
         let (directory, view) = (node.process.directory(), node.reader.view());
         let is_fenced = |stage: &Stage| matches!(stage, Stage::Fenced { fence, .. } if fence.revision < revision);
-        let mut fenced = view.resident.transits().filter(|it| is_fenced(&it.stage)).map(|it| &it.of);
-        Ok(fenced.find(|of| directory.tenants.get(&of.tenant) == Some(&of.from)).cloned())
+        let mut fenced = view.resident.transits().filter(|it| is_fenced(&it.stage)).map(|it| &it.tenant_move);
+        Ok(fenced.find(|tenant_move| directory.tenants.get(&tenant_move.tenant) == Some(&tenant_move.from)).cloned())
     }
 
     /// Returns whether a move still reads this shard's history, or the change records after it.
     pub(crate) fn supplies_a_move(self) -> bool {
         let directory = self.node.process.directory();
-        let is_taken_over = |of: &Move| {
-            directory.moves.get(&of.tenant).is_some_and(|it| it.of.id == of.id && it.phase == MovePhase::Releasing)
+        let is_taken_over = |tenant_move: &Move| {
+            directory
+                .moves
+                .get(&tenant_move.tenant)
+                .is_some_and(|it| it.tenant_move.id == tenant_move.id && it.phase == MovePhase::Releasing)
         };
         self.node.reader.view().resident.transits().any(|transit| {
-            matches!(transit.stage, Stage::Leaving { .. } | Stage::Fenced { .. }) && !is_taken_over(&transit.of)
+            matches!(transit.stage, Stage::Leaving { .. } | Stage::Fenced { .. })
+                && !is_taken_over(&transit.tenant_move)
         })
     }
 
     /// Returns whether a source keeps a tenant until this shard has made a backup.
     pub fn awaits_backup(self) -> bool {
         let directory = self.node.process.directory();
-        let mut arrived = directory.moves.values().filter(|listed| listed.of.to == self.node.group_id);
-        arrived.any(|listed| !self.is_backed_up(&listed.of.tenant))
+        let mut arrived = directory.moves.values().filter(|listed| listed.tenant_move.to == self.node.group_id);
+        arrived.any(|listed| !self.is_backed_up(&listed.tenant_move.tenant))
     }
 
     /// Returns the root's last revision that this replica has.

@@ -138,10 +138,13 @@ impl Shards<'_> {
         node.prove_fresh(deadline).await.map_err(|error| self.unreachable(node.group_id, &error))?;
         let view = node.reader.view();
         let arriving = view.resident.transits().filter(|it| matches!(it.stage, Stage::Arriving(_)));
-        let orphans: Vec<_> = arriving.map(|it| it.of.clone()).filter(|of| restored.contains(&of.from)).collect();
+        let orphans: Vec<_> = arriving
+            .map(|it| it.tenant_move.clone())
+            .filter(|tenant_move| restored.contains(&tenant_move.from))
+            .collect();
         drop(view);
-        for of in orphans {
-            self.step(&of, MoveStep::Discard, deadline).await?;
+        for tenant_move in orphans {
+            self.step(&tenant_move, MoveStep::Discard, deadline).await?;
         }
         let reader = node.reader.clone();
         read(node, move || reader.present()?.report()).await
@@ -203,11 +206,11 @@ impl Shards<'_> {
         match round.plan(&evidence) {
             Plan::Wait => return Err(waits()),
             Plan::Discard(moves) => {
-                for of in moves {
-                    if of.to == ROOT_GROUP {
-                        self.step(&of, MoveStep::Discard, deadline()).await?;
+                for tenant_move in moves {
+                    if tenant_move.to == ROOT_GROUP {
+                        self.step(&tenant_move, MoveStep::Discard, deadline()).await?;
                     } else {
-                        self.take_step(of.to, &of, MoveStep::Discard).await?;
+                        self.take_step(tenant_move.to, &tenant_move, MoveStep::Discard).await?;
                     }
                 }
                 return Ok(());

@@ -3,7 +3,7 @@
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{Adds, DeleteTenant};
 use portcullis_machine::metadata::WithMetadata;
-use portcullis_machine::shard::Step;
+use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::{
     Command, Envelope, Idempotency, Operation, Outcome, Precondition, Proposal, Stamp, Target, since,
 };
@@ -145,7 +145,7 @@ impl WriteRequest {
             self.preconditions.iter().filter(|precondition| precondition.target().is_some()).collect();
         // Once a shard's tenant is released, a repetition of its deletion reaches the root, and must find this record.
         let unclaimed = if let Command::Shard(step) = self.proposal.command()
-            && let Step::ReleaseTenant(release) = &**step
+            && let ShardCommand::ReleaseTenant(release) = &**step
         {
             Some(DeleteTenant { id: release.id.clone() }.proposal().untyped())
         } else if version >= since::DIGEST_WITHOUT_CLAIMS {

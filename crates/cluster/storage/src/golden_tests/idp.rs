@@ -2,9 +2,9 @@
 
 use portcullis_machine::command::End;
 use portcullis_machine::idp::{
-    AdvanceNotBefore, Alias, ConfigureScim, ConfigureTransmitter, DeactivateAlias, Deprovision, Entry, Expected, Kind,
-    Member, Owner, Ownership, Profile, Provision, ProvisionWithAliases, Put, Reaction, ReceiveDatedSignal,
-    ReceiveSignal, Received, Refusal, ScimSettings, Step, Transmitter,
+    AdvanceNotBefore, Alias, ConfigureScim, ConfigureTransmitter, DeactivateAlias, Deprovision, Entry, Expected,
+    IdpCommand, Kind, Member, Owner, Ownership, Profile, Provision, ProvisionWithAliases, Put, Reaction,
+    ReceiveDatedSignal, ReceiveSignal, Received, Refusal, ScimSettings, Transmitter,
 };
 use portcullis_machine::import::Record;
 use portcullis_model::{Label, Revision, Timestamp};
@@ -27,7 +27,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
 }
 
 pub(super) fn command() -> portcullis_machine::Command {
-    portcullis_machine::Command::Idp(Box::new(Step::ConfigureScim(ConfigureScim { settings: None })))
+    portcullis_machine::Command::Idp(Box::new(IdpCommand::ConfigureScim(ConfigureScim { settings: None })))
 }
 
 fn id() -> Label {
@@ -91,27 +91,27 @@ fn signal() -> ReceiveSignal {
     ReceiveSignal { transmitter: id(), version: Revision(300), received: RECEIVED, subject: scope(), reaction }
 }
 
-fn step_after(previous: Option<&Step>) -> Option<Step> {
+fn step_after(previous: Option<&IdpCommand>) -> Option<IdpCommand> {
     let Entry { id, object, relation, .. } = entry();
     Some(match previous {
-        None => Step::ConfigureScim(ConfigureScim { settings: Some(settings()) }),
-        Some(Step::ConfigureScim(_)) => Step::Provision(provision()),
-        Some(Step::Provision(_)) => Step::Deprovision(Deprovision { id, object, relation, max: 300 }),
-        Some(Step::Deprovision(_)) => Step::ConfigureTransmitter(ConfigureTransmitter::Put(transmitter())),
-        Some(Step::ConfigureTransmitter(_)) => Step::ReceiveSignal(signal()),
-        Some(Step::ReceiveSignal(_)) => {
-            Step::AdvanceNotBefore(AdvanceNotBefore { subject: object, time: Timestamp(3) })
+        None => IdpCommand::ConfigureScim(ConfigureScim { settings: Some(settings()) }),
+        Some(IdpCommand::ConfigureScim(_)) => IdpCommand::Provision(provision()),
+        Some(IdpCommand::Provision(_)) => IdpCommand::Deprovision(Deprovision { id, object, relation, max: 300 }),
+        Some(IdpCommand::Deprovision(_)) => IdpCommand::ConfigureTransmitter(ConfigureTransmitter::Put(transmitter())),
+        Some(IdpCommand::ConfigureTransmitter(_)) => IdpCommand::ReceiveSignal(signal()),
+        Some(IdpCommand::ReceiveSignal(_)) => {
+            IdpCommand::AdvanceNotBefore(AdvanceNotBefore { subject: object, time: Timestamp(3) })
         }
-        Some(Step::AdvanceNotBefore(_)) => {
-            Step::ProvisionWithAliases(ProvisionWithAliases { user: provision(), aliases: [object].into() })
+        Some(IdpCommand::AdvanceNotBefore(_)) => {
+            IdpCommand::ProvisionWithAliases(ProvisionWithAliases { user: provision(), aliases: [object].into() })
         }
-        Some(Step::ProvisionWithAliases(_)) => {
-            Step::ReceiveDatedSignal(ReceiveDatedSignal { signal: signal(), happened: Some(Timestamp(3)) })
+        Some(IdpCommand::ProvisionWithAliases(_)) => {
+            IdpCommand::ReceiveDatedSignal(ReceiveDatedSignal { signal: signal(), happened: Some(Timestamp(3)) })
         }
-        Some(Step::ReceiveDatedSignal(_)) => {
-            Step::DeactivateAlias(DeactivateAlias { subject: object, owner: Owner::DeletedUser })
+        Some(IdpCommand::ReceiveDatedSignal(_)) => {
+            IdpCommand::DeactivateAlias(DeactivateAlias { subject: object, owner: Owner::DeletedUser })
         }
-        Some(Step::DeactivateAlias(_)) => return None,
+        Some(IdpCommand::DeactivateAlias(_)) => return None,
     })
 }
 

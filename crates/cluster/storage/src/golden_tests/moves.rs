@@ -1,7 +1,7 @@
 //! Samples of the commands and effects that move a tenant.
 
 use portcullis_machine::Effect;
-use portcullis_machine::event::Carried;
+use portcullis_machine::event::PendingEvent;
 use portcullis_machine::shard::moves::{
     Arrival, Batch, Cursor, Fence, ListedMove, Move, MovePhase, MoveStep, Put, Stage, TakeOver, Transfer, Transit,
 };
@@ -20,17 +20,17 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.value("MovePhases", &[Copying, Cancelling, Cancelled, Releasing, Done]);
     // Audit leaves hash these.
     let stages = std::iter::successors(stage_after(None), |stage| stage_after(Some(stage)));
-    let puts = stages.map(|stage| Put::Transit(Box::new(Transit { of: of(), stage })));
+    let puts = stages.map(|stage| Put::Transit(Box::new(Transit { tenant_move: tenant_move(), stage })));
     let puts = puts.chain(std::iter::successors(put_after(None), |put| put_after(Some(put))));
     frozen.bytes("MovePut/texts", puts.map(|put| put.text(&tenant())).collect::<Vec<_>>().join("\n").as_bytes());
 }
 
-pub(super) fn of() -> Move {
+pub(super) fn tenant_move() -> Move {
     Move { tenant: tenant(), id: Revision(300), generation: Revision(7), from: GroupId(1), to: GroupId(2) }
 }
 
 pub(super) fn listed() -> ListedMove {
-    ListedMove { of: of(), phase: MovePhase::Releasing }
+    ListedMove { tenant_move: tenant_move(), phase: MovePhase::Releasing }
 }
 
 pub(super) fn effect() -> Effect {
@@ -47,9 +47,17 @@ pub(super) fn take_over() -> TakeOver {
     TakeOver { id: Revision(300), fence: FENCE, webhooks: Vec::new(), events: vec![(PLACE, carried())] }
 }
 
-fn carried() -> Carried {
+fn carried() -> PendingEvent {
     let (kind, actor) = (EventKind::RoleDeleted, grant(GrantState::Active).granted_by);
-    Carried { shard: GroupId(1), place: PLACE, kind, at: Timestamp(2_000), actor, reason: None, effects: batch().rows }
+    PendingEvent {
+        shard: GroupId(1),
+        place: PLACE,
+        kind,
+        at: Timestamp(2_000),
+        actor,
+        reason: None,
+        effects: batch().rows,
+    }
 }
 
 fn step_after(previous: Option<&MoveStep>) -> Option<MoveStep> {
@@ -86,7 +94,7 @@ fn stage_after(previous: Option<&Stage>) -> Option<Stage> {
 
 fn put_after(previous: Option<&Put>) -> Option<Put> {
     Some(match previous {
-        None => Put::Transit(Box::new(Transit { of: of(), stage: Stage::Left })),
+        None => Put::Transit(Box::new(Transit { tenant_move: tenant_move(), stage: Stage::Left })),
         Some(Put::Transit(_)) => Put::Copy { rows: batch().rows },
         Some(Put::Copy { .. }) => {
             let (id, revision, last_watched) = (Revision(300), Revision(40), Revision(350));

@@ -10,7 +10,7 @@ use portcullis_machine::shard::recovery::{
 };
 use portcullis_machine::shard::{
     BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, Phase, PlaceTenant, Placement,
-    Progress, Put, Refusal, RegisterNode, Registration, ReleaseTenant, Shard, ShardChange, StampTime, Step,
+    Progress, Put, Refusal, RegisterNode, Registration, ReleaseTenant, Shard, ShardChange, ShardCommand, StampTime,
 };
 use portcullis_model::{ClusterId, GrantState, GroupId, NodeId, Revision, Timestamp};
 
@@ -37,7 +37,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
 }
 
 pub(super) fn command() -> Command {
-    Command::Shard(Box::new(Step::StampTime(StampTime)))
+    Command::Shard(Box::new(ShardCommand::StampTime(StampTime)))
 }
 
 fn name() -> String {
@@ -118,69 +118,75 @@ fn reconcile_after(previous: Option<&Reconcile>) -> Option<Reconcile> {
     })
 }
 
-fn step_after(previous: Option<&Step>) -> Option<Step> {
+fn step_after(previous: Option<&ShardCommand>) -> Option<ShardCommand> {
     Some(match previous {
-        None => Step::RegisterNode(RegisterNode(registration())),
-        Some(Step::RegisterNode(_)) => Step::CreateShard(CreateShard {
+        None => ShardCommand::RegisterNode(RegisterNode(registration())),
+        Some(ShardCommand::RegisterNode(_)) => ShardCommand::CreateShard(CreateShard {
             name: name(),
             regions: ["north".parse().unwrap()].into(),
             voters: [NODE].into(),
         }),
-        Some(Step::CreateShard(_)) => {
-            Step::ChangeShard(ChangeShard { id: ID, name: name(), change: ShardChange::Delete })
+        Some(ShardCommand::CreateShard(_)) => {
+            ShardCommand::ChangeShard(ChangeShard { id: ID, name: name(), change: ShardChange::Delete })
         }
-        Some(Step::ChangeShard(_)) => Step::PlaceTenant(PlaceTenant { id: tenant(), shard: name() }),
-        Some(Step::PlaceTenant(_)) => Step::ReleaseTenant(ReleaseTenant { id: tenant(), generation: Revision(300) }),
-        Some(Step::ReleaseTenant(_)) => Step::InitialiseShard(InitialiseShard {
+        Some(ShardCommand::ChangeShard(_)) => ShardCommand::PlaceTenant(PlaceTenant { id: tenant(), shard: name() }),
+        Some(ShardCommand::PlaceTenant(_)) => {
+            ShardCommand::ReleaseTenant(ReleaseTenant { id: tenant(), generation: Revision(300) })
+        }
+        Some(ShardCommand::ReleaseTenant(_)) => ShardCommand::InitialiseShard(InitialiseShard {
             cluster: ClusterId([9; 16]),
             origin: ClusterId([8; 16]),
             shard: ID,
             founder: NODE,
             version: 10,
         }),
-        Some(Step::InitialiseShard(_)) => Step::CopySystem(CopySystem {
+        Some(ShardCommand::InitialiseShard(_)) => ShardCommand::CopySystem(CopySystem {
             continues: Revision(7),
             position: Revision(300),
             reduces_rights: true,
             rows: vec![Row::Serving],
         }),
-        Some(Step::CopySystem(_)) => Step::BlockCaller(BlockCaller { caller: scope(), is_blocked: true }),
-        Some(Step::BlockCaller(_)) => Step::StampTime(StampTime),
-        Some(Step::StampTime(_)) => Step::StartMove(StartMove { tenant: tenant(), to: name() }),
-        Some(Step::StartMove(_)) => {
-            Step::AdvanceMove(AdvanceMove { tenant: tenant(), id: Revision(300), phase: MovePhase::Done })
+        Some(ShardCommand::CopySystem(_)) => {
+            ShardCommand::BlockCaller(BlockCaller { caller: scope(), is_blocked: true })
         }
-        Some(Step::AdvanceMove(_)) => Step::StepMove(StepMove { of: moves::of(), step: MoveStep::Pause }),
-        Some(Step::StepMove(_)) => {
-            Step::ReceiveRows(ReceiveRows { id: Revision(300), continues: 2, batch: moves::batch() })
+        Some(ShardCommand::BlockCaller(_)) => ShardCommand::StampTime(StampTime),
+        Some(ShardCommand::StampTime(_)) => ShardCommand::StartMove(StartMove { tenant: tenant(), to: name() }),
+        Some(ShardCommand::StartMove(_)) => {
+            ShardCommand::AdvanceMove(AdvanceMove { tenant: tenant(), id: Revision(300), phase: MovePhase::Done })
         }
-        Some(Step::ReceiveRows(_)) => Step::TakeOver(moves::take_over()),
-        Some(Step::TakeOver(_)) => Step::AwaitShards(AwaitShards {
+        Some(ShardCommand::AdvanceMove(_)) => {
+            ShardCommand::StepMove(StepMove { tenant_move: moves::tenant_move(), step: MoveStep::Pause })
+        }
+        Some(ShardCommand::StepMove(_)) => {
+            ShardCommand::ReceiveRows(ReceiveRows { id: Revision(300), continues: 2, batch: moves::batch() })
+        }
+        Some(ShardCommand::ReceiveRows(_)) => ShardCommand::TakeOver(moves::take_over()),
+        Some(ShardCommand::TakeOver(_)) => ShardCommand::AwaitShards(AwaitShards {
             known: Revision(300),
             running: [name()].into(),
             lost: ["us".to_owned()].into(),
             nodes: Some(vec![registration()]),
             former: [NODE].into(),
         }),
-        Some(Step::AwaitShards(_)) => {
+        Some(ShardCommand::AwaitShards(_)) => {
             let (committed, last, first) = (Revision(7), Revision(8), Revision(300));
             let succession = Succession { previous: ClusterId([8; 16]), committed, last, first };
-            Step::RecoverGroup(RecoverGroup {
+            ShardCommand::RecoverGroup(RecoverGroup {
                 cluster: ClusterId([9; 16]),
                 node: NODE,
                 succession,
                 series: ClusterId([7; 16]),
             })
         }
-        Some(Step::RecoverGroup(_)) => Step::ReclaimShard(ReclaimShard {
+        Some(ShardCommand::RecoverGroup(_)) => ShardCommand::ReclaimShard(ReclaimShard {
             id: ID,
             name: name(),
             regions: listed().regions,
             node: NODE,
             incarnation: Revision(300),
         }),
-        Some(Step::ReclaimShard(_)) => Step::Reconcile(reconcile_after(None)?),
-        Some(Step::Reconcile(_)) => return None,
+        Some(ShardCommand::ReclaimShard(_)) => ShardCommand::Reconcile(reconcile_after(None)?),
+        Some(ShardCommand::Reconcile(_)) => return None,
     })
 }
 

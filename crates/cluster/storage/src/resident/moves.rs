@@ -63,7 +63,7 @@ impl Resident {
     }
 
     pub(crate) fn put_transit(&mut self, transit: &Transit) {
-        self.transits.insert(transit.of.tenant.clone(), Arc::new(transit.clone()));
+        self.transits.insert(transit.tenant_move.tenant.clone(), Arc::new(transit.clone()));
     }
 
     pub(crate) fn put_arrival(&mut self, tenant: &TenantId, arrival: Arrival) {

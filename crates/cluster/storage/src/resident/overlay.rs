@@ -44,7 +44,7 @@ pub struct TenantOverlay {
     /// Whether a pending write affects the tenant. Otherwise there are only contextual relationships.
     is_pending: bool,
     /// Whether the tenant itself may be added or removed, or a pending write to it is not declared precisely enough.
-    whole: bool,
+    affects_whole_tenant: bool,
     /// Whether the schema may change or unspecified rows may be added, in which case no decision can be bounded.
     unknown: bool,
     /// Whether a store may get a model.
@@ -59,16 +59,16 @@ pub struct TenantOverlay {
     deactivations: BTreeSet<Object>,
     removed: Removed,
     pub(crate) added: Added,
-    given: Given,
+    contextual: Contextual,
     /// The model that applies instead of the newest.
     model: Option<Arc<Program>>,
 }
 
 /// Contextual relationships, indexed from subject to userset and from userset to subject. Their names are in [`Added`].
 #[derive(Clone, Debug, Default)]
-struct Given {
-    up: BTreeMap<(NodeKey, NodeKey), GivenEdge>,
-    down: BTreeMap<(NodeKey, NodeKey), GivenEdge>,
+struct Contextual {
+    up: BTreeMap<(NodeKey, NodeKey), ContextualEdge>,
+    down: BTreeMap<(NodeKey, NodeKey), ContextualEdge>,
     /// Their keys count down from the highest, so that they differ from those of stored qualifiers.
     qualifiers: Vec<Qualifier>,
     /// Whether one is uncertain, because the schema does not allow it.
@@ -78,7 +78,7 @@ struct Given {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct GivenEdge {
+struct ContextualEdge {
     certainty: Bounds,
     qualifier: Option<QualifierKey>,
     /// Whether it hides a stored or pending edge with the same ends. Otherwise both apply.
@@ -187,10 +187,13 @@ impl TenantOverlay {
         let (subject, userset) = self.added.ends(index, relationship);
         let certainty = if is_allowed { Bounds::YES } else { Bounds::MAYBE };
         // These keys count down from the maximum, so that they do not collide with those of stored qualifiers.
-        let key =
-            if qualifier.is_none() { None } else { NonZeroU32::new(u32::MAX - number(self.given.qualifiers.len())) };
+        let key = if qualifier.is_none() {
+            None
+        } else {
+            NonZeroU32::new(u32::MAX - number(self.contextual.qualifiers.len()))
+        };
         if key.is_some() {
-            self.given.qualifiers.push(qualifier.clone());
+            self.contextual.qualifiers.push(qualifier.clone());
         }
         // As in OpenFGA, a condition overrides only that of a direct tuple. Hiding a stored userset or parent could lift a ban.
         let is_direct = || {
@@ -200,15 +203,15 @@ impl TenantOverlay {
             matches!(subject, Subject::Object(_)) && !self.model.as_deref().or(index.program()).is_some_and(is_followed)
         };
         let replaces = is_allowed && (qualifier.is_none() || is_direct());
-        let edge = GivenEdge { certainty, qualifier: key.map(QualifierKey), replaces };
-        self.given.up.insert((subject, userset), edge);
-        self.given.down.insert((userset, subject), edge);
-        self.given.has_disallowed |= !is_allowed;
+        let edge = ContextualEdge { certainty, qualifier: key.map(QualifierKey), replaces };
+        self.contextual.up.insert((subject, userset), edge);
+        self.contextual.down.insert((userset, subject), edge);
+        self.contextual.has_disallowed |= !is_allowed;
     }
 
     /// Records that an adapter derived the contextual relationships.
     pub fn mark_derived(&mut self) {
-        self.given.is_derived = true;
+        self.contextual.is_derived = true;
     }
 
     /// Makes one of the index's [models](TenantIndex::model) apply.
@@ -225,7 +228,7 @@ impl TenantOverlay {
     /// Whether a result may stay uncertain however long the reader waits, because of a relationship that the schema does
     /// not allow.
     pub fn stays_uncertain(&self) -> bool {
-        self.given.has_disallowed && !self.is_pending
+        self.contextual.has_disallowed && !self.is_pending
     }
 
     pub fn is_pending(&self) -> bool {
@@ -235,12 +238,14 @@ impl TenantOverlay {
     /// Whether pending writes may affect every answer, including one that reads no row. Nothing may be evaluated on such an
     /// overlay.
     pub fn is_unknown(&self) -> bool {
-        self.unknown || self.whole || self.changes_model
+        self.unknown || self.affects_whole_tenant || self.changes_model
     }
 
     /// Like [`Self::is_unknown`], for a call that is pinned to a model. Another model can then only widen a lock.
     pub fn is_unknown_when_pinned(&self, index: &TenantIndex) -> bool {
-        self.unknown || self.whole || self.changes_model && (index.has_locks() || !self.added.locks.is_empty())
+        self.unknown
+            || self.affects_whole_tenant
+            || self.changes_model && (index.has_locks() || !self.added.locks.is_empty())
     }
 
     pub fn adds_model(&self) -> bool {
@@ -257,14 +262,18 @@ impl TenantOverlay {
 
     /// Returns whether a subject is deactivated, given whether it is in the version under the overlay.
     pub fn deactivated(&self, subject: &Object, stored: Bounds) -> Bounds {
-        if self.deactivations.contains(subject) || (self.whole && stored.upper) { Bounds::MAYBE } else { stored }
+        if self.deactivations.contains(subject) || (self.affects_whole_tenant && stored.upper) {
+            Bounds::MAYBE
+        } else {
+            stored
+        }
     }
 
     fn may_remove(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
         let Some(index) = index else {
             // A tenant that does not exist can only lose rows that a pending write adds first, and those are already
             // uncertain.
-            self.whole = true;
+            self.affects_whole_tenant = true;
             return;
         };
         // Leaving an eligible group ends grants under strict entitlements. The write set does not list those grants, so
@@ -283,7 +292,7 @@ impl TenantOverlay {
             Touch::StrictGrants(_) => {}
             Touch::ExpiringGrants(_) => self.removed.expiring_grants = true,
             // A lock that is declared only by its ID has an unknown target, so it may cover any check.
-            Touch::Tenant(_) | Touch::Lock(..) => self.whole = true,
+            Touch::Tenant(_) | Touch::Lock(..) => self.affects_whole_tenant = true,
             Touch::Schema(_) | Touch::NewRelationship(..) => self.unknown = true,
             Touch::Model(_, text) => self.may_add_model(index, text),
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
@@ -314,11 +323,11 @@ impl TenantOverlay {
     fn may_add(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
         let Some(index) = index else {
             // The tenant may be about to be created, and there is no index to assign keys from.
-            self.whole = true;
+            self.affects_whole_tenant = true;
             return;
         };
         match touch {
-            Touch::Tenant(_) => self.whole = true,
+            Touch::Tenant(_) => self.affects_whole_tenant = true,
             // These write sets are too imprecise to look up the added rows.
             Touch::Schema(_)
             | Touch::Grant(..)

@@ -1,7 +1,7 @@
 //! The clusters whose state this one took over, by a restore or after a lost majority.
 
 use portcullis_machine::command::Succession;
-use portcullis_machine::shard::Step;
+use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::shard::recovery::Incarnation;
 use portcullis_machine::{Change, Command};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision};
@@ -94,7 +94,7 @@ impl Batch<'_> {
             }
             (restore.succession, true)
         } else if let Command::Shard(step) = &change.command
-            && let Step::RecoverGroup(recover) = &**step
+            && let ShardCommand::RecoverGroup(recover) = &**step
         {
             (recover.succession, self.keys.group != ROOT_GROUP)
         } else {

@@ -23,7 +23,7 @@ use portcullis_model::{SubjectFilter, TenantId, Tuple, TupleFilter};
 
 pub(super) use floors::ScanFloors;
 pub(super) use scan::Order;
-use scan::{Scan, Step};
+use scan::{Scan, ScanOutcome};
 
 use super::cursor::{Seekable, after_all};
 use super::reads::StoreError;
@@ -149,9 +149,9 @@ impl Selection<'_> {
     /// Takes one step of a scan, and appends a match to `found`. Returns false at the end.
     fn collect(&self, scan: &mut Scan<'_>, found: &mut Vec<Tuple>) -> Result<bool, StoreError> {
         match scan.step()? {
-            Step::End => return Ok(false),
-            Step::Miss => {}
-            Step::Match => found.extend(self.tuple(scan)?),
+            ScanOutcome::End => return Ok(false),
+            ScanOutcome::Miss => {}
+            ScanOutcome::Match => found.extend(self.tuple(scan)?),
         }
         Ok(true)
     }
@@ -160,9 +160,9 @@ impl Selection<'_> {
     /// Returns false at the end.
     fn gather(&self, scan: &mut Scan<'_>, best: &mut Best, from: &[u8], max: usize) -> Result<bool, StoreError> {
         match scan.step()? {
-            Step::End => return Ok(false),
-            Step::Miss => return Ok(true),
-            Step::Match => {}
+            ScanOutcome::End => return Ok(false),
+            ScanOutcome::Miss => return Ok(true),
+            ScanOutcome::Match => {}
         }
         let relationship = scan.relationship()?;
         let position = place(&relationship).into_bytes();

@@ -50,13 +50,13 @@ const CHANGES: ReadLimits = ReadLimits { records: 4_000, bytes: 2 * 1_024 * 1_02
 
 /// Rows as effects, each with the key to continue after it.
 type Rows = Result<Page<(Vec<u8>, Effect)>, HistoryError>;
-type ReadTable = fn(&Reading<'_>) -> Rows;
+type ReadTable = fn(&TenantRowReader<'_>) -> Rows;
 
 /// Lists the tables with the effect that writes a row, or with the function that reads them.
 macro_rules! moved {
     ($($table:ident $(|$tenant:ident, $value:pat_param| $effect:expr)? $(=> $read:expr)?;)*) => {
         static MOVED: &[(&TableInfo, ReadTable)] = &[$(
-            (&$table.info, $(|reading| reading.values(&$table, |$tenant, $value| $effect))? $($read)?),
+            (&$table.info, $(|reader| reader.values(&$table, |$tenant, $value| $effect))? $($read)?),
         )*];
     };
 }
@@ -67,8 +67,8 @@ moved! {
     MODEL |tenant, it| openfga::Put::Model(it.into()).in_tenant(&tenant);
     ASSERTIONS |tenant, it| openfga::Put::Assertions(it.into()).in_tenant(&tenant);
     SCHEMA |tenant, schema| Effect::PutSchema { tenant, schema: schema.into() };
-    ROLE => |reading| reading.roles();
-    ELEVATED_ONLY => |reading| reading.rows(&ELEVATED_ONLY.info, &|tenant, key, _| Ok(elevation(tenant, Put::ElevatedOnly(id(key)?))));
+    ROLE => |reader| reader.roles();
+    ELEVATED_ONLY => |reader| reader.rows(&ELEVATED_ONLY.info, &|tenant, key, _| Ok(elevation(tenant, Put::ElevatedOnly(id(key)?))));
     SEPARATION |tenant, it| elevation(tenant, Put::Separation(it.into()));
     ENTITLEMENT |tenant, it| elevation(tenant, Put::Entitlement(it.into()));
     STRICT |tenant, (id, role)| elevation(tenant, Put::Strict(id, role));
@@ -77,15 +77,15 @@ moved! {
     DEACTIVATION_OWNER |tenant, it| idp::Put::DeactivationOwner(it).in_tenant(&tenant);
     EXTERNAL |tenant, it| elevation(tenant, Put::External(it.into()));
     RISK |tenant, risk| Effect::PutRisk { tenant, risk: risk.into() };
-    TUPLE => |reading| reading.rows(&TUPLE.info, &|tenant, key, value| Ok(Effect::put(tenant, whole_tuple(key, value)?)));
+    TUPLE => |reader| reader.rows(&TUPLE.info, &|tenant, key, value| Ok(Effect::put(tenant, whole_tuple(key, value)?)));
     GRANT |tenant, grant| Effect::PutGrant { tenant, grant: grant.into() };
     TERMS |tenant, it| elevation(tenant, Put::Terms(it.into()));
     ACCESS_REQUEST |tenant, it| elevation(tenant, Put::Request(it.into()));
     STRICT_REQUEST |tenant, it| elevation(tenant, Put::StrictRequest(it.into()));
     REQUEST_TERMS |tenant, it| elevation(tenant, Put::RequestTerms(it.into()));
     REQUEST_GROUPS |tenant, it| elevation(tenant, Put::RequestGroups(it.into()));
-    REQUEST_KEEP_ALIVE => |reading| {
-        reading.rows(&REQUEST_KEEP_ALIVE.info, &|tenant, key, value| {
+    REQUEST_KEEP_ALIVE => |reader| {
+        reader.rows(&REQUEST_KEEP_ALIVE.info, &|tenant, key, value| {
             Ok(elevation(tenant, Put::RequestKeepAlive(id(key)?, decode(key, value)?)))
         })
     };
@@ -96,14 +96,14 @@ moved! {
     ROUTE |tenant, route| Effect::PutRoute { tenant, route: route.into() };
     SCIM_SETTINGS |tenant, it| idp::Put::ScimSettings(it.into()).in_tenant(&tenant);
     // The first pass keeps the order of pages. A deletion during it can move an entry to a position that it has passed.
-    SCIM_ORDER => |reading| reading.scim_entries_in_order();
+    SCIM_ORDER => |reader| reader.scim_entries_in_order();
     SCIM_ENTRY |tenant, it| idp::Put::ScimResource(it.into()).in_tenant(&tenant);
     SCIM_ALIAS |tenant, it| idp::Put::ScimAlias(it).in_tenant(&tenant);
     TRANSMITTER |tenant, it| idp::Put::Transmitter(it.into()).in_tenant(&tenant);
     RECEIVED_BY_AGE |tenant, it| idp::Put::Signal(it).in_tenant(&tenant);
     QUOTAS |tenant, quotas| Effect::PutQuotas { tenant, quotas };
     IMPORT |tenant, it| Effect::Import { tenant, progress: it.into() };
-    IDEMPOTENCY_RECORDS => |reading| reading.idempotency_records();
+    IDEMPOTENCY_RECORDS => |reader| reader.idempotency_records();
 }
 
 impl Reader {
@@ -115,54 +115,55 @@ impl Reader {
         cursor: Option<Cursor>,
         rows_max: usize,
     ) -> Result<Batch, HistoryError> {
-        let reading = Reading { past: &self.past(since), latest: &self.present()?, tenant, after: None, rows_max };
+        let reader =
+            TenantRowReader { past: &self.past(since), latest: &self.present()?, tenant, after: None, rows_max };
         let first = Cursor { since, table: Some(0), key: Vec::new(), reached: since, last_watched: since };
-        let thresholds = if cursor.is_none() { reading.thresholds(since)? } else { Vec::new() };
-        let mut filling = Filling {
+        let thresholds = if cursor.is_none() { reader.thresholds(since)? } else { Vec::new() };
+        let mut builder = BatchBuilder {
             batch: Batch { rows: Vec::new(), thresholds, next: cursor.unwrap_or(first) },
             bytes: 0,
             rows_max,
         };
-        while !filling.is_full()
-            && let Some(table) = filling.batch.next.table
+        while !builder.is_full()
+            && let Some(table) = builder.batch.next.table
         {
             let Some((_, read)) = MOVED.get(table as usize) else {
-                filling.batch.next.table = None;
+                builder.batch.next.table = None;
                 break;
             };
-            let after = std::mem::take(&mut filling.batch.next.key);
-            let page = read(&Reading { after: Some(&*after).filter(|key| !key.is_empty()), ..reading })?;
-            filling.add_page(page, table);
+            let after = std::mem::take(&mut builder.batch.next.key);
+            let page = read(&TenantRowReader { after: Some(&*after).filter(|key| !key.is_empty()), ..reader })?;
+            builder.add_page(page, table);
         }
-        if filling.batch.next.table.is_none() && !filling.is_full() {
-            self.add_changes(&mut filling, tenant, upto)?;
+        if builder.batch.next.table.is_none() && !builder.is_full() {
+            self.add_changes(&mut builder, tenant, upto)?;
         }
-        Ok(filling.batch)
+        Ok(builder.batch)
     }
 
-    fn add_changes(&self, filling: &mut Filling, tenant: &TenantId, upto: Revision) -> Result<(), StoreError> {
-        if filling.batch.next.reached >= upto {
+    fn add_changes(&self, builder: &mut BatchBuilder, tenant: &TenantId, upto: Revision) -> Result<(), StoreError> {
+        if builder.batch.next.reached >= upto {
             return Ok(());
         }
-        let read = self.changes(filling.batch.next.reached, upto, CHANGES)?;
+        let read = self.changes(builder.batch.next.reached, upto, CHANGES)?;
         for change in read.records.into_iter().map(|record| record.change) {
-            if filling.is_full() {
+            if builder.is_full() {
                 return Ok(());
             }
-            filling.batch.next.reached = change.revision;
+            builder.batch.next.reached = change.revision;
             for effect in change.effects.into_iter().filter(|effect| effect.describe().tenant == Some(tenant)) {
                 // Webhooks move only at the takeover, but their thresholds must precede the rows of later changes.
                 if !effect.moves_with(tenant) {
-                    filling.batch.thresholds.extend(effect.thresholds());
+                    builder.batch.thresholds.extend(effect.thresholds());
                     continue;
                 }
                 if effect.item().is_some() {
-                    filling.batch.next.last_watched = change.revision;
+                    builder.batch.next.last_watched = change.revision;
                 }
-                filling.add(effect);
+                builder.add(effect);
             }
         }
-        filling.batch.next.reached = read.reached;
+        builder.batch.next.reached = read.reached;
         Ok(())
     }
 }
@@ -181,13 +182,13 @@ impl LatestReader {
     }
 }
 
-struct Filling {
+struct BatchBuilder {
     batch: Batch,
     bytes: usize,
     rows_max: usize,
 }
 
-impl Filling {
+impl BatchBuilder {
     fn is_full(&self) -> bool {
         self.batch.rows.len() >= self.rows_max || self.bytes >= BATCH_BYTES
     }
@@ -213,7 +214,7 @@ impl Filling {
 }
 
 /// A tenant's rows after a key.
-struct Reading<'a> {
+struct TenantRowReader<'a> {
     past: &'a HistoricalReader,
     latest: &'a LatestReader,
     tenant: &'a TenantId,
@@ -224,7 +225,7 @@ struct Reading<'a> {
 /// Receives the tenant, and a row's key and value.
 type Convert<'a> = &'a dyn Fn(TenantId, &[u8], &[u8]) -> Result<Effect, StoreError>;
 
-impl Reading<'_> {
+impl TenantRowReader<'_> {
     fn values<K: KeyType, V: Serialize + DeserializeOwned>(
         &self,
         table: &Table<TenantId, K, V>,

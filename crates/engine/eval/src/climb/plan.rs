@@ -56,7 +56,7 @@ pub(super) type Choose<'c> = dyn FnMut(Operands<'_>, &mut Meter<'_>) -> Result<u
 
 /// How the objects of one state follow from a node of another.
 #[derive(Clone, Copy)]
-pub(super) enum Step<'p> {
+pub(super) enum Transition<'p> {
     /// The node's own object.
     Same,
     /// The objects that have the node in a relation.
@@ -73,7 +73,7 @@ pub(super) struct State<'p> {
     /// The relation with which its objects contain the subject.
     pub(super) relation: RelationKey,
     /// Each step, and the state that it leads to.
-    pub(super) steps: Vec<(Step<'p>, usize)>,
+    pub(super) steps: Vec<(Transition<'p>, usize)>,
     /// The relations with which its objects are part of the result.
     pub(super) outputs: Vec<RelationKey>,
 }
@@ -171,15 +171,15 @@ impl<'p> Plan<'p> {
             Kind::Permission(expr) => {
                 // Memberships are derived from tokens even if the schema computes them.
                 if item.name == RelationKey::MEMBER {
-                    self.link(START, Step::Member(item.name), state);
+                    self.link(START, Transition::Member(item.name), state);
                 }
                 self.waiting.push((state, Source::Expr(item.object_type, expr)));
             }
             Kind::Group | Kind::Relation(_) => {
-                self.link(START, Step::Member(item.name), state);
+                self.link(START, Transition::Member(item.name), state);
                 for userset in program.leads_to(key) {
                     let from = self.item_state(*userset);
-                    self.link(from, Step::Member(item.name), state);
+                    self.link(from, Transition::Member(item.name), state);
                 }
             }
         }
@@ -201,15 +201,15 @@ impl<'p> Plan<'p> {
         };
         match expr {
             Expr::Nil => {}
-            Expr::Itself => self.link(START, Step::Same, state),
+            Expr::Itself => self.link(START, Transition::Same, state),
             Expr::Granted(permission) => {
                 if let Some(scopes) = self.scopes(permission) {
-                    self.link(scopes, Step::Same, state);
+                    self.link(scopes, Transition::Same, state);
                 }
             }
             Expr::Computed(item) => {
                 let from = self.item_state(*item);
-                self.link(from, Step::Same, state);
+                self.link(from, Transition::Same, state);
             }
             Expr::Arrow(arrow) => self.arrow(state, object_type, arrow, 0),
             Expr::Union(operands) => self.waiting.extend(operands.iter().map(source)),
@@ -229,7 +229,7 @@ impl<'p> Plan<'p> {
         let Some(item) = program.item_of(object_type, relation) else { return };
         for &(subject_type, end) in program.subjects(item) {
             if let Some(from) = self.rest(subject_type, arrow, index + 1) {
-                self.link(from, Step::Arrow { end, relation }, state);
+                self.link(from, Transition::Arrow { end, relation }, state);
             }
         }
     }
@@ -254,9 +254,9 @@ impl<'p> Plan<'p> {
         self.granted?;
         self.is_exact = false;
         let state = self.add(None, RelationKey::NONE);
-        self.link(state, Step::Member(RelationKey::PARENT), state);
+        self.link(state, Transition::Member(RelationKey::PARENT), state);
         for from in self.grantees().into_iter().chain([START]) {
-            self.link(from, Step::Grant(permission), state);
+            self.link(from, Transition::Grant(permission), state);
         }
         Some(state)
     }
@@ -273,7 +273,7 @@ impl<'p> Plan<'p> {
         }
         let groups = self.add(None, RelationKey::MEMBER);
         for from in [START, groups] {
-            self.link(from, Step::Member(RelationKey::MEMBER), groups);
+            self.link(from, Transition::Member(RelationKey::MEMBER), groups);
         }
         vec![groups]
     }
@@ -294,7 +294,7 @@ impl<'p> Plan<'p> {
         self.states.len() - 1
     }
 
-    fn link(&mut self, from: usize, step: Step<'p>, to: usize) {
+    fn link(&mut self, from: usize, step: Transition<'p>, to: usize) {
         self.states[from].steps.push((step, to));
     }
 

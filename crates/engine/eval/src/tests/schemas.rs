@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use portcullis_model::{Object, PermissionName, Relationship, Subject, Tuple};
-use portcullis_schema::{Expression, Member, Mode, Schema, Step, compile};
+use portcullis_schema::{ArrowHop, Expression, Member, Mode, Schema, compile};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -88,7 +88,7 @@ impl Oracle<'_> {
         }
     }
 
-    fn arrow(&self, object: &Object, steps: &[Step], target: &str, path: &mut Vec<(Object, String)>) -> bool {
+    fn arrow(&self, object: &Object, steps: &[ArrowHop], target: &str, path: &mut Vec<(Object, String)>) -> bool {
         let [step, rest @ ..] = steps else { return self.holds(object, target, path) };
         let mut objects = self.subjects(object, step.relation.as_str()).into_iter().map(|subject| match subject {
             Subject::Object(object) | Subject::Userset { object, .. } => object,

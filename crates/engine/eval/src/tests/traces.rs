@@ -11,9 +11,9 @@ use proptest::sample::Index;
 use super::fixtures::{CLOCK, budget_for, in_time, load, runner};
 use super::schemas::{questions, schema, tuple};
 use crate::memory::Fact;
-use crate::{Budget, Error, Query, Step, StepAnswer, check, trace};
+use crate::{Budget, Error, Query, StepAnswer, TraceStep, check, trace};
 
-fn count(step: &Step) -> usize {
+fn count(step: &TraceStep) -> usize {
     1 + step.steps.iter().map(count).sum::<usize>()
 }
 

@@ -41,7 +41,7 @@ use crate::{Effect, Read, State};
 
 commands! {
     /// A command about an identity provider.
-    pub enum Step as it in crate::Command::Idp {
+    pub enum IdpCommand as it in crate::Command::Idp {
         ConfigureScim(ConfigureScim) -> () =
             tenant(IDENTITY_PROVIDERS, if it.settings.is_some() { AddsAlso } else { AddsNot }, Free, Stamps, Writes);
         Provision(Provision) -> () = tenant(IDENTITY_PROVIDERS, it.adds(), Quota::Members(it), Stamps, Writes);
@@ -104,7 +104,7 @@ pub trait Records {
     fn oldest_received(&self, tenant: &TenantId, max: usize) -> Read<Vec<Received>>;
 }
 
-impl Step {
+impl IdpCommand {
     /// Returns the security event, if the step applies one.
     pub fn signal(&self) -> Option<&ReceiveSignal> {
         if let Self::ReceiveSignal(signal) | Self::ReceiveDatedSignal(ReceiveDatedSignal { signal, .. }) = self {

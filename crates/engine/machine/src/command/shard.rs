@@ -40,7 +40,7 @@ use crate::{Command, Effect, Read, State, WriteSet, since};
 pub const ROOT_NAME: &str = "root";
 
 commands! {
-    pub enum Step as it in crate::Command::Shard {
+    pub enum ShardCommand as it in crate::Command::Shard {
         RegisterNode(RegisterNode) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
         CreateShard(CreateShard) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
         ChangeShard(ChangeShard) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
@@ -341,11 +341,11 @@ impl Command {
 /// Refuses a move of a withheld tenant, a command of the root in another shard, and a lock of the root whose copy would replace a block.
 pub(crate) fn check_group<S: State>(context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
     if let Command::Shard(step) = command
-        && let Step::StepMove(StepMove { of, step }) = &**step
+        && let ShardCommand::StepMove(StepMove { tenant_move, step }) = &**step
         && *step != moves::MoveStep::Discard
-        && context.state.is_withheld(&of.tenant)?
+        && context.state.is_withheld(&tenant_move.tenant)?
     {
-        return Err(Refusal::Disputed(of.tenant.clone()).into());
+        return Err(Refusal::Disputed(tenant_move.tenant.clone()).into());
     }
     if context.version < since::SHARDS || !command.belongs_to_root(context.tenant) {
         return Ok(());

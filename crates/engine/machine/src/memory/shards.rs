@@ -30,7 +30,7 @@ impl Shards {
             Put::Shard(shard) => drop(self.listed.insert(shard.id, Shard::clone(shard))),
             Put::Placement(placement) => drop(self.placements.insert(placement.tenant.clone(), placement.clone())),
             Put::NoPlacement(tenant) => drop(self.placements.remove(tenant)),
-            Put::Move(listed) => drop(self.moves.insert(listed.of.tenant.clone(), ListedMove::clone(listed))),
+            Put::Move(listed) => drop(self.moves.insert(listed.tenant_move.tenant.clone(), ListedMove::clone(listed))),
             // No command reads these.
             Put::Node(_) | Put::Incarnation(_) => {}
             Put::Recovery(recovery) => self.recovery = Some(RootRecovery::clone(recovery)),

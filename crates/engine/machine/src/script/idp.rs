@@ -8,29 +8,29 @@ use portcullis_model::{Object, RelationName, Revision, RiskScore, Subject};
 use super::{LineError, number};
 use crate::command::End;
 use crate::idp::{
-    AdvanceNotBefore, ConfigureScim, ConfigureTransmitter, Deprovision, Expected, Member, Profile, Provision,
-    ProvisionWithAliases, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, ScimSettings, Step, Transmitter,
+    AdvanceNotBefore, ConfigureScim, ConfigureTransmitter, Deprovision, Expected, IdpCommand, Member, Profile,
+    Provision, ProvisionWithAliases, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, ScimSettings, Transmitter,
 };
 
 /// Parses the words after `idp`. `identity_providers.txt`, `scim_aliases.txt` and `signal_order.txt` in `testscripts` show each form.
-pub(super) fn step(words: &[&str]) -> Result<Step, LineError> {
+pub(super) fn step(words: &[&str]) -> Result<IdpCommand, LineError> {
     Ok(match words {
         ["enable-scim"] => {
             let users = "user:{userName}".to_owned();
             let groups = "group:{displayName}".to_owned();
-            Step::ConfigureScim(ConfigureScim {
+            IdpCommand::ConfigureScim(ConfigureScim {
                 settings: Some(ScimSettings { users, groups, relation: "member".parse()? }),
             })
         }
-        ["disable-scim"] => Step::ConfigureScim(ConfigureScim { settings: None }),
+        ["disable-scim"] => IdpCommand::ConfigureScim(ConfigureScim { settings: None }),
         ["provision", id, subject, expected, changes @ ..] => {
-            Step::Provision(provision(id, subject, expected, changes)?)
+            IdpCommand::Provision(provision(id, subject, expected, changes)?)
         }
         ["deprovision", id, subject, max] => {
             let (object, relation) = parts(subject)?;
-            Step::Deprovision(Deprovision { id: id.parse()?, object, relation, max: number(max)? })
+            IdpCommand::Deprovision(Deprovision { id: id.parse()?, object, relation, max: number(max)? })
         }
-        ["put-transmitter", id] => Step::ConfigureTransmitter(ConfigureTransmitter::Put(Transmitter {
+        ["put-transmitter", id] => IdpCommand::ConfigureTransmitter(ConfigureTransmitter::Put(Transmitter {
             id: id.parse()?,
             issuer: "https://idp".to_owned(),
             audiences: Vec::new(),
@@ -41,26 +41,28 @@ pub(super) fn step(words: &[&str]) -> Result<Step, LineError> {
             signature_only: false,
             modified: Revision(0),
         })),
-        ["delete-transmitter", id] => Step::ConfigureTransmitter(ConfigureTransmitter::Delete(id.parse()?)),
-        ["signal", transmitter, version, event, issued, subject, actions @ ..] => Step::ReceiveSignal(ReceiveSignal {
-            transmitter: transmitter.parse()?,
-            version: Revision(number(version)?),
-            received: Received { issued: issued.parse()?, event: [number::<u8>(event)?; 32] },
-            subject: subject.parse()?,
-            reaction: reaction(actions)?,
-        }),
+        ["delete-transmitter", id] => IdpCommand::ConfigureTransmitter(ConfigureTransmitter::Delete(id.parse()?)),
+        ["signal", transmitter, version, event, issued, subject, actions @ ..] => {
+            IdpCommand::ReceiveSignal(ReceiveSignal {
+                transmitter: transmitter.parse()?,
+                version: Revision(number(version)?),
+                received: Received { issued: issued.parse()?, event: [number::<u8>(event)?; 32] },
+                subject: subject.parse()?,
+                reaction: reaction(actions)?,
+            })
+        }
         ["aliases", names, words @ ..] => {
-            let Step::Provision(user) = step(words)? else { return Err(LineError::Unclear) };
+            let IdpCommand::Provision(user) = step(words)? else { return Err(LineError::Unclear) };
             let aliases = names.split(',').map(str::parse).collect::<Result<_, _>>()?;
-            Step::ProvisionWithAliases(ProvisionWithAliases { user, aliases })
+            IdpCommand::ProvisionWithAliases(ProvisionWithAliases { user, aliases })
         }
         ["happened", time, words @ ..] => {
-            let Step::ReceiveSignal(signal) = step(words)? else { return Err(LineError::Unclear) };
+            let IdpCommand::ReceiveSignal(signal) = step(words)? else { return Err(LineError::Unclear) };
             let happened = (*time != "unknown").then(|| time.parse()).transpose()?;
-            Step::ReceiveDatedSignal(ReceiveDatedSignal { signal, happened })
+            IdpCommand::ReceiveDatedSignal(ReceiveDatedSignal { signal, happened })
         }
         ["advance-not-before", subject, time] => {
-            Step::AdvanceNotBefore(AdvanceNotBefore { subject: subject.parse()?, time: time.parse()? })
+            IdpCommand::AdvanceNotBefore(AdvanceNotBefore { subject: subject.parse()?, time: time.parse()? })
         }
         _ => return Err(LineError::Unclear),
     })

@@ -15,52 +15,52 @@ use crate::shard::copy::Row;
 use crate::shard::moves::{Move, MoveStep, StepMove};
 use crate::shard::{
     BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, PlaceTenant, RegisterNode,
-    Registration, ReleaseTenant, ShardChange, StampTime, Step,
+    Registration, ReleaseTenant, ShardChange, ShardCommand, StampTime,
 };
 
-pub(super) fn step(words: &[&str]) -> Result<Step, LineError> {
+pub(super) fn step(words: &[&str]) -> Result<ShardCommand, LineError> {
     Ok(match words {
-        ["register-node", id] => Step::RegisterNode(RegisterNode(Registration {
+        ["register-node", id] => ShardCommand::RegisterNode(RegisterNode(Registration {
             node: node(id)?,
             peer: format!("peer:{id}"),
             client: format!("client:{id}"),
             region: None,
         })),
-        ["create", name, voters @ ..] => Step::CreateShard(CreateShard {
+        ["create", name, voters @ ..] => ShardCommand::CreateShard(CreateShard {
             name: (*name).to_owned(),
             regions: [].into(),
             voters: voters.iter().copied().map(node).collect::<Result<_, _>>()?,
         }),
-        ["change", id, name, words @ ..] => Step::ChangeShard(ChangeShard {
+        ["change", id, name, words @ ..] => ShardCommand::ChangeShard(ChangeShard {
             id: GroupId(number(id)?),
             name: (*name).to_owned(),
             change: change(words)?,
         }),
-        ["place", id, shard] => Step::PlaceTenant(PlaceTenant { id: id.parse()?, shard: (*shard).to_owned() }),
+        ["place", id, shard] => ShardCommand::PlaceTenant(PlaceTenant { id: id.parse()?, shard: (*shard).to_owned() }),
         ["release", id, generation] => {
-            Step::ReleaseTenant(ReleaseTenant { id: id.parse()?, generation: Revision(number(generation)?) })
+            ShardCommand::ReleaseTenant(ReleaseTenant { id: id.parse()?, generation: Revision(number(generation)?) })
         }
-        ["initialise", cluster, id, founder] => Step::InitialiseShard(InitialiseShard {
+        ["initialise", cluster, id, founder] => ShardCommand::InitialiseShard(InitialiseShard {
             cluster: cluster.parse()?,
             origin: cluster.parse()?,
             shard: GroupId(number(id)?),
             founder: node(founder)?,
             version: VERSION_SUPPORTED,
         }),
-        ["copy", continues, position, rows @ ..] => Step::CopySystem(CopySystem {
+        ["copy", continues, position, rows @ ..] => ShardCommand::CopySystem(CopySystem {
             continues: Revision(number(continues)?),
             position: Revision(number(position)?),
             reduces_rights: false,
             rows: rows.iter().copied().map(row).collect::<Result<_, _>>()?,
         }),
         [verb @ ("block" | "unblock"), caller] => {
-            Step::BlockCaller(BlockCaller { caller: caller.parse()?, is_blocked: *verb == "block" })
+            ShardCommand::BlockCaller(BlockCaller { caller: caller.parse()?, is_blocked: *verb == "block" })
         }
-        ["stamp-time"] => Step::StampTime(StampTime),
+        ["stamp-time"] => ShardCommand::StampTime(StampTime),
         ["step", tenant, id, from, to, step] => {
             let (id, from, to) = (Revision(number(id)?), GroupId(number(from)?), GroupId(number(to)?));
-            let of = Move { tenant: tenant.parse()?, id, generation: Revision(1), from, to };
-            Step::StepMove(StepMove { of, step: move_step(step, id)? })
+            let tenant_move = Move { tenant: tenant.parse()?, id, generation: Revision(1), from, to };
+            ShardCommand::StepMove(StepMove { tenant_move, step: move_step(step, id)? })
         }
         _ => return Err(LineError::Unclear),
     })

@@ -69,7 +69,7 @@ const START_TIME: Timestamp = Timestamp(1_800_000_000_000);
 
 /// A command template, which is completed from the state that it runs against.
 #[derive(Clone, Debug)]
-pub(super) struct Step {
+pub(super) struct EnvelopeTemplate {
     version: u32,
     tenant: TenantId,
     caller: Subject,
@@ -125,7 +125,7 @@ pub(super) struct Moment<'a> {
 
 /// Runs a history from an empty state, calls `look` after each command, and returns the final state.
 pub(super) fn walk(
-    history: &[Step],
+    history: &[EnvelopeTemplate],
     mut look: impl FnMut(&Moment<'_>) -> Result<(), TestCaseError>,
 ) -> Result<Memory, TestCaseError> {
     let (mut state, mut now) = (Memory::default(), START_TIME);
@@ -151,7 +151,7 @@ pub(crate) fn runner(cases: u32) -> TestRunner {
     })
 }
 
-impl Step {
+impl EnvelopeTemplate {
     fn plain((tenant, command): &(TenantId, Command)) -> Self {
         Self {
             version: VERSION_SUPPORTED,
@@ -269,7 +269,7 @@ fn earlier(revision: Revision, count: u64) -> Revision {
 }
 
 /// Generates a history: an initialised cluster with a tenant and a few roles, followed by random commands.
-pub(super) fn history() -> impl Strategy<Value = Vec<Step>> {
+pub(super) fn history() -> impl Strategy<Value = Vec<EnvelopeTemplate>> {
     let (default, acme) = (TenantId::default_tenant(), TenantId::new("acme").unwrap());
     let role = |id: &str| {
         let (id, permissions) = (id.parse().unwrap(), ["document#view".parse().unwrap()].into());
@@ -295,11 +295,11 @@ pub(super) fn history() -> impl Strategy<Value = Vec<Step>> {
         [install(1), install(2), Command::CreateJoinToken(token)].map(|command| (TenantId::system(), command));
     (weighted(0.3, Just(trusting)), vec(step(), 70..135)).prop_map(move |(trusting, steps)| {
         let first = first.iter().cloned().chain(trusting.into_iter().flatten());
-        first.map(|command| Step::plain(&command)).chain(steps).collect()
+        first.map(|command| EnvelopeTemplate::plain(&command)).chain(steps).collect()
     })
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = EnvelopeTemplate> {
     let call = (
         tenant(),
         named(&["user:admin", "user:bob"]),
@@ -322,7 +322,7 @@ fn step() -> impl Strategy<Value = Step> {
         };
         // A store exists only in a cluster that is upgraded.
         let version = if tenant.as_str() == stores::STORE { VERSION_SUPPORTED } else { version };
-        Step { version, tenant, caller, reason, idempotency, wishes, later_ms, error_ms, act }
+        EnvelopeTemplate { version, tenant, caller, reason, idempotency, wishes, later_ms, error_ms, act }
     })
 }
 

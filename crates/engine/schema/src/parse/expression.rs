@@ -3,7 +3,7 @@
 use portcullis_model::RelationName;
 
 use super::{Naming, NeedsRecovery, Parsed, Parser};
-use crate::expression::{Arrow, Expression, Mode, Step};
+use crate::expression::{Arrow, ArrowHop, Expression, Mode};
 use crate::limit;
 use crate::location::Location;
 use crate::problem::ProblemKind;
@@ -173,7 +173,7 @@ impl Parser<'_, '_> {
                 self.found.add(start.to(self.end), ProblemKind::TooManyArrows { max: limit::ARROWS_MAX });
                 return Err(NeedsRecovery);
             }
-            steps.push(Step { relation: std::mem::replace(&mut target, next), mode });
+            steps.push(ArrowHop { relation: std::mem::replace(&mut target, next), mode });
         }
         self.leaves.push(start.to(self.end));
         let leaf =

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use portcullis_consensus::{Peer, offline};
 use portcullis_machine::shard::recovery::{AwaitShards, RecoverGroup};
-use portcullis_machine::shard::{InitialiseShard, Phase, Registration, Step};
+use portcullis_machine::shard::{InitialiseShard, Phase, Registration, ShardCommand};
 use portcullis_machine::{Command, since};
 use portcullis_model::{ClusterId, NodeId, Reason, Revision, TenantId};
 use portcullis_storage::log::{self, LogId};
@@ -102,7 +102,7 @@ impl Rebuild {
         offline::make_sole_voter(&mut rebuild.store, LogId { term: 1, index: 1 }, *node).map_err(failed)?;
         let (origin, version) = (directory.origin().unwrap_or(*cluster), directory.version);
         let first = InitialiseShard { cluster: *cluster, origin, shard: shard.id, founder: *node, version };
-        rebuild.apply_step(Step::InitialiseShard(first), None)?;
+        rebuild.apply_step(ShardCommand::InitialiseShard(first), None)?;
         Ok(rebuild)
     }
 
@@ -180,7 +180,7 @@ impl Rebuild {
             nodes: None,
             former,
         };
-        self.apply_step(Step::AwaitShards(awaited), None)
+        self.apply_step(ShardCommand::AwaitShards(awaited), None)
     }
 
     fn recover_group(
@@ -194,17 +194,17 @@ impl Rebuild {
         let succession = self.succeed(&before, listed)?;
         self.raise_to(since::SHARDS)?;
         if let Some(awaited) = awaited {
-            self.apply_step(Step::AwaitShards(awaited), None)?;
+            self.apply_step(ShardCommand::AwaitShards(awaited), None)?;
         }
         let (series, leaf) = (ClusterId(SystemEntropy.bytes()), self.next_leaf()?);
         self.apply_step(
-            Step::RecoverGroup(RecoverGroup { cluster, node: self.node, succession, series }),
+            ShardCommand::RecoverGroup(RecoverGroup { cluster, node: self.node, succession, series }),
             Some(reason),
         )?;
         Ok((series, leaf))
     }
 
-    fn apply_step(&mut self, step: Step, reason: Option<Reason>) -> Result<(), RebuildError> {
+    fn apply_step(&mut self, step: ShardCommand, reason: Option<Reason>) -> Result<(), RebuildError> {
         let applied = self.apply(TenantId::system(), Command::Shard(Box::new(step)), reason)?;
         applied.result.map(drop).map_err(|refusal| RebuildError::Shard(refusal.to_string()))
     }

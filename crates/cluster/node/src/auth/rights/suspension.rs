@@ -202,7 +202,9 @@ impl<'n> Auth<'n> {
             let transit = served.view.resident.transit(tenant).filter(|transit| transit.stage.is_held());
             // The shard that is asked passes the question on if a move has overtaken this.
             let location = match (transit, placed) {
-                (Some(transit), None) => Some(Location { epoch: transit.of.id, shard: transit.of.to }),
+                (Some(transit), None) => {
+                    Some(Location { epoch: transit.tenant_move.id, shard: transit.tenant_move.to })
+                }
                 (_, placed) => placed.map(|placed| Location { epoch: placed.generation, shard: placed.shard }),
             };
             if let Some(location) = location {

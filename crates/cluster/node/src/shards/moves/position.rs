@@ -59,12 +59,13 @@ impl Shards<'_> {
             return Err(moved);
         }
         let generation = Revision::default();
-        let of =
+        let tenant_move =
             Move { tenant: tenant.clone(), id: arrival.id, generation, from: arrival.from, to: self.node.group_id };
         // The error must reach the caller in time although the source is down.
         let now = Instant::now();
         let halfway = now + deadline.saturating_duration_since(now) / 2;
-        let reply = Box::pin(self.ask(of.from, &of, MoveRequest::HasChanged(since, filter.cloned()), halfway)).await;
+        let request = MoveRequest::HasChanged(since, filter.cloned());
+        let reply = Box::pin(self.ask(tenant_move.from, &tenant_move, request, halfway)).await;
         if matches!(reply, Ok(MoveReply::HasChanged(false))) { resumed } else { Err(moved) }
     }
 
@@ -81,7 +82,7 @@ impl Shards<'_> {
     /// In the source, returns `false` if the change records lead from a position to the fence without a selected change.
     pub(super) async fn has_changed(
         self,
-        of: Move,
+        tenant_move: Move,
         since: Since,
         filter: Option<WatchFilter>,
         deadline: Instant,
@@ -97,29 +98,29 @@ impl Shards<'_> {
             let reader = node.reader.clone();
             let read = blocking(move || Ok(reader.changes(after, upto, CHANGES)?)).await?;
             for effect in read.records.iter().flat_map(|record| &record.change.effects) {
-                if is_fence(effect, &of) {
+                if is_fence(effect, &tenant_move) {
                     return Ok(false);
                 }
-                if is_selected(effect, &of.tenant, filter.as_ref()) {
+                if is_selected(effect, &tenant_move.tenant, filter.as_ref()) {
                     return Ok(true);
                 }
             }
             after = read.reached;
         }
         // A time during the handover is after the fence.
-        Ok(after < upto || !matches!(self.own_stage(&of), Some(Stage::Fenced { .. })))
+        Ok(after < upto || !matches!(self.own_stage(&tenant_move), Some(Stage::Fenced { .. })))
     }
 }
 
 /// Nothing changes between the fence and the deletion, so a reader that starts in between meets only that.
-fn is_fence(effect: &Effect, of: &Move) -> bool {
+fn is_fence(effect: &Effect, tenant_move: &Move) -> bool {
     let Effect::Move { put: Put::Transit(transit), .. } = effect else { return false };
-    transit.of.id == of.id && matches!(transit.stage, Stage::Fenced { .. } | Stage::Left)
+    transit.tenant_move.id == tenant_move.id && matches!(transit.stage, Stage::Fenced { .. } | Stage::Left)
 }
 
 fn is_selected(effect: &Effect, tenant: &TenantId, filter: Option<&WatchFilter>) -> bool {
     // The position is from an earlier stay, or from another tenant of this name.
-    if matches!(effect.item(), Some((of, Item::Moved | Item::TenantDeleted)) if of == tenant) {
+    if matches!(effect.item(), Some((affected, Item::Moved | Item::TenantDeleted)) if affected == tenant) {
         return true;
     }
     match filter {

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use portcullis_fault::Fault;
 use portcullis_machine::Command;
-use portcullis_machine::event::Carried;
+use portcullis_machine::event::PendingEvent;
 use portcullis_machine::shard::moves::{Fence, Move, MoveStep, MovedWebhook, ReceiveRows, Stage, TakeOver, Transfer};
-use portcullis_machine::shard::{StampTime, Step};
+use portcullis_machine::shard::{ShardCommand, StampTime};
 use portcullis_model::{EventPlace, Revision, TenantId};
 use portcullis_storage::codec;
 use tokio::time::Instant;
 
-use super::source::awaits;
+use super::source::is_undelivered;
 use super::{
     BACKLOG_BYTES_MAX, MoveReply, MoveRequest, MoveStatus, POLL_EVERY, RETRY_PAUSE, RowBatch, STEP_TIMEOUT, leads,
 };
@@ -44,20 +44,20 @@ const BATCH_TIMEOUT_MAX: Duration = Duration::from_mins(5);
 
 /// What the leader knows besides the state. A new leader reads it again.
 struct Pull {
-    of: Move,
+    tenant_move: Move,
     fence: Option<Fence>,
     /// The undelivered events up to `reached`.
-    events: BTreeMap<EventPlace, Carried>,
+    events: BTreeMap<EventPlace, PendingEvent>,
     reached: Revision,
     timeout: Duration,
 }
 
-pub(super) async fn run(node: Weak<Node>, of: Move) {
+pub(super) async fn run(node: Weak<Node>, tenant_move: Move) {
     let mut pull =
-        Pull { of, fence: None, events: BTreeMap::new(), reached: Revision::default(), timeout: STEP_TIMEOUT };
+        Pull { tenant_move, fence: None, events: BTreeMap::new(), reached: Revision::default(), timeout: STEP_TIMEOUT };
     while let Some(node) = node.upgrade() {
-        let tenant = pull.of.tenant.clone();
-        let stage = if leads(&node) { node.shards().own_stage(&pull.of) } else { None };
+        let tenant = pull.tenant_move.tenant.clone();
+        let stage = if leads(&node) { node.shards().own_stage(&pull.tenant_move) } else { None };
         let Some(Stage::Arriving(transfer)) = stage else {
             node.obstacles.lock().remove(&tenant);
             return;
@@ -86,7 +86,7 @@ impl Pull {
         // The takeover needs a revision above all translated ones. Padding early keeps that work out of the pause.
         let has_tables = transfer.cursor.as_ref().is_some_and(|cursor| cursor.table.is_none());
         if has_tables && !transfer.fits_below(node.visible()) {
-            return pad(node, &transfer).await;
+            return pad_log(node, &transfer).await;
         }
         if let Some(fence) = self.fence.filter(|fence| transfer.has_reached(*fence)) {
             return self.take_over(node, fence).await;
@@ -98,11 +98,11 @@ impl Pull {
         }
         let request = MoveRequest::Rows { cursor: transfer.cursor.clone(), at_least: self.at_least() };
         let RowBatch { mut batch, upto, position, stage } = match self.ask(node, request).await? {
-            MoveReply::Rows(supplied) => supplied,
+            MoveReply::Rows(rows) => rows,
             MoveReply::Status(status) => return self.give_up(node, status).await,
             MoveReply::Events(_) | MoveReply::HasChanged(_) => return Err(ShardError::UnexpectedReply),
         };
-        self.note(&stage);
+        self.record_fence(&stage);
         if self.fence.is_none()
             && let Some(why) = node.obstacles.missing_location.get()
         {
@@ -119,8 +119,8 @@ impl Pull {
         // After the fence, even an empty batch is committed, because the stored cursor must reach the fence (M2).
         let nothing_to_commit = is_last && is_idle && self.fence.is_none();
         if !nothing_to_commit {
-            self.propose(node, Step::ReceiveRows(ReceiveRows { id: self.of.id, continues: transfer.batches, batch }))
-                .await?;
+            let receive = ReceiveRows { id: self.tenant_move.id, continues: transfer.batches, batch };
+            self.propose(node, ShardCommand::ReceiveRows(receive)).await?;
         }
         // `transfer` is from before this batch, so new thresholds may need more padding first.
         if is_last && transfer.fits_below(node.visible()) && !has_thresholds && self.fence.is_none() {
@@ -144,7 +144,7 @@ impl Pull {
             return Ok(());
         }
         let status = self.ask(node, MoveRequest::Fence(blocked)).await?.status()?;
-        status.stage.iter().for_each(|stage| self.note(stage));
+        status.stage.iter().for_each(|stage| self.record_fence(stage));
         Ok(())
     }
 
@@ -162,23 +162,24 @@ impl Pull {
         if node.process.faults.has(Fault::MoveDropsEvents) {
             events.clear();
         }
-        self.propose(node, Step::TakeOver(TakeOver { id: self.of.id, fence, webhooks, events })).await
+        self.propose(node, ShardCommand::TakeOver(TakeOver { id: self.tenant_move.id, fence, webhooks, events })).await
     }
 
     /// Brings the undelivered events up to date, and returns the webhooks.
     async fn read_events(&mut self, node: &Arc<Node>) -> Result<Vec<MovedWebhook>, ShardError> {
         loop {
             // With a full backlog, it asks only for the webhooks.
-            let after = if self.is_full(0) { Revision(u64::MAX) } else { self.reached };
+            let after = if self.is_backlog_full(0) { Revision(u64::MAX) } else { self.reached };
             let MoveReply::Events(outbox) =
                 self.ask(node, MoveRequest::Events { after, at_least: self.at_least() }).await?
             else {
                 return Err(ShardError::failed(&"the source has ended the move"));
             };
-            let was_full = self.is_full(0);
+            let was_full = self.is_backlog_full(0);
             // The source keeps delivering until its fence, so the backlog may have shrunk.
-            self.events.retain(|place, event| outbox.webhooks.iter().any(|moved| awaits(moved, *place, event.kind)));
-            if self.is_full(outbox.letters_bytes) {
+            self.events
+                .retain(|place, event| outbox.webhooks.iter().any(|moved| is_undelivered(moved, *place, event.kind)));
+            if self.is_backlog_full(outbox.letters_bytes) {
                 let urgency = |moved: &&MovedWebhook| (Reverse(moved.letters.len()), moved.progress.upto);
                 let id = outbox.webhooks.iter().min_by_key(urgency).map(|moved| moved.webhook.id.to_string());
                 return Err(ShardError::Failed(format!(
@@ -193,14 +194,14 @@ impl Pull {
             }
             self.events.extend(outbox.events);
             self.reached = outbox.reached;
-            if outbox.is_complete && !self.is_full(outbox.letters_bytes) {
+            if outbox.is_complete && !self.is_backlog_full(outbox.letters_bytes) {
                 return Ok(outbox.webhooks);
             }
         }
     }
 
     /// Returns whether too much would have to be handed over at a fence.
-    fn is_full(&self, letters_bytes: u64) -> bool {
+    fn is_backlog_full(&self, letters_bytes: u64) -> bool {
         let bytes = || self.events.values().map(|event| codec::encode(event).len() as u64).sum::<u64>();
         self.fence.is_none() && (self.events.len() > BACKLOG_MAX || bytes() + letters_bytes > BACKLOG_BYTES_MAX)
     }
@@ -217,16 +218,19 @@ impl Pull {
     fn is_cancelled(&self, node: &Node) -> bool {
         let directory = node.process.directory();
         // A directory that is older than the move, or is being recovered, may lack a move that still runs.
-        directory.last_move >= self.of.id
+        directory.last_move >= self.tenant_move.id
             && directory.recovery.as_ref().is_none_or(|recovery| !recovery.is_pending())
-            && directory.moves.get(&self.of.tenant).is_none_or(|listed| listed.of.id != self.of.id)
+            && directory
+                .moves
+                .get(&self.tenant_move.tenant)
+                .is_none_or(|listed| listed.tenant_move.id != self.tenant_move.id)
     }
 
     async fn discard(&self, node: &Node) -> Result<(), ShardError> {
-        node.shards().step(&self.of, MoveStep::Discard, Instant::now() + STEP_TIMEOUT).await
+        node.shards().step(&self.tenant_move, MoveStep::Discard, Instant::now() + STEP_TIMEOUT).await
     }
 
-    fn note(&mut self, source: &Stage) {
+    fn record_fence(&mut self, source: &Stage) {
         if let Stage::Fenced { fence, .. } = source {
             self.fence = Some(*fence);
         }
@@ -237,11 +241,11 @@ impl Pull {
     }
 
     async fn ask(&self, node: &Node, request: MoveRequest) -> Result<MoveReply, ShardError> {
-        node.shards().ask(self.of.from, &self.of, request, Instant::now() + self.timeout).await
+        node.shards().ask(self.tenant_move.from, &self.tenant_move, request, Instant::now() + self.timeout).await
     }
 
-    async fn propose(&self, node: &Arc<Node>, step: Step) -> Result<(), ShardError> {
-        let applied = propose_in(node, self.of.tenant.clone(), Command::Shard(Box::new(step))).await;
+    async fn propose(&self, node: &Arc<Node>, step: ShardCommand) -> Result<(), ShardError> {
+        let applied = propose_in(node, self.tenant_move.tenant.clone(), Command::Shard(Box::new(step))).await;
         let revision = applied.ok_or_else(|| ShardError::failed(&"the destination has not applied a batch"))?;
         let published = node.group.wait_published(revision.0, Instant::now() + STEP_TIMEOUT).await;
         published.map_err(|error| ShardError::failed(&error))
@@ -249,10 +253,10 @@ impl Pull {
 }
 
 /// Lengthens the log. Empty batches would do that too, but each of them stores all thresholds again.
-async fn pad(node: &Node, transfer: &Transfer) -> Result<(), ShardError> {
+async fn pad_log(node: &Node, transfer: &Transfer) -> Result<(), ShardError> {
     let visible = node.visible();
     let missing = (0..PADDING_MAX).take_while(|added| !transfer.fits_below(Revision(visible.0 + added)));
-    let stamp = |_| propose_in(node, TenantId::system(), Command::Shard(Box::new(Step::StampTime(StampTime))));
+    let stamp = |_| propose_in(node, TenantId::system(), Command::Shard(Box::new(ShardCommand::StampTime(StampTime))));
     let last = futures::future::join_all(missing.map(stamp)).await.into_iter().flatten().max();
     let last = last.ok_or_else(|| ShardError::failed(&"the destination has not applied an entry"))?;
     node.group.wait_published(last.0, Instant::now() + STEP_TIMEOUT).await.map_err(|error| ShardError::failed(&error))

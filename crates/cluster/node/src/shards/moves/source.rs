@@ -26,16 +26,21 @@ const DRAIN: Duration = Duration::from_millis(50);
 pub(super) const CHANGES: ReadLimits = ReadLimits { records: 2_000, bytes: 2 * 1_024 * 1_024 };
 
 impl Shards<'_> {
-    pub(super) async fn fence(self, of: &Move, blocked: Vec<Object>, deadline: Instant) -> Result<(), ShardError> {
-        if let Some(Stage::Leaving { .. }) = self.own_stage(of) {
+    pub(super) async fn fence(
+        self,
+        tenant_move: &Move,
+        blocked: Vec<Object>,
+        deadline: Instant,
+    ) -> Result<(), ShardError> {
+        if let Some(Stage::Leaving { .. }) = self.own_stage(tenant_move) {
             // The log would refuse the fence, and callers would have paused for nothing.
             if let Some(caller) = self.blocked_callers(deadline).await?.iter().find(|it| !blocked.contains(it)) {
                 return Err(ShardError::Failed(format!("`{caller}`: {}", Refusal::BlocksDiffer)));
             }
-            self.step(of, MoveStep::Pause, deadline).await?;
+            self.step(tenant_move, MoveStep::Pause, deadline).await?;
             tokio::time::sleep(DRAIN).await;
         }
-        self.step(of, MoveStep::Fence(blocked), deadline).await
+        self.step(tenant_move, MoveStep::Fence(blocked), deadline).await
     }
 
     pub(super) async fn blocked_callers(self, deadline: Instant) -> Result<Vec<Object>, ShardError> {
@@ -48,55 +53,56 @@ impl Shards<'_> {
 
     pub(super) async fn supply_rows(
         self,
-        of: Move,
+        tenant_move: Move,
         cursor: Option<Cursor>,
         at_least: Revision,
         deadline: Instant,
     ) -> Result<MoveReply, ShardError> {
         // The first request starts the move here, so that history is kept from the revision that the copy reads.
-        if self.own_stage(&of).is_none() {
-            self.step(&of, MoveStep::Leave, deadline).await?;
+        if self.own_stage(&tenant_move).is_none() {
+            self.step(&tenant_move, MoveStep::Leave, deadline).await?;
         }
-        let Some((stage, since, upto)) = self.supplies(&of, at_least, deadline).await? else {
-            return Ok(MoveReply::Status(self.own_status(&of)));
+        let Some((stage, since, upto)) = self.revisions_to_supply(&tenant_move, at_least, deadline).await? else {
+            return Ok(MoveReply::Status(self.own_status(&tenant_move)));
         };
         // The source was restored, and the copy may have changes that it lacks.
         if cursor.as_ref().is_some_and(|cursor| cursor.since != since) {
-            self.step(&of, MoveStep::Cancel, deadline).await?;
-            return Ok(MoveReply::Status(self.own_status(&of)));
+            self.step(&tenant_move, MoveStep::Cancel, deadline).await?;
+            return Ok(MoveReply::Status(self.own_status(&tenant_move)));
         }
         let (reader, rows_max) = (self.node.reader.clone(), self.node.process.config.databases.move_batch_rows);
-        let batch = blocking(move || reader.transfer(&of.tenant, (since, upto), cursor, rows_max)).await;
+        let batch = blocking(move || reader.transfer(&tenant_move.tenant, (since, upto), cursor, rows_max)).await;
         let batch = batch.map_err(|error| ShardError::failed(&error))?;
         Ok(MoveReply::Rows(RowBatch { batch, upto, position: self.position(), stage }))
     }
 
     pub(super) async fn supply_events(
         self,
-        of: Move,
+        tenant_move: Move,
         after: Revision,
         at_least: Revision,
         deadline: Instant,
     ) -> Result<MoveReply, ShardError> {
-        let Some((stage, _, upto)) = self.supplies(&of, at_least, deadline).await? else {
-            return Ok(MoveReply::Status(self.own_status(&of)));
+        let Some((stage, _, upto)) = self.revisions_to_supply(&tenant_move, at_least, deadline).await? else {
+            return Ok(MoveReply::Status(self.own_status(&tenant_move)));
         };
-        let outgoing = Outgoing { reader: self.node.reader.clone(), shard: self.node.group_id, tenant: of.tenant };
-        let outbox = blocking(move || Ok(outgoing.read(after, upto, stage.is_held())?)).await;
+        let outbox_reader =
+            OutboxReader { reader: self.node.reader.clone(), shard: self.node.group_id, tenant: tenant_move.tenant };
+        let outbox = blocking(move || Ok(outbox_reader.read(after, upto, stage.is_held())?)).await;
         outbox.map(MoveReply::Events).map_err(|error| ShardError::failed(&error))
     }
 
     /// Returns the stage and the range of revisions to supply, unless the source has no part in the move any more.
-    async fn supplies(
+    async fn revisions_to_supply(
         self,
-        of: &Move,
+        tenant_move: &Move,
         at_least: Revision,
         deadline: Instant,
     ) -> Result<Option<(Stage, Revision, Revision)>, ShardError> {
         let published = self.node.group.wait_published(at_least.0, deadline).await;
         published.map_err(|error| self.unreachable(self.node.group_id, &error))?;
         let visible = self.node.visible();
-        Ok(self.own_stage(of).and_then(|stage| match stage {
+        Ok(self.own_stage(tenant_move).and_then(|stage| match stage {
             Stage::Leaving { since, .. } => Some((stage, since, visible)),
             Stage::Fenced { since, fence } => Some((stage, since, fence.revision)),
             Stage::Left | Stage::Arriving(_) | Stage::Arrived | Stage::Settled | Stage::Cancelled => None,
@@ -105,18 +111,18 @@ impl Shards<'_> {
 }
 
 /// Returns whether a webhook has yet to deliver an event.
-pub(super) fn awaits(moved: &MovedWebhook, place: EventPlace, kind: EventKind) -> bool {
+pub(super) fn is_undelivered(moved: &MovedWebhook, place: EventPlace, kind: EventKind) -> bool {
     place > moved.progress.upto && moved.webhook.wants(kind)
 }
 
 /// The events of a tenant in a shard.
-struct Outgoing {
+struct OutboxReader {
     reader: Reader,
     shard: GroupId,
     tenant: TenantId,
 }
 
-impl Outgoing {
+impl OutboxReader {
     fn read(&self, after: Revision, upto: Revision, is_fenced: bool) -> Result<Outbox, StoreError> {
         let webhooks = self.reader.present()?.moved_webhooks(&self.tenant)?;
         // A webhook may be in the middle of a revision, so that revision is read again.
@@ -129,7 +135,7 @@ impl Outgoing {
             for change in read.records.iter().map(|record| &record.change) {
                 for (effect, event) in events(change, &self.tenant) {
                     let place = EventPlace { revision: change.revision, effect };
-                    if outbox.webhooks.iter().any(|moved| awaits(moved, place, event.kind)) {
+                    if outbox.webhooks.iter().any(|moved| is_undelivered(moved, place, event.kind)) {
                         outbox.events.extend(carry(change, effect, self.shard).map(|event| (place, event)));
                     }
                 }

@@ -25,14 +25,18 @@ use crate::shards::ShardError;
 /// How long a cancellation waits for the destination.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(node: Weak<Node>, of: Move) {
+pub(super) async fn run(node: Weak<Node>, tenant_move: Move) {
     while let Some(node) = node.upgrade().filter(|node| leads(node)) {
-        let listed = node.shards().listed_move(&of.tenant).ok().flatten();
-        let Some(listed) = listed.filter(|listed| listed.of.id == of.id && !listed.phase.is_finished()) else { return };
+        let listed = node.shards().listed_move(&tenant_move.tenant).ok().flatten();
+        let Some(listed) =
+            listed.filter(|listed| listed.tenant_move.id == tenant_move.id && !listed.phase.is_finished())
+        else {
+            return;
+        };
         let advanced = async {
-            let Some(phase) = next_phase(node.shards(), &of, listed.phase).await? else { return Ok(false) };
+            let Some(phase) = next_phase(node.shards(), &tenant_move, listed.phase).await? else { return Ok(false) };
             let deadline = Instant::now() + STEP_TIMEOUT;
-            let advance = AdvanceMove { tenant: of.tenant.clone(), id: of.id, phase };
+            let advance = AdvanceMove { tenant: tenant_move.tenant.clone(), id: tenant_move.id, phase };
             let written =
                 node.writes().write_internal(advance, deadline).await.map_err(|it| ShardError::failed(&it))?;
             node.group
@@ -49,50 +53,55 @@ pub(super) async fn run(node: Weak<Node>, of: Move) {
     }
 }
 
-async fn next_phase(shards: Shards<'_>, of: &Move, phase: MovePhase) -> Result<Option<MovePhase>, ShardError> {
+async fn next_phase(shards: Shards<'_>, tenant_move: &Move, phase: MovePhase) -> Result<Option<MovePhase>, ShardError> {
     let is_cancelled = async || {
         // M3: the source's log decides between the fence and the cancellation.
-        let source = shards.take_step(of.from, of, MoveStep::Cancel).await?.stage;
+        let source = shards.take_step(tenant_move.from, tenant_move, MoveStep::Cancel).await?.stage;
         let is_ignored = shards.node.process.faults.has(Fault::MoveCancelledAfterFence);
         Ok::<_, ShardError>(is_ignored || matches!(source, None | Some(Stage::Cancelled | Stage::Left)))
     };
-    if phase == MovePhase::Cancelling && !is_recovering(shards, of, &[of.from])? && is_cancelled().await? {
+    if phase == MovePhase::Cancelling
+        && !is_recovering(shards, tenant_move, &[tenant_move.from])?
+        && is_cancelled().await?
+    {
         let discard = MoveRequest::Step(MoveStep::Discard);
-        let discarded = shards.ask(of.to, of, discard, Instant::now() + DISCARD_TIMEOUT).await;
+        let discarded = shards.ask(tenant_move.to, tenant_move, discard, Instant::now() + DISCARD_TIMEOUT).await;
         // A destination that is down discards its copy when it returns.
         if discarded.and_then(MoveReply::status).is_err() && may_skip_destination(shards) {
             return Ok(Some(MovePhase::Cancelled));
         }
     }
-    if is_recovering(shards, of, &[of.from, of.to])? {
+    if is_recovering(shards, tenant_move, &[tenant_move.from, tenant_move.to])? {
         return Ok(None);
     }
     let placed = shards.position();
     if phase == MovePhase::Releasing {
-        let mut destination = shards.take_step(of.to, of, MoveStep::Settle(placed)).await?;
+        let mut destination = shards.take_step(tenant_move.to, tenant_move, MoveStep::Settle(placed)).await?;
         // Any replica may have answered the step, whereas the status comes from the leader.
         if destination.stage != Some(Stage::Cancelled) {
-            destination = shards.move_status(of, Instant::now() + STEP_TIMEOUT).await?;
+            destination = shards.move_status(tenant_move, Instant::now() + STEP_TIMEOUT).await?;
         }
         // A restore could otherwise find the tenant in neither shard's backups.
         if destination.obstacle.is_some() {
             return Ok(None);
         }
         // The answer may be from a destination that was recovered during the call, and no longer has the tenant.
-        let listed = || shards.listed_move(&of.tenant).ok().flatten();
-        if is_recovering(shards, of, &[of.from, of.to])? || listed() != Some(ListedMove { of: of.clone(), phase }) {
+        let listed = || shards.listed_move(&tenant_move.tenant).ok().flatten();
+        if is_recovering(shards, tenant_move, &[tenant_move.from, tenant_move.to])?
+            || listed() != Some(ListedMove { tenant_move: tenant_move.clone(), phase })
+        {
             return Ok(None);
         }
-        shards.take_step(of.from, of, MoveStep::Release(placed)).await?;
+        shards.take_step(tenant_move.from, tenant_move, MoveStep::Release(placed)).await?;
         return Ok(Some(MovePhase::Done));
     }
     // A repeated `Arrive` changes nothing, so it also serves to poll the destination.
-    Ok(match shards.take_step(of.to, of, MoveStep::Arrive).await?.stage {
+    Ok(match shards.take_step(tenant_move.to, tenant_move, MoveStep::Arrive).await?.stage {
         Some(Stage::Arrived | Stage::Settled) => Some(MovePhase::Releasing),
         None | Some(Stage::Cancelled) if is_cancelled().await? => Some(MovePhase::Cancelled),
         // Only a recovery makes the destination discard its copy after the fence.
         Some(Stage::Cancelled) => {
-            shards.take_step(of.from, of, MoveStep::Resume(placed)).await?;
+            shards.take_step(tenant_move.from, tenant_move, MoveStep::Resume(placed)).await?;
             None
         }
         None | Some(Stage::Arriving(_) | Stage::Leaving { .. } | Stage::Fenced { .. } | Stage::Left) => None,
@@ -107,10 +116,10 @@ fn may_skip_destination(shards: Shards<'_>) -> bool {
 }
 
 /// A recovery decides from what both parties have, and may list another phase.
-fn is_recovering(shards: Shards<'_>, of: &Move, parties: &[GroupId]) -> Result<bool, ShardError> {
+fn is_recovering(shards: Shards<'_>, tenant_move: &Move, parties: &[GroupId]) -> Result<bool, ShardError> {
     let directory = shards.node.process.directory();
     let is_lost = |shard: &Shard| shard.state == Phase::Recovering && parties.contains(&shard.id);
     Ok(directory.shards().any(is_lost)
         || shards.root_recovery()?.is_pending()
-        || shards.node.reader.is_disputed(Some(&of.tenant)).map_err(|error| ShardError::failed(&error))?)
+        || shards.node.reader.is_disputed(Some(&tenant_move.tenant)).map_err(|error| ShardError::failed(&error))?)
 }

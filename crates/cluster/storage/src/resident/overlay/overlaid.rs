@@ -15,7 +15,7 @@ use portcullis_model::{
     TypeName,
 };
 
-use super::{GivenEdge, TenantOverlay};
+use super::{ContextualEdge, TenantOverlay};
 use crate::resident::names::WILDCARD;
 use crate::resident::tenant::TenantIndex;
 
@@ -27,7 +27,7 @@ pub trait IndexedSnapshot: Snapshot + Sized {
 
     /// Applies a pending-write overlay, which must have been built for this tenant's index.
     fn with_overlay<'a>(&'a self, overlay: &'a TenantOverlay) -> Overlaid<'a, Self> {
-        Overlaid { rows: self, overlay, program: overlay.model.as_deref().or(self.program()), hides_given: false }
+        Overlaid { rows: self, overlay, program: overlay.model.as_deref().or(self.program()), hides_contextual: false }
     }
 }
 
@@ -47,7 +47,7 @@ pub struct Overlaid<'a, S> {
     overlay: &'a TenantOverlay,
     program: Option<&'a Program>,
     /// Whether this is a [view for locks](Snapshot::for_locks) without the contextual relationships.
-    hides_given: bool,
+    hides_contextual: bool,
 }
 
 impl<S: IndexedSnapshot> Overlaid<'_, S> {
@@ -83,12 +83,12 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 
     /// Whether a contextual tuple makes an object a member in place of this edge.
     fn is_overridden(&self, userset: NodeKey, subject: NodeKey, edge: &Edge) -> bool {
-        let given = &self.overlay.given;
-        let overrides = |own: &GivenEdge| own.certainty == Bounds::YES && own.qualifier != edge.qualifier;
-        !given.qualifiers.is_empty()
-            && !self.hides_given
+        let contextual = &self.overlay.contextual;
+        let overrides = |own: &ContextualEdge| own.certainty == Bounds::YES && own.qualifier != edge.qualifier;
+        !contextual.qualifiers.is_empty()
+            && !self.hides_contextual
             && subject.relation == RelationKey::NONE
-            && given.down.get(&(self.stored(userset), subject)).is_some_and(overrides)
+            && contextual.down.get(&(self.stored(userset), subject)).is_some_and(overrides)
             && !self.is_wildcard(subject)
     }
 
@@ -135,18 +135,19 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     }
 
     /// Adds the contextual relationships from `node` to the nodes between `first` and `last`.
-    fn with_given(
+    fn with_contextual(
         &self,
         edges: impl Iterator<Item = Edge>,
-        given: &BTreeMap<(NodeKey, NodeKey), GivenEdge>,
+        contextual: &BTreeMap<(NodeKey, NodeKey), ContextualEdge>,
         node: NodeKey,
         [first, last]: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
-        let applies = !self.hides_given;
-        let own = if applies { given.range((node, first)..=(node, last)) } else { btree_map::Range::default() };
-        let own = own.map(|(&(_, node), &GivenEdge { certainty, qualifier, .. })| Edge { node, certainty, qualifier });
-        let replaces = move |edge: &GivenEdge| applies && edge.replaces;
-        own.chain(edges.filter(move |edge| !given.get(&(node, edge.node)).is_some_and(replaces)))
+        let applies = !self.hides_contextual;
+        let own = if applies { contextual.range((node, first)..=(node, last)) } else { btree_map::Range::default() };
+        let own =
+            own.map(|(&(_, node), &ContextualEdge { certainty, qualifier, .. })| Edge { node, certainty, qualifier });
+        let replaces = move |edge: &ContextualEdge| applies && edge.replaces;
+        own.chain(edges.filter(move |edge| !contextual.get(&(node, edge.node)).is_some_and(replaces)))
     }
 
     /// Applies the overlay to `known`, which are the stored subjects of a userset within `ends`.
@@ -161,7 +162,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let added = Self::added(&self.overlay.added.down, userset, ends);
         // An addition is kept beside a stored edge with a caveat or an expiration, because it may lift that condition.
         let edges = known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)));
-        self.with_given(edges, &self.overlay.given.down, userset, ends)
+        self.with_contextual(edges, &self.overlay.contextual.down, userset, ends)
     }
 
     /// Whether a role's permissions may change, because a pending write affects it or a role that it inherits.
@@ -241,11 +242,11 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn for_locks(&self) -> impl Iterator<Item = Self> {
         let Self { rows, overlay, program: chosen, .. } = *self;
-        let has_given = !overlay.given.is_derived && !overlay.given.down.is_empty();
+        let has_contextual = !overlay.contextual.is_derived && !overlay.contextual.down.is_empty();
         rows.index().distinct_models().flat_map(move |model| {
-            let view = |hides_given| Self { rows, overlay, program: Some(model), hides_given };
+            let view = |hides_contextual| Self { rows, overlay, program: Some(model), hides_contextual };
             let is_chosen = chosen.is_some_and(|chosen| std::ptr::eq(chosen, model));
-            (!is_chosen).then(|| view(false)).into_iter().chain(has_given.then(|| view(true)))
+            (!is_chosen).then(|| view(false)).into_iter().chain(has_contextual.then(|| view(true)))
         })
     }
 
@@ -260,7 +261,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
         self.allowed_usersets(
             subject,
             asked,
-            self.with_given(edges, &self.overlay.given.up, subject, NodeKey::all_of(relation)),
+            self.with_contextual(edges, &self.overlay.contextual.up, subject, NodeKey::all_of(relation)),
         )
     }
 
@@ -291,14 +292,14 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn is_disallowed(&self, userset: NodeKey, subject: NodeKey) -> bool {
-        let given = &self.overlay.given;
-        given.has_disallowed
-            && given.down.get(&(self.stored(userset), subject)).is_some_and(|edge| edge.certainty == Bounds::MAYBE)
+        let contextual = &self.overlay.contextual;
+        contextual.has_disallowed
+            && contextual.down.get(&(self.stored(userset), subject)).is_some_and(|edge| edge.certainty == Bounds::MAYBE)
     }
 
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier {
-        let given = self.overlay.given.qualifiers.get((u32::MAX - qualifier.0.get()) as usize);
-        given.unwrap_or_else(|| self.rows.qualifier(qualifier))
+        let contextual = self.overlay.contextual.qualifiers.get((u32::MAX - qualifier.0.get()) as usize);
+        contextual.unwrap_or_else(|| self.rows.qualifier(qualifier))
     }
 
     fn has_grants(&self) -> bool {

@@ -15,7 +15,7 @@ pub(in crate::state) enum Order {
     Subject,
 }
 
-pub(super) enum Step {
+pub(super) enum ScanOutcome {
     Match,
     Miss,
     End,
@@ -106,18 +106,18 @@ impl<'a> Scan<'a> {
     }
 
     /// Examines the next key that has not been ruled out.
-    pub(super) fn step(&mut self) -> Result<Step, StoreError> {
-        let Some(suffix) = self.cursor.advance(&self.target)? else { return Ok(Step::End) };
+    pub(super) fn step(&mut self) -> Result<ScanOutcome, StoreError> {
+        let Some(suffix) = self.cursor.advance(&self.target)? else { return Ok(ScanOutcome::End) };
         self.steps += 1;
         if let Some(target) = next_possible(&self.fields, suffix) {
             self.target = target;
-            return Ok(Step::Miss);
+            return Ok(ScanOutcome::Miss);
         }
         suffix.clone_into(&mut self.current);
         suffix.clone_into(&mut self.target);
         // No key is a prefix of another, so this rules out only the current one.
         self.target.push(u8::MAX);
-        Ok(Step::Match)
+        Ok(ScanOutcome::Match)
     }
 
     /// Rules out the suffixes before `target`.

@@ -6,7 +6,9 @@
 use portcullis_machine::shard::copy::{Row, Rows, listed_tenant};
 use portcullis_machine::shard::moves::{Arrival, ListedMove, Transit};
 use portcullis_machine::shard::recovery::{Incarnation, Ownership, Recoveries, RootRecovery, directory};
-use portcullis_machine::shard::{Phase, Placement, Progress, Put, Records, Registration, Shard, Step, relayed_tenant};
+use portcullis_machine::shard::{
+    Phase, Placement, Progress, Put, Records, Registration, Shard, ShardCommand, relayed_tenant,
+};
 use portcullis_machine::{Change, Command, Effect, Read, elevation, since};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
 use serde::{Deserialize, Serialize};
@@ -92,7 +94,7 @@ impl Batch<'_> {
             Put::NoPlacement(tenant) => self.delete(&PLACEMENT, Global, tenant),
             Put::Node(registration) => self.put(&REGISTRATION, Global, registration.node, registration),
             Put::Head { revision, .. } => self.set(&HEAD, revision),
-            Put::Move(listed) => self.put(&LISTED_MOVE, Global, &listed.of.tenant, listed),
+            Put::Move(listed) => self.put(&LISTED_MOVE, Global, &listed.tenant_move.tenant, listed),
             Put::Progress(progress) => self.set(&PROGRESS, progress),
             Put::Incarnation(incarnation) => self.set(&INCARNATION, incarnation),
             Put::Recovery(recovery) => self.set(&RECOVERY, recovery),
@@ -193,7 +195,7 @@ impl Reads {
     /// Makes a batch continue the present position, for the mutant `CopyOfAnyPosition`.
     pub(in crate::state) fn make_copy_fit(&self, command: &mut Command) {
         if let Command::Shard(step) = command
-            && let Step::CopySystem(copy) = &mut **step
+            && let ShardCommand::CopySystem(copy) = &mut **step
             && let Ok(Some(Progress { position, .. })) = self.shard_progress()
         {
             copy.continues = position;
@@ -277,8 +279,9 @@ impl LatestReader {
                 // The copy has no generations yet.
                 || matches!(effect, Effect::ActiveVersion(version) if *version >= since::GENERATIONS)
         };
-        let Some(effects) = self.followed(after, position)?.filter(|effects| !effects.iter().any(is_recovery)) else {
-            let rows = self.rows_for(shard, &self.whole(shard)?)?;
+        let Some(effects) = self.followed_effects(after, position)?.filter(|effects| !effects.iter().any(is_recovery))
+        else {
+            let rows = self.rows_for(shard, &self.dump_effects(shard)?)?;
             return Ok(Some(Supply { position, is_dump: true, reduces_rights: true, rows }));
         };
         let reduces_rights = effects.iter().any(|effect| matches!(effect, Effect::RightsReduced(_)));
@@ -309,7 +312,7 @@ impl LatestReader {
 
     /// Returns the effects of the followed changes after a position, oldest first. Returns `None` if they cannot bring a copy up
     /// to date: it is empty, a record was pruned, or an erasure may have rewritten the names by which rows are deleted.
-    fn followed(&self, after: Revision, head: Revision) -> Result<Option<Vec<Effect>>, StoreError> {
+    fn followed_effects(&self, after: Revision, head: Revision) -> Result<Option<Vec<Effect>>, StoreError> {
         if after == Revision::default() {
             return Ok(None);
         }
@@ -333,7 +336,7 @@ impl LatestReader {
 
     /// Returns the whole copy of a shard as it is in that shard.
     pub fn dump(&self, shard: GroupId) -> Result<Rows, StoreError> {
-        Ok(self.whole(shard)?.iter().filter_map(|effect| Row::of(effect, shard)).collect())
+        Ok(self.dump_effects(shard)?.iter().filter_map(|effect| Row::of(effect, shard)).collect())
     }
 
     fn has_generations(&self) -> Result<bool, StoreError> {
@@ -341,7 +344,7 @@ impl LatestReader {
     }
 
     /// Returns effects that write all rows of a copy.
-    fn whole(&self, shard: GroupId) -> Result<Vec<Effect>, StoreError> {
+    fn dump_effects(&self, shard: GroupId) -> Result<Vec<Effect>, StoreError> {
         let rows = &self.rows;
         let system = TenantId::system();
         let tenant = || system.clone();

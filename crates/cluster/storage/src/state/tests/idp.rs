@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::command::{DeactivateSubject, ReactivateSubject};
 use portcullis_machine::idp::{
-    ConfigureScim, DeactivateAlias, Deprovision, Expected, Kind, Lookup, Member, Owner, Profile, Provision,
-    ProvisionWithAliases, Records, ScimSettings, Step,
+    ConfigureScim, DeactivateAlias, Deprovision, Expected, IdpCommand, Kind, Lookup, Member, Owner, Profile, Provision,
+    ProvisionWithAliases, Records, ScimSettings,
 };
 use portcullis_machine::memory::Memory;
 use portcullis_machine::removal::{Removals, Survey};
@@ -15,7 +15,7 @@ use super::*;
 use crate::rng::{self, TestRng};
 use crate::state::cursor::VISITS;
 
-fn step(step: Step) -> Envelope {
+fn step(step: IdpCommand) -> Envelope {
     Envelope { version: VERSION_SUPPORTED, ..envelope(&tenant("default"), Command::Idp(Box::new(step))) }
 }
 
@@ -36,11 +36,11 @@ fn user(n: usize) -> Provision {
 }
 
 fn inactive(n: usize) -> Envelope {
-    step(Step::Provision(Provision { expected: Expected::Any, is_active: false, ..user(n) }))
+    step(IdpCommand::Provision(Provision { expected: Expected::Any, is_active: false, ..user(n) }))
 }
 
 fn deletion(n: usize) -> Envelope {
-    step(Step::Deprovision(Deprovision { id: user(n).id, object: user(n).object, relation: None, max: 10 }))
+    step(IdpCommand::Deprovision(Deprovision { id: user(n).id, object: user(n).object, relation: None, max: 10 }))
 }
 
 fn member(n: usize) -> Member {
@@ -49,16 +49,16 @@ fn member(n: usize) -> Member {
 
 fn group(expected: Expected, add: Vec<Member>, remove: Vec<Subject>) -> Envelope {
     let (id, object, relation) = ("g".parse().unwrap(), "group:g".parse().unwrap(), "member".parse().ok());
-    step(Step::Provision(Provision { id, object, relation, expected, add, remove, ..user(0) }))
+    step(IdpCommand::Provision(Provision { id, object, relation, expected, add, remove, ..user(0) }))
 }
 
 /// Provisions `size` users in one group, and deactivates the second half.
 fn provisioned(size: usize) -> Bench {
     let mut bench = Bench::new();
     let settings = ScimSettings { users: String::new(), groups: String::new(), relation: "member".parse().unwrap() };
-    bench.done(step(Step::ConfigureScim(ConfigureScim { settings: Some(settings) })));
+    bench.done(step(IdpCommand::ConfigureScim(ConfigureScim { settings: Some(settings) })));
     for n in 0..size {
-        bench.done(step(Step::Provision(Provision { is_active: n < size / 2, ..user(n) })));
+        bench.done(step(IdpCommand::Provision(Provision { is_active: n < size / 2, ..user(n) })));
     }
     bench.done(group(Expected::Absent, (0..size).map(member).collect(), Vec::new()));
     bench
@@ -73,7 +73,7 @@ fn visits(operation: impl FnOnce()) -> u64 {
 fn costs(size: usize) -> Vec<u64> {
     let (mut bench, here) = (provisioned(size), tenant("default"));
     let writes = [
-        step(Step::Provision(user(size))),
+        step(IdpCommand::Provision(user(size))),
         group(Expected::Any, vec![member(size)], Vec::new()),
         group(Expected::Any, Vec::new(), vec![member(3).subject]),
         inactive(4),
@@ -160,11 +160,11 @@ fn an_alias_is_listed_under_its_last_owner_until_it_is_erased() {
     for (n, expected) in [(0, [1, 0]), (1, [0, 1])] {
         let user = Provision { expected: Expected::Any, is_active: n == 0, ..user(n) };
         let aliases = [name.clone()].into();
-        bench.done(step(Step::ProvisionWithAliases(ProvisionWithAliases { user, aliases })));
+        bench.done(step(IdpCommand::ProvisionWithAliases(ProvisionWithAliases { user, aliases })));
         assert_eq!(listed(&bench), expected);
     }
     assert!(!bench.store.reader().named_in(&name, None).unwrap().in_use.is_empty());
-    bench.done(step(Step::Deprovision(Deprovision {
+    bench.done(step(IdpCommand::Deprovision(Deprovision {
         id: user(1).id,
         object: user(1).object,
         relation: None,
@@ -187,12 +187,12 @@ fn random_change(rng: &mut TestRng, names: &[Object]) -> Envelope {
             reason: owner.reason(),
             ..by_operator(Command::DeactivateSubject(DeactivateSubject { subject }))
         },
-        12 => step(Step::DeactivateAlias(DeactivateAlias { subject, owner })),
+        12 => step(IdpCommand::DeactivateAlias(DeactivateAlias { subject, owner })),
         1 | 2 => by_operator(Command::ReactivateSubject(ReactivateSubject { subject })),
-        3..7 => step(Step::Deprovision(Deprovision { id: user.id, object: subject, relation: None, max: 10 })),
+        3..7 => step(IdpCommand::Deprovision(Deprovision { id: user.id, object: subject, relation: None, max: 10 })),
         _ => {
             (user.expected, user.is_active) = (rng.one_of(&[Expected::Absent, Expected::Any]), rng.below(2) == 0);
-            step(Step::ProvisionWithAliases(ProvisionWithAliases {
+            step(IdpCommand::ProvisionWithAliases(ProvisionWithAliases {
                 user,
                 aliases: [subject, rng.one_of(names)].into(),
             }))
@@ -206,7 +206,7 @@ fn random_changes_leave_each_name_one_owner_as_in_the_reference_state() {
     let here = tenant("default");
     let names: Vec<Object> = (0..5).map(|n| user(n).object).collect();
     let settings = ScimSettings { users: String::new(), groups: String::new(), relation: "member".parse().unwrap() };
-    let start = [initialise(), step(Step::ConfigureScim(ConfigureScim { settings: Some(settings) }))];
+    let start = [initialise(), step(IdpCommand::ConfigureScim(ConfigureScim { settings: Some(settings) }))];
     for seed in rng::seeds("ALIAS_SEED", 3) {
         println!("replay with ALIAS_SEED={seed}");
         let (mut rng, mut memory, mut bench) = (TestRng(seed), Memory::default(), Bench::empty());

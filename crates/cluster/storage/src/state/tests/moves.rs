@@ -1,7 +1,7 @@
 //! A tenant with a random history is copied while that history goes on, and arrives as it was at the fence.
 
 use portcullis_machine::shard::moves::{Move, MoveStep, ReceiveRows, Stage, StepMove, TakeOver, Transfer};
-use portcullis_machine::shard::{Refusal, Step};
+use portcullis_machine::shard::{Refusal, ShardCommand};
 use portcullis_machine::{State, VERSION_SUPPORTED};
 
 use super::commands::Commands;
@@ -19,7 +19,7 @@ use crate::state::tables::relationships::VERSION_BY_SUBJECT;
 const RELATIONSHIPS: usize = 3_000;
 
 struct Moving {
-    of: Move,
+    tenant_move: Move,
     source: Bench,
     destination: Bench,
     commands: Commands,
@@ -29,14 +29,15 @@ impl Moving {
     fn new(seed: u64) -> Self {
         // Both are roots without a directory, so their position is 0.
         let (id, generation) = (Revision(0), Revision(0));
-        let of = Move { tenant: tenant("t"), id, generation, from: GroupId(2), to: GroupId(3) };
-        let mut moving = Self { of, source: Bench::new(), destination: Bench::new(), commands: Commands::new(seed) };
+        let tenant_move = Move { tenant: tenant("t"), id, generation, from: GroupId(2), to: GroupId(3) };
+        let mut moving =
+            Self { tenant_move, source: Bench::new(), destination: Bench::new(), commands: Commands::new(seed) };
         moving.commands.deletes_tenants = false;
         moving.destination.apply(delete_tenant("t"));
         moving.source.apply(moving.commands.converted(create_tenant("t")));
         for batch in 0..RELATIONSHIPS / 1_000 {
             let updates = (0..1_000).map(|nth| touch(&format!("group:big{batch}-{nth}#member@user:other"))).collect();
-            moving.source.done(write(&moving.of.tenant, updates));
+            moving.source.done(write(&moving.tenant_move.tenant, updates));
         }
         moving
     }
@@ -52,18 +53,19 @@ impl Moving {
         }
     }
 
-    fn envelope(&self, step: Step) -> Envelope {
-        let tenant = if let Step::StepMove(_) = step { TenantId::system() } else { self.of.tenant.clone() };
+    fn envelope(&self, step: ShardCommand) -> Envelope {
+        let tenant =
+            if let ShardCommand::StepMove(_) = step { TenantId::system() } else { self.tenant_move.tenant.clone() };
         let stamp = Stamp { reading_ms: self.commands.now.0, error_ms: ERROR_MS };
         Envelope { version: VERSION_SUPPORTED, stamp, ..envelope(&tenant, Command::Shard(Box::new(step))) }
     }
 
     fn step(&self, step: MoveStep) -> Envelope {
-        self.envelope(Step::StepMove(StepMove { of: self.of.clone(), step }))
+        self.envelope(ShardCommand::StepMove(StepMove { tenant_move: self.tenant_move.clone(), step }))
     }
 
     fn stage(&self, bench: &Bench) -> Stage {
-        bench.store.reader().view().resident.transit(&self.of.tenant).unwrap().stage.clone()
+        bench.store.reader().view().resident.transit(&self.tenant_move.tenant).unwrap().stage.clone()
     }
 
     fn transfer(&self) -> Transfer {
@@ -73,9 +75,13 @@ impl Moving {
 
     fn copy(&mut self, since: Revision) -> Envelope {
         let (reader, transfer) = (self.source.store.reader(), self.transfer());
-        let batch = reader.transfer(&self.of.tenant, (since, reader.view().revision), transfer.cursor, 1_000).unwrap();
-        let receive =
-            self.envelope(Step::ReceiveRows(ReceiveRows { id: self.of.id, continues: transfer.batches, batch }));
+        let batch =
+            reader.transfer(&self.tenant_move.tenant, (since, reader.view().revision), transfer.cursor, 1_000).unwrap();
+        let receive = self.envelope(ShardCommand::ReceiveRows(ReceiveRows {
+            id: self.tenant_move.id,
+            continues: transfer.batches,
+            batch,
+        }));
         self.destination.done(receive.clone());
         receive
     }
@@ -108,7 +114,7 @@ fn a_tenant_arrives_as_it_was_at_the_fence() {
     for seed in rng::seeds("STATE_SEED", 4) {
         println!("replay with STATE_SEED={seed}");
         let mut moving = Moving::new(seed);
-        let tenant = moving.of.tenant.clone();
+        let tenant = moving.tenant_move.tenant.clone();
         moving.play(600);
         let since = moving.source.done(moving.step(MoveStep::Leave));
         moving.destination.done(moving.step(MoveStep::Arrive));
@@ -131,8 +137,8 @@ fn a_tenant_arrives_as_it_was_at_the_fence() {
         assert!(moving.source.store.reader().view().tenant(&tenant).is_none());
         assert!(fenced.0 == keys(&moving.source, &tenant), "a command has changed a fenced tenant");
 
-        let take_over = TakeOver { id: moving.of.id, fence, webhooks: Vec::new(), events: Vec::new() };
-        let take_over = moving.envelope(Step::TakeOver(take_over));
+        let take_over = TakeOver { id: moving.tenant_move.id, fence, webhooks: Vec::new(), events: Vec::new() };
+        let take_over = moving.envelope(ShardCommand::TakeOver(take_over));
         assert_eq!(moving.destination.apply(take_over.clone()).result, Err(Refusal::CopyOutOfStep.into()), "too early");
         while !moving.transfer().has_reached(fence) {
             moving.copy(since);

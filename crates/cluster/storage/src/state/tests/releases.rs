@@ -122,9 +122,9 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
             Command::Shard(step) => {
                 covered.insert(kind("ShardStep", step));
                 covered.extend(match &**step {
-                    shard::Step::ChangeShard(step) => Some(kind("ShardChange", &step.change)),
-                    shard::Step::StepMove(step) => Some(kind("MoveStep", &step.step)),
-                    shard::Step::Reconcile(step) => Some(kind("ShardReconcile", step)),
+                    shard::ShardCommand::ChangeShard(step) => Some(kind("ShardChange", &step.change)),
+                    shard::ShardCommand::StepMove(step) => Some(kind("MoveStep", &step.step)),
+                    shard::ShardCommand::Reconcile(step) => Some(kind("ShardReconcile", step)),
                     _ => None,
                 });
             }

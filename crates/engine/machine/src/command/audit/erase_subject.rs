@@ -32,7 +32,7 @@ impl EraseSubject {
         }
         // The copy of a moving tenant would keep the name, or bring it back.
         if let Some(transit) = context.state.transits()?.into_iter().find(|transit| !transit.stage.is_finished()) {
-            return Err(crate::shard::Refusal::MoveUnfinished(transit.of.tenant).into());
+            return Err(crate::shard::Refusal::MoveUnfinished(transit.tenant_move.tenant).into());
         }
         let Self { subject, rows, last } = self.clone();
         Ok(((), vec![Effect::EraseSubject { subject, rows, last }]))

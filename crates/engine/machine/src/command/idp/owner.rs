@@ -3,7 +3,7 @@
 use portcullis_model::{Deactivation, Object, Reason, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::{Put, Step};
+use super::{IdpCommand, Put};
 use crate::command::offboarding::deactivate_subject::deactivate;
 use crate::command::{Context, DeactivateSubject, Decided, Stop};
 use crate::{Command, Effect, Read, State, WriteSet, since};
@@ -61,13 +61,13 @@ impl Owner {
     pub(crate) fn of_command(command: &Command) -> Self {
         let Command::Idp(step) = command else { return Self::Caller };
         match &**step {
-            Step::Provision(_) | Step::ProvisionWithAliases(_) | Step::Deprovision(_) => Self::Scim,
-            Step::DeactivateAlias(alias) => alias.owner,
-            Step::ConfigureScim(_)
-            | Step::ConfigureTransmitter(_)
-            | Step::ReceiveSignal(_)
-            | Step::ReceiveDatedSignal(_)
-            | Step::AdvanceNotBefore(_) => Self::Caller,
+            IdpCommand::Provision(_) | IdpCommand::ProvisionWithAliases(_) | IdpCommand::Deprovision(_) => Self::Scim,
+            IdpCommand::DeactivateAlias(alias) => alias.owner,
+            IdpCommand::ConfigureScim(_)
+            | IdpCommand::ConfigureTransmitter(_)
+            | IdpCommand::ReceiveSignal(_)
+            | IdpCommand::ReceiveDatedSignal(_)
+            | IdpCommand::AdvanceNotBefore(_) => Self::Caller,
         }
     }
 

@@ -40,7 +40,7 @@ impl BeginImport {
             if state.placement(&tenant)?.is_some() {
                 return Err(crate::Refusal::TenantExists(tenant).into());
             }
-            crate::shard::moves::require_at_rest(context, &tenant)?;
+            crate::shard::moves::require_not_moving(context, &tenant)?;
             effects.push(Effect::PutTenant(Tenant { id: tenant.clone(), created: context.revision }));
         }
         let progress = Progress { content: self.content, imported: 0, last_kind: None, awaiting_review: 0 };

@@ -144,8 +144,10 @@ impl ChangeShard {
                     return Err(Refusal::NotEmpty { shard: name(), tenant: placement.tenant }.into());
                 }
                 let mut moves = state.listed_moves()?.into_iter().filter(|listed| !listed.phase.is_finished());
-                if let Some(listed) = moves.find(|listed| [listed.of.from, listed.of.to].contains(&shard.id)) {
-                    return Err(Refusal::MoveUnfinished(listed.of.tenant).into());
+                if let Some(listed) =
+                    moves.find(|listed| [listed.tenant_move.from, listed.tenant_move.to].contains(&shard.id))
+                {
+                    return Err(Refusal::MoveUnfinished(listed.tenant_move.tenant).into());
                 }
                 // A shard that has yet to report may have tenants that the root does not know.
                 if shard.state != Phase::Forming && !shard.members.is_empty() {

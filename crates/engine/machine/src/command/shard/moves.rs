@@ -45,8 +45,8 @@ pub(crate) use restamp::keep_versions_rising;
 pub use step::{MoveStep, StepMove};
 
 use super::copy::Row;
-use super::{Refusal, Step};
-use crate::command::webhooks::event::Carried;
+use super::{Refusal, ShardCommand};
+use crate::command::webhooks::event::PendingEvent;
 use crate::command::{Context, Stop};
 use crate::{Command, Effect, Read, State, since};
 
@@ -63,7 +63,8 @@ pub struct Move {
 /// A tenant's last move, as the root lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedMove {
-    pub of: Move,
+    #[serde(rename = "of")]
+    pub tenant_move: Move,
     pub phase: MovePhase,
 }
 
@@ -81,7 +82,8 @@ pub enum MovePhase {
 /// A shard's part in the last move of a tenant that it has heard of. It outlives the tenant (M4).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transit {
-    pub of: Move,
+    #[serde(rename = "of")]
+    pub tenant_move: Move,
     pub stage: Stage,
 }
 
@@ -163,7 +165,7 @@ pub enum Put {
     },
     Arrival(Arrival),
     /// An event that a webhook still needs. It is stored only in the change record.
-    Event(Box<Carried>),
+    Event(Box<PendingEvent>),
 }
 
 impl MovePhase {
@@ -186,7 +188,7 @@ impl Stage {
 
 impl Move {
     pub(crate) fn at(&self, stage: Stage) -> Effect {
-        self.put(Put::Transit(Box::new(Transit { of: self.clone(), stage })))
+        self.put(Put::Transit(Box::new(Transit { tenant_move: self.clone(), stage })))
     }
 
     pub(crate) fn deletion(&self) -> Effect {
@@ -201,7 +203,7 @@ impl Move {
 impl ListedMove {
     /// Returns the text of its audit leaf, which is hashed.
     pub(super) fn text(&self) -> String {
-        let Move { tenant, id, from, to, .. } = &self.of;
+        let Move { tenant, id, from, to, .. } = &self.tenant_move;
         let phase = match self.phase {
             MovePhase::Copying => "copying",
             MovePhase::Cancelling => "cancelling",
@@ -218,7 +220,7 @@ impl Put {
     pub fn text(&self, tenant: &TenantId) -> String {
         match self {
             Self::Transit(transit) => {
-                let Move { id, from, to, .. } = &transit.of;
+                let Move { id, from, to, .. } = &transit.tenant_move;
                 let stage = match transit.stage {
                     Stage::Leaving { paused: None, .. } => "leaving",
                     Stage::Leaving { paused: Some(_), .. } => "paused",
@@ -258,7 +260,7 @@ pub(crate) fn is_held<S: State>(state: &S, version: u32, tenant: &TenantId) -> R
 
 /// Returns whether a command copies a tenant into this shard.
 pub(crate) fn is_copying(command: &Command) -> bool {
-    matches!(command, Command::Shard(step) if matches!(**step, Step::ReceiveRows(_) | Step::TakeOver(_)))
+    matches!(command, Command::Shard(step) if matches!(**step, ShardCommand::ReceiveRows(_) | ShardCommand::TakeOver(_)))
 }
 
 /// Refuses a command of `system` that would change a held tenant (M1), or create one over the copy of a cancelled move.
@@ -271,7 +273,11 @@ pub(crate) fn check_effects<S: State>(
         return Ok(());
     }
     if let Command::Shard(step) = command {
-        return if let Step::CopySystem(copy) = &**step { require_discarded(context, &copy.rows) } else { Ok(()) };
+        return if let ShardCommand::CopySystem(copy) = &**step {
+            require_discarded(context, &copy.rows)
+        } else {
+            Ok(())
+        };
     }
     let mut tenants: Vec<&TenantId> = effects.iter().filter_map(|effect| effect.describe().tenant).collect();
     tenants.dedup();
@@ -289,8 +295,8 @@ fn require_discarded<S: State>(context: &Context<'_, S>, rows: &[Row]) -> Result
     for row in rows {
         if context.version >= since::TRANSPARENT_MOVES
             && let Row::Tenant(tenant, Some(generation)) = row
-            && let Some(Transit { of, stage: Stage::Arriving(_) }) = context.state.transit(tenant)?
-            && of.id < *generation
+            && let Some(Transit { tenant_move, stage: Stage::Arriving(_) }) = context.state.transit(tenant)?
+            && tenant_move.id < *generation
         {
             return Err(Refusal::CopyOutOfStep.into());
         }
@@ -299,7 +305,7 @@ fn require_discarded<S: State>(context: &Context<'_, S>, rows: &[Row]) -> Result
 }
 
 /// Fails while this shard, or the root's list, has an unfinished move of a tenant, or the root may lack one.
-pub(crate) fn require_at_rest<S: State>(context: &Context<'_, S>, tenant: &TenantId) -> Result<(), Stop> {
+pub(crate) fn require_not_moving<S: State>(context: &Context<'_, S>, tenant: &TenantId) -> Result<(), Stop> {
     let state = context.state;
     if state.transit(tenant)?.is_some_and(|transit| !transit.stage.is_finished())
         || state.listed_move(tenant)?.is_some_and(|listed| !listed.phase.is_finished())

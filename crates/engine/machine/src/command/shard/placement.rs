@@ -34,7 +34,7 @@ impl PlaceTenant {
         if state.has_tenant(&self.id)? || state.placement(&self.id)?.is_some() {
             return Err(crate::Refusal::TenantExists(self.id.clone()).into());
         }
-        super::moves::require_at_rest(context, &self.id)?;
+        super::moves::require_not_moving(context, &self.id)?;
         let placement = Placement { tenant: self.id.clone(), shard: shard.id, generation: revision };
         Ok((Tenant { id: self.id.clone(), created: revision }, vec![Effect::Shard(Put::Placement(placement))]))
     }

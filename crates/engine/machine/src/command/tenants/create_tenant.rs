@@ -19,7 +19,7 @@ impl CreateTenant {
         if context.state.has_tenant(&self.id)? || context.state.placement(&self.id)?.is_some() {
             return Err(Refusal::TenantExists(self.id.clone()).into());
         }
-        crate::shard::moves::require_at_rest(context, &self.id)?;
+        crate::shard::moves::require_not_moving(context, &self.id)?;
         let tenant = Tenant { id: self.id.clone(), created: context.revision };
         Ok((tenant.clone(), vec![Effect::PutTenant(tenant)]))
     }

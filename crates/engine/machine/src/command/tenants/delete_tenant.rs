@@ -60,7 +60,7 @@ impl DeleteTenant {
         if context.state.tenant(&self.id)?.is_none() {
             return Err(Refusal::TenantMissing(self.id.clone()).into());
         }
-        moves::require_at_rest(context, &self.id)?;
+        moves::require_not_moving(context, &self.id)?;
         let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
         effects.push(Effect::DropTenant(self.id.clone()));
         // Another shard leaves that to `ReleaseTenant` in the root.

@@ -15,12 +15,12 @@ pub struct Event<'a> {
     pub kind: EventKind,
     pub about: About<'a>,
     /// Set if it happened in another shard, before its tenant moved.
-    pub carried: Option<&'a Carried>,
+    pub carried: Option<&'a PendingEvent>,
 }
 
 /// An event that has moved with its tenant. Its id and content stay the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Carried {
+pub struct PendingEvent {
     /// The shard in which it happened.
     pub shard: GroupId,
     /// Its position there.
@@ -58,7 +58,7 @@ pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
 }
 
 /// Returns an event of a shard in the form that moves with its tenant.
-pub fn carry(change: &Change, effect: u32, shard: GroupId) -> Option<Carried> {
+pub fn carry(change: &Change, effect: u32, shard: GroupId) -> Option<PendingEvent> {
     let Event { tenant, kind, about, carried } = event(change, effect)?;
     if carried.is_some() {
         return carried.cloned();
@@ -71,7 +71,7 @@ pub fn carry(change: &Change, effect: u32, shard: GroupId) -> Option<Carried> {
         });
     }
     let place = EventPlace { revision: change.revision, effect };
-    Some(Carried {
+    Some(PendingEvent {
         shard,
         place,
         kind,

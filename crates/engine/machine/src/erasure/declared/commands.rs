@@ -100,11 +100,11 @@ structs! {
     moves::Batch { rows, thresholds, next }
     moves::Cursor { since, table, key as digest, reached, last_watched }
     moves::ReceiveRows { id, continues, batch }
-    moves::StepMove { of, step }
+    moves::StepMove { tenant_move, step }
     moves::TakeOver { id, fence, webhooks, events }
     moves::Transfer { base, thresholds, cursor, batches, rows }
-    moves::Transit { of, stage }
-    crate::event::Carried { shard, place, kind, at, actor, reason, effects }
+    moves::Transit { tenant_move, stage }
+    crate::event::PendingEvent { shard, place, kind, at, actor, reason, effects }
 }
 
 enums! {

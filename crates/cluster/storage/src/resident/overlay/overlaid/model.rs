@@ -73,8 +73,8 @@ impl<'a, S: IndexedSnapshot> Overlaid<'a, S> {
 
     /// Returns whether an adapter derived the relationship. It then counts under any model, as in any tenant.
     fn is_derived(&self, userset: NodeKey, subject: NodeKey) -> bool {
-        let given = &self.overlay.given;
-        given.is_derived && given.down.contains_key(&(self.stored(userset), subject))
+        let contextual = &self.overlay.contextual;
+        contextual.is_derived && contextual.down.contains_key(&(self.stored(userset), subject))
     }
 
     pub(super) fn is_wildcard(&self, node: NodeKey) -> bool {

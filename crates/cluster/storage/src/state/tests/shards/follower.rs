@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use portcullis_machine::Refusal;
 use portcullis_machine::shard::copy::{Row, Rows};
-use portcullis_machine::shard::{self, CopySystem, Phase, Progress, Records, Step, is_block};
+use portcullis_machine::shard::{self, CopySystem, Phase, Progress, Records, ShardCommand, is_block};
 use portcullis_model::{Deactivation, Grant, GrantFilter, Lock, Role, TupleFilter};
 
 use super::*;
@@ -220,7 +220,7 @@ impl Follower {
 }
 
 fn command(batch: &Batch) -> Command {
-    Command::Shard(Box::new(Step::CopySystem(batch.copy.clone())))
+    Command::Shard(Box::new(ShardCommand::CopySystem(batch.copy.clone())))
 }
 
 /// Describes what a copy must hold, without revisions and blocks, and with the tagged ones among the first `grants`. It does not

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::restamp::Translation;
 use super::step::position;
 use super::{Arrival, Cursor, Fence, Move, Put, Stage, Transfer, Transit};
-use crate::command::webhooks::event::Carried;
+use crate::command::webhooks::event::PendingEvent;
 use crate::command::{Context, Decided, Stop};
 use crate::shard::{self, Placement, Refusal};
 use crate::{Effect, State, Touch, WebhookEffect, WriteSet};
@@ -41,7 +41,7 @@ pub struct TakeOver {
     pub fence: Fence,
     pub webhooks: Vec<MovedWebhook>,
     /// The undelivered events and those of dead letters, in the order of their positions in the source.
-    pub events: Vec<(EventPlace, Carried)>,
+    pub events: Vec<(EventPlace, PendingEvent)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ impl ReceiveRows {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (of, before) = arriving(context, self.id)?;
+        let (tenant_move, before) = arriving(context, self.id)?;
         let Batch { rows, thresholds, next } = &self.batch;
         // An earlier leader's batch, or one from another snapshot of the source, does not continue this copy.
         if before.batches != self.continues || before.cursor.is_some_and(|cursor| cursor.since != next.since) {
@@ -88,12 +88,12 @@ impl ReceiveRows {
         };
         let mut rows = rows.clone();
         for row in &mut rows {
-            if !row.moves_with(&of.tenant) {
+            if !row.moves_with(&tenant_move.tenant) {
                 return Err(Refusal::CopyOutOfStep.into());
             }
             Translation(&transfer).restamp(context, row);
         }
-        Ok(((), vec![of.put(Put::Copy { rows }), of.at(Stage::Arriving(transfer))]))
+        Ok(((), vec![tenant_move.put(Put::Copy { rows }), tenant_move.at(Stage::Arriving(transfer))]))
     }
 }
 
@@ -109,7 +109,7 @@ impl TakeOver {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, revision, clock, .. } = *context;
-        let (of, transfer) = arriving(context, self.id)?;
+        let (tenant_move, transfer) = arriving(context, self.id)?;
         // M2: the copy must have all that the source had at its fence, and later writes must get higher revisions than
         // its rows.
         let is_complete = transfer.has_reached(self.fence)
@@ -120,12 +120,12 @@ impl TakeOver {
             Some(_) | None => return Err(Refusal::CopyOutOfStep.into()),
         };
         // The events become the effects from 1 on, which gives them positions in this shard's log.
-        let mut effects = vec![of.at(Stage::Arrived)];
-        effects.extend(self.events.iter().map(|(_, event)| of.put(Put::Event(Box::new(event.clone())))));
-        effects.push(Effect::PutTenant(Tenant { id: of.tenant.clone(), created: revision }));
-        effects.push(of.put(Put::Arrival(Arrival {
-            id: of.id,
-            from: of.from,
+        let mut effects = vec![tenant_move.at(Stage::Arrived)];
+        effects.extend(self.events.iter().map(|(_, event)| tenant_move.put(Put::Event(Box::new(event.clone())))));
+        effects.push(Effect::PutTenant(Tenant { id: tenant_move.tenant.clone(), created: revision }));
+        effects.push(tenant_move.put(Put::Arrival(Arrival {
+            id: tenant_move.id,
+            from: tenant_move.from,
             revision,
             // The source's clock may be ahead, and a reader from a time in between would miss its last changes.
             at: if context.version >= crate::since::TRANSPARENT_MOVES {
@@ -137,12 +137,16 @@ impl TakeOver {
         })));
         // Without the placement, copying it from the root later would create the tenant again.
         if state.shard_progress()?.is_some() {
-            let placement = Placement { tenant: of.tenant.clone(), shard: of.to, generation: of.generation };
+            let placement = Placement {
+                tenant: tenant_move.tenant.clone(),
+                shard: tenant_move.to,
+                generation: tenant_move.generation,
+            };
             effects.push(Effect::Shard(shard::Put::Placement(placement)));
         }
         for moved in &self.webhooks {
             let rows = self.rows_of(moved, Translation(&transfer), revision);
-            effects.extend(rows.into_iter().map(|row| Effect::webhook(&of.tenant, &moved.webhook.id, row)));
+            effects.extend(rows.into_iter().map(|row| Effect::webhook(&tenant_move.tenant, &moved.webhook.id, row)));
         }
         Ok(((), effects))
     }
@@ -170,7 +174,9 @@ impl TakeOver {
 
 fn arriving<S: State>(context: &Context<'_, S>, id: Revision) -> Result<(Move, Transfer), Stop> {
     match context.state.transit(context.tenant)? {
-        Some(Transit { of, stage: Stage::Arriving(transfer) }) if of.id == id => Ok((of, transfer)),
+        Some(Transit { tenant_move, stage: Stage::Arriving(transfer) }) if tenant_move.id == id => {
+            Ok((tenant_move, transfer))
+        }
         Some(_) | None => Err(Refusal::CopyOutOfStep.into()),
     }
 }

@@ -50,7 +50,7 @@ impl StartMove {
         require_decided(state, &tenant)?;
         let Ownership { owner, listed: last } = Ownership::read(state, &tenant)?;
         match last.as_ref().filter(|listed| !listed.phase.is_finished()) {
-            Some(ListedMove { of, phase }) if of.to == to && *phase != MovePhase::Cancelling => {
+            Some(ListedMove { tenant_move, phase }) if tenant_move.to == to && *phase != MovePhase::Cancelling => {
                 return Ok(((), Vec::new()));
             }
             Some(_) => return Err(Refusal::MoveUnfinished(tenant).into()),
@@ -62,8 +62,8 @@ impl StartMove {
             return Ok(((), Vec::new()));
         }
         let mut effects = revoke_void_relays(context, &tenant, generation)?;
-        let of = Move { tenant, id: revision, generation, from, to };
-        effects.push(Effect::Shard(Put::Move(Box::new(ListedMove { of, phase: MovePhase::Copying }))));
+        let tenant_move = Move { tenant, id: revision, generation, from, to };
+        effects.push(Effect::Shard(Put::Move(Box::new(ListedMove { tenant_move, phase: MovePhase::Copying }))));
         Ok(((), effects))
     }
 }
@@ -89,16 +89,16 @@ impl AdvanceMove {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         use MovePhase::{Cancelled, Cancelling, Copying, Done, Releasing};
         let is_next = |listed: &ListedMove| {
-            listed.of.id == self.id
+            listed.tenant_move.id == self.id
                 && matches!(
                     (listed.phase, self.phase),
                     (Copying, Cancelling) | (Copying | Cancelling, Cancelled | Releasing) | (Releasing, Done)
                 )
         };
-        let Some(ListedMove { of, .. }) = context.state.listed_move(&self.tenant)?.filter(is_next) else {
+        let Some(ListedMove { tenant_move, .. }) = context.state.listed_move(&self.tenant)?.filter(is_next) else {
             return Ok(((), Vec::new()));
         };
-        let Move { tenant, generation, to: shard, .. } = of.clone();
+        let Move { tenant, generation, to: shard, .. } = tenant_move.clone();
         // The root lists the new owner only after the takeover. Its own tenants have no placement.
         let placed = (self.phase == Releasing).then(|| {
             if shard == GroupId::FIRST {
@@ -107,7 +107,7 @@ impl AdvanceMove {
                 Put::Placement(Placement { tenant, shard, generation })
             }
         });
-        let puts = [Put::Move(Box::new(ListedMove { of, phase: self.phase }))].into_iter().chain(placed);
+        let puts = [Put::Move(Box::new(ListedMove { tenant_move, phase: self.phase }))].into_iter().chain(placed);
         Ok(((), puts.map(Effect::Shard).collect()))
     }
 }

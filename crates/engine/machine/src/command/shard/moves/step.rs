@@ -16,7 +16,8 @@ use crate::{Effect, Read, State, Touch, WriteSet, since};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepMove {
-    pub of: Move,
+    #[serde(rename = "of")]
+    pub tenant_move: Move,
     pub step: MoveStep,
 }
 
@@ -44,8 +45,8 @@ impl StepMove {
     /// Returns whether the step changes a shard whose last known move of the tenant is `known` (M3 and M4).
     pub fn is_due(&self, known: Option<&Transit>) -> bool {
         let stage = match known {
-            Some(known) if known.of.id > self.of.id => return false,
-            known => known.filter(|known| known.of.id == self.of.id).map(|known| &known.stage),
+            Some(known) if known.tenant_move.id > self.tenant_move.id => return false,
+            known => known.filter(|known| known.tenant_move.id == self.tenant_move.id).map(|known| &known.stage),
         };
         match self.step {
             MoveStep::Leave | MoveStep::Arrive => stage.is_none(),
@@ -62,14 +63,14 @@ impl StepMove {
     pub fn position_needed(&self) -> Revision {
         match self.step {
             MoveStep::Release(placed) | MoveStep::Settle(placed) | MoveStep::Resume(placed) => placed,
-            MoveStep::Leave | MoveStep::Arrive | MoveStep::Pause | MoveStep::Fence(_) => self.of.id,
+            MoveStep::Leave | MoveStep::Arrive | MoveStep::Pause | MoveStep::Fence(_) => self.tenant_move.id,
             MoveStep::Cancel | MoveStep::Discard => Revision::default(),
         }
     }
 
     /// A fence removes all access in this shard, so it is visible only when no lease holder can answer without it (M1).
     pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
-        let tenant = || vec![Touch::Tenant(self.of.tenant.clone())];
+        let tenant = || vec![Touch::Tenant(self.tenant_move.tenant.clone())];
         match self.step {
             MoveStep::Fence(_) => WriteSet { may_add: Vec::new(), may_remove: tenant() },
             MoveStep::Arrive | MoveStep::Resume(_) => WriteSet { may_add: tenant(), may_remove: Vec::new() },
@@ -84,8 +85,8 @@ impl StepMove {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, revision, clock, .. } = *context;
-        let of = &self.of;
-        let known = state.transit(&of.tenant)?;
+        let tenant_move = &self.tenant_move;
+        let known = state.transit(&tenant_move.tenant)?;
         if !self.is_due(known.as_ref()) {
             return Ok(((), Vec::new()));
         }
@@ -94,12 +95,12 @@ impl StepMove {
         }
         let is_held =
             known.as_ref().is_some_and(|known| known.stage.is_held()) && !matches!(self.step, MoveStep::Resume(_));
-        let is_owned = !is_held && state.has_tenant(&of.tenant)?;
+        let is_owned = !is_held && state.has_tenant(&tenant_move.tenant)?;
         let since = if let Some(Stage::Leaving { since, .. }) = known.map(|it| it.stage) { since } else { revision };
         // Every other step that is due at a held tenant ends that stage, and its rows must not become the tenant.
-        let mut effects = Vec::from_iter(is_held.then(|| of.deletion()));
+        let mut effects = Vec::from_iter(is_held.then(|| tenant_move.deletion()));
         if is_held && state.shard_progress()?.is_some() {
-            effects.push(Effect::Shard(Put::NoPlacement(of.tenant.clone())));
+            effects.push(Effect::Shard(Put::NoPlacement(tenant_move.tenant.clone())));
         }
         let stage = match &self.step {
             MoveStep::Leave if is_owned => Stage::Leaving { since: revision, paused: None },
@@ -110,7 +111,7 @@ impl StepMove {
             }
             MoveStep::Release(_) => Stage::Left,
             MoveStep::Arrive if !is_owned => {
-                effects.push(Effect::PutTenant(Tenant { id: of.tenant.clone(), created: revision }));
+                effects.push(Effect::PutTenant(Tenant { id: tenant_move.tenant.clone(), created: revision }));
                 let thresholds = Vec::from_iter((context.version >= since::TRANSPARENT_MOVES).then_some(NEVER_RAISES));
                 Stage::Arriving(Transfer { base: revision, thresholds, cursor: None, batches: 0, rows: 0 })
             }
@@ -120,7 +121,7 @@ impl StepMove {
                 Stage::Cancelled
             }
         };
-        effects.push(of.at(stage));
+        effects.push(tenant_move.at(stage));
         Ok(((), effects))
     }
 }

@@ -94,7 +94,8 @@ impl Report {
     pub fn read<S: Records>(state: &S, revision: Revision, gaps: BTreeSet<Gap>) -> Read<Self> {
         let (progress, mut recoveries) = (state.shard_progress()?, state.recoveries()?);
         let shard = progress.map_or(GroupId::FIRST, |progress| progress.shard);
-        let transits = state.transits()?.into_iter().map(|transit| (transit.of.tenant.clone(), transit)).collect();
+        let transits =
+            state.transits()?.into_iter().map(|transit| (transit.tenant_move.tenant.clone(), transit)).collect();
         let mut stays = if progress.is_some() { placed_stays(state)? } else { root_stays(state, &transits)? };
         // A copy that an earlier recovery chose must outrank the backups from the moves that it undid.
         for (tenant, stay) in &mut stays {
@@ -193,7 +194,7 @@ fn root_stays<S: Records>(state: &S, transits: &BTreeMap<TenantId, Transit>) -> 
             continue;
         }
         let stay = match state.arrival(&own.id)?.zip(transit) {
-            Some((arrival, transit)) => Stay { generation: transit.of.generation, arrival: arrival.id },
+            Some((arrival, transit)) => Stay { generation: transit.tenant_move.generation, arrival: arrival.id },
             None => Stay { generation: own.created, arrival: Revision::default() },
         };
         stays.insert(own.id, stay);

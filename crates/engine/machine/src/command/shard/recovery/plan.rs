@@ -27,7 +27,7 @@ use super::{Assignment, Decision, Directory, Gap, Ownership, Recoveries, Report,
 use crate::command::Update;
 use crate::shard::copy::Row;
 use crate::shard::moves::Move;
-use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, Step};
+use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, ShardCommand};
 use crate::{Change, Command, Effect, Read, State, since};
 
 /// The root's state at the start of a round.
@@ -97,7 +97,7 @@ struct CopiedDirectory {
 
 /// A copy whose last changes the root does not adopt. Either the newest copy is from another attempt at this recovery, which never
 /// heard of them, or the recovery had ended without this shard. Only the removals among them are kept.
-struct Skipped<'a> {
+struct SkippedCopy<'a> {
     position: Revision,
     copy: &'a [Row],
     /// `None` unless a tenant that it lacks is to be dropped.
@@ -115,7 +115,7 @@ impl Round {
         }
         let own = root.tenants()?.into_iter().map(|tenant| tenant.id);
         let placed = root.placements()?.into_iter().map(|placement| placement.tenant);
-        let moved = root.listed_moves()?.into_iter().map(|listed| listed.of.tenant);
+        let moved = root.listed_moves()?.into_iter().map(|listed| listed.tenant_move.tenant);
         let mut listed = BTreeMap::new();
         for tenant in own.chain(placed).chain(moved) {
             listed.insert(tenant.clone(), Ownership::read(root, &tenant)?);
@@ -123,9 +123,9 @@ impl Round {
         let all = root.shards()?;
         let deleted = all.iter().filter(|shard| shard.is_deleted()).map(|shard| shard.id).collect();
         // A lost shard may be a later one of a deleted shard's name. Version 10 does not record that it was given up.
-        let is_gone =
+        let needs_no_report =
             |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name) && version >= since::GENERATIONS);
-        let names = all.into_iter().filter(is_gone).map(|shard| shard.name).collect();
+        let names = all.into_iter().filter(needs_no_report).map(|shard| shard.name).collect();
         Ok(Some(Self {
             head: root.shard_head()?.unwrap_or_default(),
             recovery,
@@ -162,7 +162,7 @@ impl Round {
     /// Returns the shards whose copies of `system` the decision needs.
     pub fn copies_needed(&self, evidence: &Evidence) -> Vec<GroupId> {
         let is_needed = |shard: GroupId, report: &Report| {
-            self.recovery.may_lack(report.claim.position) || self.unseen(evidence, shard).is_some()
+            self.recovery.may_lack(report.claim.position) || self.unseen_gap(evidence, shard).is_some()
         };
         let others =
             evidence.reports.iter().filter(|(shard, report)| **shard != GroupId::FIRST && is_needed(**shard, report));
@@ -177,15 +177,15 @@ impl Round {
     pub fn restored_at(&self, evidence: &Evidence) -> Revision {
         let first = self.recovery.first;
         let of_shards = evidence.copies.keys().filter(|shard| **shard != GroupId::FIRST);
-        of_shards.map(|shard| self.unseen(evidence, *shard).map_or(first, |gap| gap.before)).max().unwrap_or(first)
+        of_shards.map(|shard| self.unseen_gap(evidence, *shard).map_or(first, |gap| gap.before)).max().unwrap_or(first)
     }
 
     /// Returns the gap of a finished recovery in which the copy of a restored shard lies.
-    fn unseen(&self, evidence: &Evidence, shard: GroupId) -> Option<Gap> {
+    fn unseen_gap(&self, evidence: &Evidence, shard: GroupId) -> Option<Gap> {
         if !self.shards.iter().any(|it| it.id == shard && is_restored(it)) {
             return None;
         }
-        evidence.unseen(evidence.reports.get(&shard)?.claim.position)
+        evidence.unseen_gap(evidence.reports.get(&shard)?.claim.position)
     }
 
     /// Returns the shard with the newest copy of `system` and its position, if that is newer than the root's.
@@ -218,11 +218,11 @@ impl Round {
         let (mut discards, mut losses, mut generations) = (Vec::new(), Vec::new(), BTreeMap::new());
         for tenant in self.tenants(evidence, directory.as_ref()) {
             let before = self.listed.get(tenant).cloned().unwrap_or_default();
-            let case = tenant::Case::new(self, evidence, &skipped, tenant, &before);
+            let tenant_evidence = tenant::TenantEvidence::new(self, evidence, &skipped, tenant, &before);
             let mut after = before.clone();
-            if case.is_affected() {
-                discards.extend(case.orphan().cloned());
-                after = case.decide(directory.as_ref(), &mut decision, &mut losses);
+            if tenant_evidence.is_affected() {
+                discards.extend(tenant_evidence.orphaned_move().cloned());
+                after = tenant_evidence.decide(directory.as_ref(), &mut decision, &mut losses);
             }
             generations.extend(after.owner.map(|(_, generation)| (tenant.clone(), generation)));
             if after != before || decision.created.contains(tenant) {
@@ -270,7 +270,7 @@ impl Round {
         &self.recovery
     }
 
-    fn skipped<'a>(&self, evidence: &'a Evidence, known: Revision) -> Vec<Skipped<'a>> {
+    fn skipped<'a>(&self, evidence: &'a Evidence, known: Revision) -> Vec<SkippedCopy<'a>> {
         let newest = self.newest(evidence).map(|(shard, _)| shard);
         let mut skipped = Vec::new();
         for (shard, copy) in &evidence.copies {
@@ -279,11 +279,11 @@ impl Round {
             let owners = complete_upto.is_none().then_some(owners);
             let is_of_attempt = complete_upto.is_some_and(|upto| upto > Revision::default()) && Some(*shard) != newest;
             let is_late = self.recovery.is_late();
-            if self.unseen(evidence, *shard).is_some() && Some(*shard) != newest {
+            if self.unseen_gap(evidence, *shard).is_some() && Some(*shard) != newest {
                 // The tenants have been served since, so they stay.
-                skipped.push(Skipped { position, copy, owners: None });
+                skipped.push(SkippedCopy { position, copy, owners: None });
             } else if *shard != GroupId::FIRST && position > known && (owners.is_some() || is_of_attempt || is_late) {
-                skipped.push(Skipped { position, copy, owners });
+                skipped.push(SkippedCopy { position, copy, owners });
             }
         }
         skipped
@@ -304,7 +304,7 @@ impl Round {
 }
 
 impl Evidence {
-    fn unseen(&self, revision: Revision) -> Option<Gap> {
+    fn unseen_gap(&self, revision: Revision) -> Option<Gap> {
         let mut gaps = self.reports.values().flat_map(|report| &report.recoveries.gaps).copied();
         gaps.find(|gap| gap.shard == Gap::UNSEEN && gap.after < revision && revision < gap.before)
     }
@@ -313,7 +313,7 @@ impl Evidence {
     pub fn add_fresh(&mut self, changes: impl Iterator<Item = Read<Change>>) -> Read<()> {
         for change in changes {
             let Change { revision, command, effects, .. } = change?;
-            if matches!(&command, Command::Shard(step) if matches!(**step, Step::Reconcile(_))) {
+            if matches!(&command, Command::Shard(step) if matches!(**step, ShardCommand::Reconcile(_))) {
                 continue;
             }
             for effect in effects {
@@ -351,7 +351,7 @@ impl Evidence {
             // The copy may have a later end for what expired here, and otherwise it expires again.
             let is_expiry =
                 matches!(command, Command::ExpireGrants(_) | Command::ExpireLocks(_) | Command::ExpireRelationships(_));
-            let is_recovery = matches!(&command, Command::Shard(step) if matches!(**step, Step::Reconcile(_)));
+            let is_recovery = matches!(&command, Command::Shard(step) if matches!(**step, ShardCommand::Reconcile(_)));
             if let Command::DeleteTenant(deletion) = &command
                 && effects.contains(&Effect::DropTenant(deletion.id.clone()))
             {
@@ -371,7 +371,8 @@ impl Evidence {
                     }
                 }
             } else if !is_expiry {
-                let is_release = matches!(&command, Command::Shard(step) if matches!(**step, Step::ReleaseTenant(_)));
+                let is_release =
+                    matches!(&command, Command::Shard(step) if matches!(**step, ShardCommand::ReleaseTenant(_)));
                 let own = effects.iter().filter(|it| is_release || !matches!(it, Effect::Shard(Put::NoPlacement(_))));
                 self.later.extend(own.filter_map(|effect| Row::of(effect, GroupId::FIRST)));
             }

@@ -287,7 +287,7 @@ impl Ownership {
             (Some(placed), _) => Some((placed.shard, placed.generation)),
             (None, Some(own)) => {
                 let arrived = state.arrival(tenant)?.and(listed.as_ref());
-                Some((GroupId::FIRST, arrived.map_or(own.created, |listed| listed.of.generation)))
+                Some((GroupId::FIRST, arrived.map_or(own.created, |listed| listed.tenant_move.generation)))
             }
             (None, None) => None,
         };

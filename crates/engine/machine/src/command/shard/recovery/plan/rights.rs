@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
 use super::combine::{insert_stricter, key, replacing_locks, restricted_by, with_own_changes, without_deleted_roles};
-use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_built_in};
+use super::{CopiedDirectory, Evidence, Loss, Round, SkippedCopy, is_built_in};
 use crate::shard::copy::{Row, Rows};
 use crate::shard::recovery::{Gap, RootRecovery};
 use crate::shard::relayed_tenant;
@@ -40,12 +40,12 @@ pub(super) fn merge(
     evidence: &Evidence,
     newest: Option<&[Row]>,
     surviving: &Generations,
-    skipped: &[Skipped<'_>],
+    skipped: &[SkippedCopy<'_>],
     losses: &mut Vec<(TenantId, Loss)>,
 ) -> Vec<Row> {
     let own = evidence.copies.get(&GroupId::FIRST).map_or(&[][..], Vec::as_slice);
     let mut merged = newest.map_or_else(|| own.to_vec(), |newest| with_own_changes(newest, own, evidence, losses));
-    for Skipped { copy, .. } in skipped {
+    for SkippedCopy { copy, .. } in skipped {
         merged = restricted_by(merged, copy, evidence, losses);
     }
     if newest.is_some_and(|copy| lacks_part_of_root(round, evidence, copy)) {
@@ -110,7 +110,7 @@ fn lacks_part_of_root(round: &Round, evidence: &Evidence, copy: &[Row]) -> bool 
 
     // The copy may continue a finished recovery that never saw the state from which this root was restored, or an earlier attempt.
     let since_copy = restores.iter().filter(|gap| gap.before > position).map(|gap| gap.after);
-    if since_copy.chain([known]).any(|revision| evidence.unseen(revision).is_some()) {
+    if since_copy.chain([known]).any(|revision| evidence.unseen_gap(revision).is_some()) {
         return true;
     }
     // Or it is from another attempt at this recovery, and lacks what the root has adopted or changed in its own.

@@ -10,17 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GroupId, Revision, TenantId};
 
-use super::{CopiedDirectory, Evidence, Loss, Round, Skipped, is_restored};
+use super::{CopiedDirectory, Evidence, Loss, Round, SkippedCopy, is_restored};
 use crate::shard::Phase;
 use crate::shard::copy::Row;
 use crate::shard::moves::{ListedMove, Move, MovePhase, Stage, Transit};
 use crate::shard::recovery::{Decision, Directory, Ownership, Rollback, Stay};
 
 /// The evidence about one name.
-pub(super) struct Case<'a> {
+pub(super) struct TenantEvidence<'a> {
     round: &'a Round,
     evidence: &'a Evidence,
-    skipped: &'a [Skipped<'a>],
+    skipped: &'a [SkippedCopy<'a>],
     tenant: &'a TenantId,
     before: &'a Ownership,
     stays: BTreeMap<GroupId, Stay>,
@@ -36,11 +36,11 @@ struct Holder {
     arrival: Revision,
 }
 
-impl<'a> Case<'a> {
+impl<'a> TenantEvidence<'a> {
     pub(super) fn new(
         round: &'a Round,
         evidence: &'a Evidence,
-        skipped: &'a [Skipped<'a>],
+        skipped: &'a [SkippedCopy<'a>],
         tenant: &'a TenantId,
         before: &'a Ownership,
     ) -> Self {
@@ -48,8 +48,11 @@ impl<'a> Case<'a> {
         let stays = claims().filter_map(|(shard, claim)| Some((shard, *claim.stays.get(tenant)?))).collect();
         let transits: BTreeMap<GroupId, &Transit> =
             claims().filter_map(|(shard, claim)| Some((shard, claim.transits.get(tenant)?))).collect();
-        let moves = transits.values().map(|transit| &transit.of).chain(before.listed.as_ref().map(|listed| &listed.of));
-        let last = moves.max_by_key(|of| of.id);
+        let moves = transits
+            .values()
+            .map(|transit| &transit.tenant_move)
+            .chain(before.listed.as_ref().map(|listed| &listed.tenant_move));
+        let last = moves.max_by_key(|tenant_move| tenant_move.id);
         Self { round, evidence, skipped, tenant, before, stays, transits, last }
     }
 
@@ -63,9 +66,10 @@ impl<'a> Case<'a> {
     }
 
     /// Returns a move whose destination is copying from a restored source.
-    pub(super) fn orphan(&self) -> Option<&'a Move> {
-        let mut arriving = self.transits.values().filter(|it| matches!(it.stage, Stage::Arriving(_))).map(|it| &it.of);
-        arriving.find(|of| self.has_reported(of.from) && !self.is_running(of.from))
+    pub(super) fn orphaned_move(&self) -> Option<&'a Move> {
+        let mut arriving =
+            self.transits.values().filter(|it| matches!(it.stage, Stage::Arriving(_))).map(|it| &it.tenant_move);
+        arriving.find(|tenant_move| self.has_reported(tenant_move.from) && !self.is_running(tenant_move.from))
     }
 
     /// Returns what the root should list, and adds the rest to `decision`.
@@ -96,8 +100,10 @@ impl<'a> Case<'a> {
             decision.dropped.insert(self.tenant.clone());
         }
         if !is_settled {
-            let waiting = self.waiting(shard);
-            decision.recoveries.disputes.extend((!waiting.is_empty()).then(|| (self.tenant.clone(), waiting)));
+            let withholding_shards = self.withholding_shards(shard);
+            if !withholding_shards.is_empty() {
+                decision.recoveries.disputes.insert(self.tenant.clone(), withholding_shards);
+            }
             // Only a recovered root's list may be out of date. A running root keeps its entry until the dispute ends.
             let owner = if self.round.recovery.is_pending() { owner } else { self.before.owner };
             return Ownership { owner, listed: self.before.listed.clone() };
@@ -164,9 +170,9 @@ impl<'a> Case<'a> {
             |generation| given_up.is_some_and(|it| it.generation == generation && self.stays.contains_key(&it.shard));
         let mut seen: Vec<Revision> = self.stays.values().map(|stay| stay.generation).chain(copied).collect();
         if !round.recovery.is_late() {
-            seen.extend(self.transits.values().map(|transit| transit.of.generation));
+            seen.extend(self.transits.values().map(|transit| transit.tenant_move.generation));
         }
-        let returns = |it| round.recovery.is_late() && (was_given_up(it) || self.evidence.unseen(it).is_some());
+        let returns = |it| round.recovery.is_late() && (was_given_up(it) || self.evidence.unseen_gap(it).is_some());
         let unknown = seen.into_iter().filter(|it| round.recovery.may_lack(*it) || returns(*it));
         let survives = |generation: &Revision| *generation > upto || Some(*generation) == copied;
         unknown
@@ -189,10 +195,10 @@ impl<'a> Case<'a> {
             shard != GroupId::FIRST && position.is_some_and(|it| it >= generation && self.round.recovery.may_lack(it))
         };
         match self.last_move_of(generation) {
-            Some(of) => {
-                self.stage(of.to) == Some(&Stage::Settled)
-                    && is_later(of.to)
-                    && holder.is_none_or(|holder| holder.arrival < of.id)
+            Some(tenant_move) => {
+                self.stage(tenant_move.to) == Some(&Stage::Settled)
+                    && is_later(tenant_move.to)
+                    && holder.is_none_or(|holder| holder.arrival < tenant_move.id)
             }
             None => {
                 holder.is_none() && self.before.owner.is_some_and(|(shard, it)| it == generation && is_later(shard))
@@ -213,12 +219,14 @@ impl<'a> Case<'a> {
         let of_generation = |(shard, it): (GroupId, Revision)| (it == generation).then_some(shard);
         let copied = directory.and_then(|directory| directory.owners.get(self.tenant).copied()).and_then(of_generation);
         let listed = self.before.owner.and_then(of_generation);
-        let is_news =
-            |of: &&Move| self.before.listed.as_ref().is_none_or(|it| it.of.id < of.id || !it.phase.is_finished());
-        let has_arrived =
-            |of: &&Move| self.stage(of.from) == Some(&Stage::Left) || self.stage(of.to) == Some(&Stage::Settled);
-        let moved = last.filter(is_news).filter(has_arrived).map(|of| of.to);
-        copied.or(moved).or(listed).or(last.map(|of| of.from))
+        let is_news = |tenant_move: &&Move| {
+            self.before.listed.as_ref().is_none_or(|it| it.tenant_move.id < tenant_move.id || !it.phase.is_finished())
+        };
+        let has_arrived = |tenant_move: &&Move| {
+            self.stage(tenant_move.from) == Some(&Stage::Left) || self.stage(tenant_move.to) == Some(&Stage::Settled)
+        };
+        let moved = last.filter(is_news).filter(has_arrived).map(|tenant_move| tenant_move.to);
+        copied.or(moved).or(listed).or(last.map(|tenant_move| tenant_move.from))
     }
 
     /// Returns whether no shard that has yet to report can have a newer copy.
@@ -232,25 +240,28 @@ impl<'a> Case<'a> {
             return true;
         }
         // No later move can begin while a running source keeps its fence.
-        if let Some(of) = self.last.filter(|of| self.is_running(of.from) && self.is_fenced(of.from)) {
-            return self.has_reported(of.to) || (!awaits_lost && has_answered(of.to));
+        if let Some(tenant_move) =
+            self.last.filter(|tenant_move| self.is_running(tenant_move.from) && self.is_fenced(tenant_move.from))
+        {
+            return self.has_reported(tenant_move.to) || (!awaits_lost && has_answered(tenant_move.to));
         }
         if recovery.is_pending() {
             return false;
         }
         // A running root knows the last move.
-        let Some(ListedMove { of, phase }) = self.before.listed.as_ref().filter(|listed| self.is_current(&listed.of))
+        let Some(ListedMove { tenant_move, phase }) =
+            self.before.listed.as_ref().filter(|listed| self.is_current(&listed.tenant_move))
         else {
             return self.before.owner.is_some_and(|(shard, _)| self.has_reported(shard));
         };
         holder.is_some_and(|Holder { shard, arrival }| {
-            let is_source = shard == of.from && self.stage(shard).is_some();
-            arrival >= of.id || (is_source && (*phase == MovePhase::Cancelled || has_answered(of.to)))
+            let is_source = shard == tenant_move.from && self.stage(shard).is_some();
+            arrival >= tenant_move.id || (is_source && (*phase == MovePhase::Cancelled || has_answered(tenant_move.to)))
         })
     }
 
     /// Returns the shards that must neither serve, drop nor create the tenant until it is settled.
-    fn waiting(&self, owner: Option<GroupId>) -> BTreeSet<GroupId> {
+    fn withholding_shards(&self, owner: Option<GroupId>) -> BTreeSet<GroupId> {
         let waits = |shard: GroupId| {
             let would_create = owner == Some(shard) && !self.stays.contains_key(&shard);
             would_create || (self.involves(shard) && !self.is_running(shard))
@@ -262,30 +273,36 @@ impl<'a> Case<'a> {
 
     /// Returns the last move, in the phase from which its remaining steps lead to `owner`.
     fn listing(&self, owner: Option<(GroupId, Revision)>, holder: Option<Holder>) -> Option<ListedMove> {
-        let of = self.last?;
-        let listed = self.before.listed.as_ref().filter(|listed| listed.of.id == of.id).map(|listed| listed.phase);
+        let tenant_move = self.last?;
+        let listed = self
+            .before
+            .listed
+            .as_ref()
+            .filter(|listed| listed.tenant_move.id == tenant_move.id)
+            .map(|listed| listed.phase);
         let is_unfinished = |party: GroupId| match self.stage(party) {
             Some(stage) => !stage.is_finished(),
             None => !self.has_reported(party) && self.is_listed(party) && listed.is_none(),
         };
-        let is_open =
-            is_unfinished(of.from) || is_unfinished(of.to) || listed.is_some_and(|phase| !phase.is_finished());
-        let Some((shard, _)) = owner.filter(|(_, generation)| *generation == of.generation) else {
+        let is_open = is_unfinished(tenant_move.from)
+            || is_unfinished(tenant_move.to)
+            || listed.is_some_and(|phase| !phase.is_finished());
+        let Some((shard, _)) = owner.filter(|(_, generation)| *generation == tenant_move.generation) else {
             // The tenant was deleted, and a source may still have its copy.
             let phase = if is_open { MovePhase::Releasing } else { listed.unwrap_or(MovePhase::Done) };
-            return Some(ListedMove { of: of.clone(), phase });
+            return Some(ListedMove { tenant_move: tenant_move.clone(), phase });
         };
-        let has_arrived = shard == of.to && holder.is_none_or(|holder| holder.arrival >= of.id);
+        let has_arrived = shard == tenant_move.to && holder.is_none_or(|holder| holder.arrival >= tenant_move.id);
         let phase = match (has_arrived, is_open) {
             (true, true) => MovePhase::Releasing,
             (true, false) => MovePhase::Done,
-            (false, true) if shard != of.from => MovePhase::Cancelled,
+            (false, true) if shard != tenant_move.from => MovePhase::Cancelled,
             (false, true) if self.is_running(shard) && listed != Some(MovePhase::Cancelling) => MovePhase::Copying,
             // This reaches the destination too, whose first step may still be on its way.
             (false, true) => MovePhase::Cancelling,
             (false, false) => MovePhase::Cancelled,
         };
-        Some(ListedMove { of: of.clone(), phase })
+        Some(ListedMove { tenant_move: tenant_move.clone(), phase })
     }
 
     /// Returns a rollback if the owner's copy may be older than one that has served.
@@ -298,9 +315,11 @@ impl<'a> Case<'a> {
     ) -> Option<Rollback> {
         let last = self.last_move_of(generation);
         // A fenced source hands the tenant over again, unless the destination has discarded the move.
-        let moves_again = listed.is_some_and(|it| it.phase == MovePhase::Copying && self.stage(it.of.to).is_none());
-        let undone = last.filter(|of| holder.is_none_or(|holder| holder.arrival < of.id));
-        let has_arrived = listed.is_some_and(|it| it.phase == MovePhase::Releasing && expected == Some(it.of.from));
+        let moves_again =
+            listed.is_some_and(|it| it.phase == MovePhase::Copying && self.stage(it.tenant_move.to).is_none());
+        let undone = last.filter(|tenant_move| holder.is_none_or(|holder| holder.arrival < tenant_move.id));
+        let has_arrived =
+            listed.is_some_and(|it| it.phase == MovePhase::Releasing && expected == Some(it.tenant_move.from));
         let is_expected = expected.is_none_or(|it| it == shard) || has_arrived;
         // A recovered root cannot tell where a tenant has been.
         let is_emptied =
@@ -311,7 +330,10 @@ impl<'a> Case<'a> {
         }
         let mut lost_upto = BTreeMap::new();
         // The source of the last move lacks only the destination's writes, which are in that shard's gap.
-        if is_emptied || undone.is_some_and(|of| holder.is_none() || shard != of.from || self.stage(shard).is_none()) {
+        if is_emptied
+            || undone
+                .is_some_and(|tenant_move| holder.is_none() || shard != tenant_move.from || self.stage(shard).is_none())
+        {
             lost_upto.extend(self.evidence.reports.iter().map(|(shard, report)| (*shard, report.revision)));
             lost_upto.extend(self.round.deleted.iter().map(|shard| (*shard, Revision(u64::MAX))));
             if holder.is_some() {
@@ -324,7 +346,8 @@ impl<'a> Case<'a> {
 
     /// Returns whether a shard has a copy of the tenant, should have one, or takes part in its unfinished move.
     fn involves(&self, shard: GroupId) -> bool {
-        let is_party = |it: &ListedMove| !it.phase.is_finished() && [it.of.from, it.of.to].contains(&shard);
+        let is_party =
+            |it: &ListedMove| !it.phase.is_finished() && [it.tenant_move.from, it.tenant_move.to].contains(&shard);
         self.stays.contains_key(&shard)
             || self.before.owner.is_some_and(|(owner, _)| owner == shard)
             || self.before.listed.as_ref().is_some_and(is_party)
@@ -358,8 +381,8 @@ impl<'a> Case<'a> {
         self.is_running(shard) && self.evidence.reports.get(&shard).is_some_and(|it| it.claim.position < generation)
     }
 
-    fn is_current(&self, of: &Move) -> bool {
-        self.before.owner.is_some_and(|(_, generation)| generation == of.generation)
+    fn is_current(&self, tenant_move: &Move) -> bool {
+        self.before.owner.is_some_and(|(_, generation)| generation == tenant_move.generation)
     }
 
     fn is_listed(&self, shard: GroupId) -> bool {
@@ -371,12 +394,15 @@ impl<'a> Case<'a> {
     }
 
     fn last_move_of(&self, generation: Revision) -> Option<&'a Move> {
-        self.last.filter(|of| of.generation == generation)
+        self.last.filter(|tenant_move| tenant_move.generation == generation)
     }
 
     /// Returns a shard's stage in the last move.
     fn stage(&self, shard: GroupId) -> Option<&Stage> {
-        let transit = self.transits.get(&shard).filter(|transit| Some(transit.of.id) == self.last.map(|of| of.id))?;
+        let transit = self
+            .transits
+            .get(&shard)
+            .filter(|transit| Some(transit.tenant_move.id) == self.last.map(|tenant_move| tenant_move.id))?;
         Some(&transit.stage)
     }
 }
