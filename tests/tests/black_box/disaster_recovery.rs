@@ -15,7 +15,7 @@ use crate::doc_walkthroughs::{Shell, lines};
 use crate::endpoint::Endpoint;
 use crate::shell::{CommandOutput, run_by, run_in};
 
-pub(crate) const GUIDE: &str = include_str!("../../../docs/operate/backup.md");
+pub(crate) const GUIDE: &str = include_str!("../../../docs/operate/recovery.md");
 /// The heading at which the guide's second walkthrough starts, in a new folder. `point_in_time` runs that one.
 pub(crate) const EARLIER_POINT: &str = "\n## Rehearsing a restore to an earlier point\n";
 
