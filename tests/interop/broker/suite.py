@@ -34,8 +34,7 @@ from systems import (
 )
 
 PORTCULLIS, TOOLS = (Path(argument).resolve() for argument in sys.argv[1:3])
-GUIDE = Path(__file__).parents[3] / "docs/govern/database-access.md"
-BROKER_GUIDE = Path(__file__).parents[3] / "docs/govern/broker.md"
+GUIDE = Path(__file__).parents[3] / "docs/govern/broker.md"
 FOLDER = Path(tempfile.mkdtemp())
 STACK = contextlib.ExitStack()
 TENANTS = (f"t{number}" for number in itertools.count())
@@ -266,6 +265,13 @@ class Case(unittest.TestCase):
         return "TARGET_FAILING" in self.attempt("cluster status").stdout
 
 
+def split_guide():
+    """Returns the guide's worked example, and the rest of the guide."""
+    before, rest = GUIDE.read_text().split("\n## Example: temporary database access\n")
+    example, after = rest.split("\n## ", 1)
+    return example, before + after
+
+
 class Guide(unittest.TestCase):
     def test_a_deactivation_in_the_identity_provider_ends_the_session_within_a_second(self):
         scim = f"https://{cluster().nodes[0]['http']}/t/default/scim/v2"
@@ -277,7 +283,8 @@ class Guide(unittest.TestCase):
         shell = self.enterContext(subprocess.Popen(words, cwd=folder, env=environment, process_group=0, **pipes))
         self.addCleanup(os.killpg, shell.pid, signal.SIGKILL)
         took = {}
-        for kind, block in re.findall(r"```(sh|console)\n(.*?)```", GUIDE.read_text(), re.DOTALL):
+        example, _ = split_guide()
+        for kind, block in re.findall(r"```(sh|console)\n(.*?)```", example, re.DOTALL):
             steps = [(block, "…")] if kind == "sh" else re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", block, re.MULTILINE)
             for command, expected in steps:
                 began = time.monotonic()
@@ -294,7 +301,7 @@ class Guide(unittest.TestCase):
         self.assertLess(took["wait"], 1)
 
     def test_the_commands_of_the_broker_guide_work(self):
-        # The other guide uses the same names, so this one has its own servers.
+        # The guide's example uses the same names, so this test has its own servers.
         folder = Path(tempfile.mkdtemp(dir=FOLDER))
         own = Cluster(folder, PORTCULLIS)
         self.addCleanup(own.process.stop)
@@ -302,7 +309,7 @@ class Guide(unittest.TestCase):
         self.addCleanup(server.process.stop)
         server.sql("CREATE ROLE broker LOGIN PASSWORD 'secret' CREATEROLE IN ROLE pg_signal_backend")
         server.sql("CREATE ROLE orders_admin ADMIN broker; CREATE ROLE ann LOGIN PASSWORD 'secret'")
-        text = BROKER_GUIDE.read_text()
+        _, text = split_guide()
         config = re.search(r"```toml\n(\[postgresql.*?)```", text, re.DOTALL)[1]
         config, count = re.subn(r'host = .*\nport = \d+', f'host = "127.0.0.1"\nport = {server.port}', config)
         self.assertEqual(count, 1)

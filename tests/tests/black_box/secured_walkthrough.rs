@@ -1,5 +1,5 @@
-//! Runs the commands of `docs/start/secured.md` verbatim. Each machine is a network namespace if those can be created, and a
-//! loopback address otherwise.
+//! Runs the commands of "Creating a cluster" in `docs/operate/security.md` verbatim. Each machine is a network namespace if
+//! those can be created, and a loopback address otherwise.
 
 use std::fs::File;
 use std::path::Path;
@@ -14,7 +14,7 @@ use portcullis_tests::{binary, schedule, wait};
 use crate::checks::views;
 use crate::readme::interop_python;
 
-const WALK: &str = include_str!("../../../docs/start/secured.md");
+const GUIDE: &str = include_str!("../../../docs/operate/security.md");
 const MACHINES: [u8; 3] = [1, 2, 3];
 /// The network prefix in the document, and its replacement without namespaces.
 const NETWORK: &str = "10.77.0.";
@@ -164,12 +164,13 @@ fn run_rust(machines: &Machines, folder: &Path, node: u8) -> anyhow::Result<Resu
 async fn the_secured_cluster_walkthrough_works() -> anyhow::Result<()> {
     let _machine = schedule::shared().await;
     let (mut machines, folder) = (Machines::new(), tempfile::tempdir()?);
-    let blocks = blocks(WALK);
+    let (_, rest) = GUIDE.split_once("\n## Creating a cluster\n").context("the guide has no walkthrough")?;
+    let blocks = blocks(rest.split_once("\n## ").map_or(rest, |(section, _)| section));
     ensure!(blocks.len() > 10, "the document has fewer blocks than expected");
     for block in &blocks {
         if block.language == "python" {
             assert_eq!(run_rust(&machines, folder.path(), block.machine)??, v1::Decision::Allow);
-            if let Some(python) = interop_python("docs/start/secured.md")? {
+            if let Some(python) = interop_python("docs/operate/security.md")? {
                 run_python(&machines, folder.path(), block, &python)?;
             }
             continue;
