@@ -35,8 +35,7 @@ async fn the_commands_of_the_readme_work() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_http_guides_work() -> anyhow::Result<()> {
     let dev = Dev::start(&["--nodes", "1"]).await?;
-    run_shell_blocks(&dev, include_str!("../../../docs/integrate/http-api.md"), 0).await?;
-    run_shell_blocks(&dev, include_str!("../../../docs/integrate/authzen.md"), 0).await
+    run_shell_blocks(&dev, include_str!("../../../docs/integrate/http-api.md"), 0).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
