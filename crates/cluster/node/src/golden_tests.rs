@@ -240,8 +240,10 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::WriteTuples(_)) => {
             Action::WriteAssertions(command::WriteAssertions { model: MODEL.parse().unwrap(), assertions: Vec::new() })
         }
-        Some(Action::WriteAssertions(_)) => Action::ApplyConfiguration(Box::default()),
-        Some(Action::ApplyConfiguration(_)) => return None,
+        Some(Action::WriteAssertions(_)) => {
+            Action::Other(Box::new(command::Command::ApplyConfiguration(Box::default())))
+        }
+        Some(Action::Other(_)) => return None,
     })
 }
 
@@ -440,4 +442,14 @@ fn messages_are_frozen() {
     frozen.chain("Alarm", alarm_after);
     shards::check(&mut frozen);
     frozen.finish();
+}
+
+#[test]
+fn a_peer_can_forward_only_an_operation() {
+    use portcullis_storage::codec::{decode, encode};
+
+    let forward = |command| decode::<portcullis_machine::Proposal>(&encode(&Action::Other(Box::new(command))));
+    let operation = forward(command::Command::ApplyConfiguration(Box::default())).unwrap();
+    assert_eq!(encode(&operation), encode(&Action::Other(Box::new(operation.command().clone()))));
+    assert!(forward(command::Command::ExpireLocks(command::ExpireLocks { due: Vec::new() })).is_err());
 }

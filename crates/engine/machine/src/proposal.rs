@@ -118,7 +118,11 @@ impl Serialize for Proposal {
 
 impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Action::deserialize(deserializer).map(Self::from)
+        let action = Action::deserialize(deserializer)?;
+        if matches!(&action, Action::Other(command) if !command.is_operation()) {
+            return Err(serde::de::Error::custom("only the leader proposes this command"));
+        }
+        Ok(action.into())
     }
 }
 

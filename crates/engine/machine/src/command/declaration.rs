@@ -202,6 +202,11 @@ macro_rules! commands {
                 match self { $(Self::$variant($it) => { $($blank)? })* }
             }
 
+            /// Returns whether the command's row makes it an [`Operation`](crate::Operation).
+            pub fn is_operation(&self) -> bool {
+                match self { $(Self::$variant(_) => commands!(@is_given $($output)?),)* }
+            }
+
             pub(crate) fn declares_secrets(&self) -> bool {
                 match self { $(Self::$variant(_) => commands!(@is_given $($blank)?),)* }
             }
@@ -234,7 +239,7 @@ macro_rules! commands {
         })?)*
     };
     (@is_given) => { false };
-    (@is_given $blank:block) => { true };
+    (@is_given $part:tt) => { true };
 }
 
 pub(crate) use commands;

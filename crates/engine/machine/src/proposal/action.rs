@@ -13,11 +13,13 @@ pub const PLACEHOLDER_ID: &str = "new";
 
 /// Defines `Action`. A tuple variant holds the command of the same name unchanged.
 macro_rules! actions {
-    ($($variant:ident $(($type:ty))? $({ $($fields:tt)* })?,)* ; leader only: $($local:ident),*) => {
-        /// An encoded [`Proposal`](super::Proposal). Its positions differ from those of [`Command`]; a new variant goes last.
+    ($($variant:ident $(($type:ty))? $({ $($fields:tt)* })?,)*) => {
+        /// An encoded [`Proposal`](super::Proposal). The list is closed: it keeps the positions that releases send and hash.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Action {
             $($variant $(($type))? $({ $($fields)* })?,)*
+            /// Any command of cluster version 11 or later.
+            Other(Box<Command>),
         }
 
         #[expect(unreachable_code, reason = "`Annotated` has no values")]
@@ -35,7 +37,8 @@ macro_rules! actions {
                         Self::CreateLock { id: is_named.then_some(id), target, end }
                     }
                     Command::Elevate(step) => Self::Elevate { step: Box::new(step), is_named },
-                    $(Command::$local(_))|* => return None,
+                    other if other.is_operation() => Self::Other(Box::new(other)),
+                    _ => return None,
                 })
             }
 
@@ -53,6 +56,7 @@ macro_rules! actions {
                         (Command::CreateLock(CreateLock { id: id.unwrap_or_else(placeholder), target, end }), generates_id)
                     }
                     Self::Elevate { step, is_named } => (Command::Elevate(*step), !is_named),
+                    Self::Other(command) => (*command, false),
                 }
             }
         }
@@ -114,10 +118,6 @@ actions! {
     WriteModel(command::WriteModel),
     WriteTuples(command::WriteTuples),
     WriteAssertions(command::WriteAssertions),
-    ApplyConfiguration(Box<command::configuration::ApplyConfiguration>),
-    ; leader only:
-    StartGrants, ExpireGrants, CompactHistory, ExpireRelationships, ExpireLocks, NoteDeliveries, RestoreCluster,
-    PruneChanges, SkipEntry, SetHistoryRetention
 }
 
 /// Returns [`PLACEHOLDER_ID`] as an id.
