@@ -9,6 +9,9 @@ use anyhow::{Context, Result};
 use crate::drive::Sample;
 
 const HEADER: &str = "| Measurement | Portcullis | Reference | Ratio |\n|---|---|---|---|\n";
+const DIGITS: usize = 3;
+/// Ratios vary by up to a fifth between runs.
+const RATIO_DIGITS: usize = 2;
 
 /// One line of the table.
 pub(crate) struct Row([String; 4]);
@@ -16,19 +19,20 @@ pub(crate) struct Row([String; 4]);
 impl Row {
     /// A ratio of rates, of which more is better.
     pub(crate) fn rates(name: &str, (ours, theirs): (Sample, Sample), reference: &str) -> Self {
-        let (own, other) = (format!("{:.0}/s", ours.rate), format!("{reference}: {:.0}/s", theirs.rate));
-        Self([name.to_owned(), own, other, format!("{:.2}", ours.rate / theirs.rate)])
+        let own = format!("{}/s", rounded(ours.rate, DIGITS));
+        let other = format!("{reference}: {}/s", rounded(theirs.rate, DIGITS));
+        Self([name.to_owned(), own, other, rounded(ours.rate / theirs.rate, RATIO_DIGITS).to_string()])
     }
 
     /// A ratio of times, of which less is better.
     pub(crate) fn times(name: &str, (ours, theirs): (Duration, Duration), reference: &str) -> Self {
-        let (own, other) = (format!("{ours:.2?}"), format!("{reference}: {theirs:.2?}"));
-        Self([name.to_owned(), own, other, format!("{:.2}", ours.div_duration_f64(theirs))])
+        let (own, other) = (format!("{ours:.1?}"), format!("{reference}: {theirs:.1?}"));
+        Self([name.to_owned(), own, other, rounded(ours.div_duration_f64(theirs), RATIO_DIGITS).to_string()])
     }
 
     /// An amount, of which less is better.
     pub(crate) fn amount(name: &str, (amount, unit): (f64, &str)) -> Self {
-        Self([name.to_owned(), format!("{amount:.1} {unit}"), String::new(), String::new()])
+        Self([name.to_owned(), format!("{} {unit}", rounded(amount, DIGITS)), String::new(), String::new()])
     }
 
     /// Shows a reference without a ratio.
@@ -47,6 +51,12 @@ impl Display for Row {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "| {} |", self.0.join(" | "))
     }
+}
+
+/// Rounds to a number of significant digits.
+fn rounded(value: f64, digits: usize) -> f64 {
+    let decimals = digits - 1;
+    format!("{value:.decimals$e}").parse().unwrap_or(value)
 }
 
 /// Replaces or adds rows of the table.
@@ -77,8 +87,8 @@ mod tests {
     #[test]
     fn rows_are_replaced_by_name_or_added() {
         let page = format!("before\n{HEADER}| a | 9.0 ms |  |  |\n| b | 1/s | x: 2/s | 0.50 |\n\nafter\n");
-        let merged = merge(&page, &[Row::amount("a", (4.0, "ms")), Row::amount("c", (8.0, "s"))]).unwrap();
-        let table = "| a | 4.0 ms |  |  |\n| b | 1/s | x: 2/s | 0.50 |\n| c | 8.0 s |  |  |\n";
+        let merged = merge(&page, &[Row::amount("a", (4.567, "ms")), Row::amount("c", (8_765.4, "s"))]).unwrap();
+        let table = "| a | 4.57 ms |  |  |\n| b | 1/s | x: 2/s | 0.50 |\n| c | 8770 s |  |  |\n";
         assert_eq!(merged, format!("before\n{HEADER}{table}\nafter\n"));
     }
 }
