@@ -1,4 +1,4 @@
-# A secured cluster of three nodes on one machine. See docs/operate/containers.md.
+# A secured cluster of three nodes on one machine. See docs/operate/operating.md.
 name: portcullis
 
 x-node: &node

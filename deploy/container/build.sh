@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the container image from a binary and this machine's libraries. See docs/operate/containers.md.
+# Builds the container image from a binary and this machine's libraries. See docs/operate/operating.md.
 set -eu
 
 if [ $# -lt 1 ] || [ $# -gt 3 ] || [ ! -x "$1" ] || [ ! -f "$1" ]; then

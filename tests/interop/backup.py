@@ -50,7 +50,7 @@ def crc32c(crc, data):
 
 
 def read_frames(data):
-    """Reads a file as docs/reference/backups.md describes it, without the checksums."""
+    """Reads a file as docs/operate/backup.md describes it, without the checksums."""
     at, frames = 12, []
     while at < len(data):
         tag, length, stored = struct.unpack_from(">BII", data, at)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records what a release stores and offers, for the compatibility tests. See docs/reference/compatibility.md.
+"""Records what a release stores and offers, for the compatibility tests. See docs/internals/testing.md.
 
 usage: record.py NAME CHECKOUT BINARY [logs] [nodes] [names]
 

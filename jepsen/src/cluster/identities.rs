@@ -1,6 +1,6 @@
 //! Whether the cluster authenticates nodes and callers, and the credentials that they use.
 //!
-//! With authentication, setup follows `docs/start/secured.md`: the first node creates a certificate authority, the cluster is
+//! With authentication, setup follows `docs/operate/security.md`: the first node creates a certificate authority, the cluster is
 //! initialized from that node's host, and each other node joins with its own join token. The harness administers the
 //! cluster with the API key returned by initialization. A later node would also need a token, and creating one needs a
 //! leader, so no fault adds nodes to such a cluster.

@@ -1,4 +1,4 @@
-//! Intentional differences from SpiceDB. `docs/reference/spicedb.md` lists them with their consequences.
+//! Intentional differences from SpiceDB. `docs/integrate/spicedb.md` lists them with their consequences.
 
 use portcullis_model::{Subject, Tuple};
 use portcullis_schema::{Definition, Expression, Problem, ProblemKind, Schema};

@@ -1,6 +1,6 @@
 //! Runs the `sh` blocks of the guides whose commands need more than a fresh cluster.
 //!
-//! Each test names every command of its page, so a command that is added to the page fails the test until it is run.
+//! Each test names every command of its page or section, so a command that is added to the page fails the test until it is run.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ async fn a_dead_node_is_replaced() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_retention_settings_prune_records() -> anyhow::Result<()> {
-    let [serve] = commands("docs/operate/change-retention.md")?;
+    let [serve] = portcullis_commands(&section("docs/operate/backup.md", "## Change retention")?)?;
     let backups = tempfile::tempdir()?;
     let location = backups.path().display().to_string();
     let changes = [
@@ -83,14 +83,15 @@ async fn the_sizing_benchmark_runs() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_portcullis_commands_of_the_deployment_guides_work() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
-    let [files, export, status, keygen, create, verify] = portcullis_commands("docs/operate/containers.md")?;
+    let [files, export, status, keygen, create, verify] =
+        portcullis_commands(&section("docs/operate/operating.md", "### Compose")?)?;
     let mut shell = Shell::start(&cluster.node(1).client_address)?;
     prepare_deployment(&mut shell, [files, export, status, keygen]).await?;
     run(&mut shell, &replaced(&create, &[("age1...", "$(cat recipient)")])?, "…backed up revision…").await?;
     run(&mut shell, &verify, "…the backup is intact…").await?;
 
     let mut shell = Shell::start(&cluster.node(1).client_address)?;
-    prepare_deployment(&mut shell, portcullis_commands("docs/operate/kubernetes.md")?).await?;
+    prepare_deployment(&mut shell, portcullis_commands(&Page::read("docs/operate/kubernetes.md")?)?).await?;
     cluster.finish()
 }
 
@@ -130,7 +131,7 @@ async fn the_sample_console_offers_the_users_of_the_guide() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_followed_check_prints_each_change() -> anyhow::Result<()> {
-    let [follow] = commands("docs/integrate/check-streams.md")?;
+    let [follow] = commands("docs/integrate/streams.md")?;
     let cluster = Cluster::start(1).await?;
     let mut shell = Shell::start(&cluster.node(1).client_address)?;
     run(&mut shell, "portcullis role create viewer --permission document#view", ANY).await?;
@@ -247,10 +248,17 @@ fn commands<const COUNT: usize>(path: &str) -> anyhow::Result<[String; COUNT]> {
 }
 
 /// Returns the commands of a page that call or configure `portcullis`.
-fn portcullis_commands<const COUNT: usize>(path: &str) -> anyhow::Result<[String; COUNT]> {
-    let mut found = shell_commands(&Page::read(path)?.text);
+fn portcullis_commands<const COUNT: usize>(page: &Page) -> anyhow::Result<[String; COUNT]> {
+    let mut found = shell_commands(&page.text);
     found.retain(|command| command.starts_with("portcullis ") || command.starts_with("export PORTCULLIS_"));
-    exactly(path, found)
+    exactly(&page.path, found)
+}
+
+/// Returns the part of a page between a heading and the next one.
+fn section(path: &str, heading: &str) -> anyhow::Result<Page> {
+    let Page { path, text } = Page::read(path)?;
+    let (_, rest) = text.split_once(&format!("{heading}\n")).with_context(|| format!("{path} lacks `{heading}`"))?;
+    Ok(Page { path, text: rest.split("\n##").next().unwrap_or_default().to_owned() })
 }
 
 fn exactly<const COUNT: usize>(path: &str, found: Vec<String>) -> anyhow::Result<[String; COUNT]> {

@@ -22,23 +22,26 @@ const GUIDES: [&str; 5] = ["docs/start/", "docs/model/", "docs/integrate/", "doc
 const NOT_GUIDES: [&str; 2] = ["docs/reference/", "docs/internals/"];
 /// The pages whose `console` blocks need their own set-up, each with the test that runs them.
 const PLAYED_ELSEWHERE: [(&str, &str); 3] = [
-    ("docs/govern/database-access.md", "tests/interop/broker/suite.py"),
-    ("docs/operate/backup.md", "disaster_recovery::the_documented_procedures_work"),
-    ("docs/operate/backup.md", "point_in_time::the_documented_procedure_works"),
+    ("docs/govern/broker.md", "tests/interop/broker/suite.py"),
+    ("docs/operate/recovery.md", "disaster_recovery::the_documented_procedures_work"),
+    ("docs/operate/recovery.md", "point_in_time::the_documented_procedure_works"),
 ];
 const DOC_GUIDES: &str = "tests/tests/black_box/doc_guides.rs";
 const README: &str = "tests/tests/black_box/readme.rs";
-/// The guides that have `sh` blocks but no `console` block, each with the file and the name of a test that runs them.
-const SH_TESTED: [(&str, &str, &str); 18] = [
+/// Guides with `sh` blocks, each with the file and the name of a test that runs them. One without a `console` block must be listed.
+const SH_TESTED: [(&str, &str, &str); 17] = [
     ("docs/start/quickstart.md", README, "the_commands_and_programs_of_the_quickstart_work"),
-    ("docs/start/secured.md", "tests/tests/black_box/secured_walkthrough.rs", "the_secured_cluster_walkthrough_works"),
+    (
+        "docs/operate/security.md",
+        "tests/tests/black_box/secured_walkthrough.rs",
+        "the_secured_cluster_walkthrough_works",
+    ),
     (
         "docs/integrate/application.md",
         "examples/documents/tests/test_guide.py",
         "test_the_guide_s_commands_print_what_it_says",
     ),
-    ("docs/integrate/authzen.md", README, "the_commands_of_the_http_guides_work"),
-    ("docs/integrate/check-streams.md", DOC_GUIDES, "a_followed_check_prints_each_change"),
+    ("docs/integrate/streams.md", DOC_GUIDES, "a_followed_check_prints_each_change"),
     ("docs/integrate/http-api.md", README, "the_commands_of_the_http_guides_work"),
     (
         "docs/integrate/kubernetes-authorization.md",
@@ -50,19 +53,18 @@ const SH_TESTED: [(&str, &str, &str); 18] = [
     ("docs/govern/broker.md", "tests/interop/broker/suite.py", "test_the_commands_of_the_broker_guide_work"),
     ("docs/govern/console.md", DOC_GUIDES, "the_sample_console_offers_the_users_of_the_guide"),
     ("docs/govern/decision-log.md", DOC_GUIDES, "the_decision_log_is_exported_verified_and_replayed"),
-    ("docs/operate/change-retention.md", DOC_GUIDES, "the_retention_settings_prune_records"),
-    ("docs/operate/containers.md", DOC_GUIDES, "the_portcullis_commands_of_the_deployment_guides_work"),
+    ("docs/operate/backup.md", DOC_GUIDES, "the_retention_settings_prune_records"),
+    ("docs/operate/operating.md", DOC_GUIDES, "the_portcullis_commands_of_the_deployment_guides_work"),
     ("docs/operate/kubernetes.md", DOC_GUIDES, "the_portcullis_commands_of_the_deployment_guides_work"),
     ("docs/operate/membership.md", DOC_GUIDES, "a_node_is_added_and_removed"),
     ("docs/operate/membership.md", DOC_GUIDES, "a_dead_node_is_replaced"),
     ("docs/operate/sizing.md", DOC_GUIDES, "the_sizing_benchmark_runs"),
 ];
 /// The guides of that kind with commands that no test can run, each with the reason.
-const SH_UNTESTED: [(&str, &str); 4] = [
+const SH_UNTESTED: [(&str, &str); 3] = [
     ("docs/start/install.md", "it installs system packages and starts a systemd service"),
     ("docs/integrate/kubernetes-authorization.md", "`kubectl` needs an API server"),
-    ("docs/operate/containers.md", "the image and Compose commands need Docker and a registry"),
-    ("docs/operate/kubernetes.md", "`kubectl` and `helm` need a cluster with a kubelet"),
+    ("docs/operate/operating.md", "the image and Compose commands need Docker and a registry"),
 ];
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// The harness replaces the addresses in this command with those of its nodes.
@@ -169,9 +171,9 @@ fn the_pages_that_other_tests_play_exist() -> anyhow::Result<()> {
 fn every_guide_with_commands_has_a_test_or_a_reason() -> anyhow::Result<()> {
     let mut pages = Page::below("docs")?;
     pages.retain(|page| GUIDES.iter().any(|folder| page.path.starts_with(folder)));
-    pages.retain(|page| page.text.contains("```sh") && !page.is_walkthrough());
-    let found: BTreeSet<&str> = pages.iter().map(|page| page.path.as_str()).collect();
     let listed: BTreeSet<&str> = SH_TESTED.iter().map(|row| row.0).chain(SH_UNTESTED.iter().map(|row| row.0)).collect();
+    pages.retain(|page| page.text.contains("```sh") && (!page.is_walkthrough() || listed.contains(page.path.as_str())));
+    let found: BTreeSet<&str> = pages.iter().map(|page| page.path.as_str()).collect();
     let differing: Vec<_> = found.symmetric_difference(&listed).collect();
     ensure!(differing.is_empty(), "add {differing:?} to `SH_TESTED` or `SH_UNTESTED`, or remove the outdated rows");
     for (path, file, test) in SH_TESTED {

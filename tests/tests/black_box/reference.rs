@@ -58,7 +58,7 @@ async fn the_command_reference_is_current() -> anyhow::Result<()> {
 async fn the_settings_reference_is_current() -> anyhow::Result<()> {
     let help = printed(&["serve", "--help"]).await?;
     let mut body =
-        "\n[Settings](../operate/settings.md) explains how they are given.\n\n| Setting | Default | Meaning |\n|---|---|---|\n"
+        "\n[Settings](../operate/operating.md#settings) explains how they are given.\n\n| Setting | Default | Meaning |\n|---|---|---|\n"
             .to_owned();
     for row in printed(&["config"]).await?.lines() {
         let (name, rest) = row.split_once(' ').context("a row has no value")?;

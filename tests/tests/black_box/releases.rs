@@ -1,5 +1,5 @@
 //! Tests this build against the data and interfaces of releases, recorded in `tests/releases`. See
-//! `docs/reference/compatibility.md`.
+//! `docs/internals/testing.md`.
 
 mod data;
 mod interface;

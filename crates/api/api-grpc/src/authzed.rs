@@ -1,7 +1,7 @@
 //! `authzed.api.v1`, the SpiceDB-compatible API.
 //!
 //! Calls are served by the same service functions as those of `portcullis.v1`, for the tenant in the `portcullis-tenant`
-//! metadata, or else the API key's default tenant, or else `default`. `docs/reference/spicedb.md` lists the differences from SpiceDB.
+//! metadata, or else the API key's default tenant, or else `default`. `docs/integrate/spicedb.md` lists the differences from SpiceDB.
 
 mod bulk;
 mod check;

@@ -1,4 +1,4 @@
-//! The AuthZEN Authorization API 1.0. `docs/reference/authzen.md` describes the mapping.
+//! The AuthZEN Authorization API 1.0. `docs/integrate/http-api.md` describes the mapping.
 
 mod evaluate;
 mod page;

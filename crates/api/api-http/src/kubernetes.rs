@@ -1,4 +1,4 @@
-//! The authorization webhook of the Kubernetes API server. `docs/reference/kubernetes-authorization.md` describes the mapping.
+//! The authorization webhook of the Kubernetes API server. `docs/integrate/kubernetes-authorization.md` describes the mapping.
 
 mod reach;
 mod review;

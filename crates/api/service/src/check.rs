@@ -11,7 +11,7 @@ mod watch;
 
 use std::borrow::Borrow;
 
-use portcullis_eval::{Expanded, Step};
+use portcullis_eval::{Expanded, TraceStep};
 use portcullis_model::{Object, PermissionName, TenantId, Token, limit};
 use portcullis_node::{Answer, CheckError, CheckQuery, DecideError, Decision, Freshness, Node, Served, Traced};
 use portcullis_schema::Schema;
@@ -67,7 +67,7 @@ impl Service {
         query: CheckQuery,
         freshness: Freshness,
         with_tracing: bool,
-        respond: impl FnOnce(Basis<'_>, &CheckQuery, &Answer, Option<&Step>) -> Result<R, Error>,
+        respond: impl FnOnce(Basis<'_>, &CheckQuery, &Answer, Option<&TraceStep>) -> Result<R, Error>,
     ) -> Result<Guarded<R>, Error> {
         let (answer, served, step) = 'decided: {
             if !with_tracing {
@@ -131,7 +131,7 @@ impl CallContext {
     pub async fn decide_all_traced<R>(
         &self,
         (tenant, queries, freshness): (TenantId, Vec<CheckQuery>, Freshness),
-        respond: impl FnOnce(Basis<'_>, &[CheckQuery], &[Result<Answer, CheckError>], &[Option<Step>]) -> Option<R>,
+        respond: impl FnOnce(Basis<'_>, &[CheckQuery], &[Result<Answer, CheckError>], &[Option<TraceStep>]) -> Option<R>,
     ) -> Result<Guarded<R>, Error> {
         let too_large = || {
             let message = "the traces of this batch are too large: omit `with_tracing`, or send fewer checks";

@@ -1,4 +1,4 @@
-//! The operations of SCIM on users and groups. `docs/integrate/scim.md` describes them.
+//! The operations of SCIM on users and groups. `docs/integrate/identity-providers.md` describes them.
 //!
 //! A write is computed from a snapshot, and names the version that it read. If another request has changed that version, the
 //! state machine refuses the write and it is computed again, so requests at different nodes lose no update.

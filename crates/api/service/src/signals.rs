@@ -1,4 +1,4 @@
-//! The receiver of pushed security events (RFC 8935). `docs/integrate/shared-signals.md` describes it.
+//! The receiver of pushed security events (RFC 8935). `docs/integrate/identity-providers.md` describes it.
 
 pub(crate) mod receiver;
 pub(crate) mod rules;

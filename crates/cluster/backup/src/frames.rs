@@ -1,4 +1,4 @@
-//! The container of backups and archive segments, as `docs/reference/backups.md` describes it.
+//! The container of backups and archive segments, as `docs/operate/backup.md` describes it.
 //!
 //! Each frame's checksums continue from those of the previous frame, so a frame cannot be dropped, repeated or moved. A
 //! frame's header has a checksum of its own, so a damaged length is not mistaken for truncation. The last frame is an

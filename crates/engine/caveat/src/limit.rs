@@ -1,4 +1,4 @@
-//! Limits on caveats. The table in `docs/reference/limits.md` repeats these values.
+//! Limits on caveats. `docs/reference/limits.md` repeats these values.
 
 pub const EXPRESSION_BYTES_MAX: usize = 100_000;
 /// Maximum nesting depth of an expression: parentheses, nested operators, calls and field selections. A chain of `&&`

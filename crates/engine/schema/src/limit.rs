@@ -1,4 +1,4 @@
-//! Limits of the schema language. The table in `docs/reference/limits.md` repeats these values.
+//! Limits of the schema language. `docs/reference/limits.md` repeats these values.
 
 /// Maximum length of a schema, in bytes (4 MiB, the message size limit).
 pub const TEXT_BYTES_MAX: usize = 4 * 1_024 * 1_024;

@@ -3,7 +3,7 @@
 //! This crate is internal to Portcullis and has no stable API. It also keeps a member's addresses and lineage up to date.
 //!
 //! INVARIANT: a node creates a cluster only after it has declared itself busy, and has then found every other expected node empty and
-//! not busy. `docs/internals/decisions/0010-bootstrap.md` shows why that never gives two clusters.
+//! not busy. `docs/internals/architecture.md` shows why that never gives two clusters.
 
 pub mod address;
 pub mod advertise;

@@ -1,5 +1,5 @@
 //! A naive model of the manual: how a check is decided (`docs/start/concepts.md`, `docs/model/schema.md`, `docs/govern/locks.md`,
-//! `docs/integrate/openfga.md`) and which rights a caller has (`docs/reference/rights.md`).
+//! `docs/integrate/openfga.md`) and which rights a caller has (`docs/operate/security.md`).
 //!
 //! INVARIANT: this file uses only the standard library, so that it cannot share a mistake with the product. Names are
 //! text, every question is answered by plain recursion, and a schema is interpreted from its text. That text has one

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use portcullis_machine::shard::Step;
+use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::shard::moves::Put;
 use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::{AccessRequest, GroupId, Token};
@@ -80,7 +80,7 @@ pub(super) fn copy_matches(root: &Ledger, copy: &State) -> Result<()> {
 /// Checks that a takeover gives the destination what the source had at its fence.
 pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -> Result<()> {
     let Command::Shard(step) = &change.command else { return Ok(()) };
-    let (Step::TakeOver(take_over), Some(Effect::Move { put: Put::Transit(transit), .. })) =
+    let (ShardCommand::TakeOver(take_over), Some(Effect::Move { put: Put::Transit(transit), .. })) =
         (&**step, change.effects.first())
     else {
         return Ok(());
@@ -95,7 +95,7 @@ pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -
         let requests: Vec<_> = records.requests.values().map(|it| (&it.record.state, is_current(&it.record))).collect();
         format!("{facts:?} {requests:?} {:?} {:?} {:?}", records.terms, records.reviews, records.reviewed)
     };
-    let source = &ledgers[&transit.of.from].between(last, last)[0].1;
+    let source = &ledgers[&transit.tenant_move.from].between(last, last)[0].1;
     let (fenced, arrived) = (describe(source), describe(after));
     let is_same = fenced == arrived || (source.erasures > 0 && is_erased_form(&arrived, &fenced));
     ensure!(is_same, "it was {fenced}, and is {arrived}");

@@ -174,7 +174,7 @@ pub fn resumed_source() -> Result<()> {
     (7..=9).for_each(|node| run.begin(Fault::Crash(node)));
     let listed = run.at(1, async |root| root.shards().listed_move(&HOME.tenant()))??.context("no move is listed")?;
     run.at(SOURCE, async move |root| {
-        let resume = StepMove { step: MoveStep::Resume(listed.of.id), of: listed.of };
+        let resume = StepMove { step: MoveStep::Resume(listed.tenant_move.id), tenant_move: listed.tenant_move };
         submit(&*root.process().replicas().pop().context("no replica")?, resume).await;
         anyhow::Ok(())
     })??;
@@ -211,7 +211,7 @@ async fn submit(root: &Node, command: impl Command) {
 
 async fn cancel(root: &Node, tenant: TenantId) {
     if let Ok(Some(listed)) = root.shards().listed_move(&tenant) {
-        submit(root, AdvanceMove { tenant, id: listed.of.id, phase: MovePhase::Cancelling }).await;
+        submit(root, AdvanceMove { tenant, id: listed.tenant_move.id, phase: MovePhase::Cancelling }).await;
     }
 }
 

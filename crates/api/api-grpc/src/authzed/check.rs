@@ -1,6 +1,6 @@
 //! Checks.
 
-use portcullis_eval::Step;
+use portcullis_eval::TraceStep;
 use portcullis_model::{Contextual, TenantId, limit};
 use portcullis_schema::Schema;
 use portcullis_service::{
@@ -28,7 +28,7 @@ pub(super) async fn one(
         contextual: Contextual::default(),
     };
     let freshness = freshness(message.consistency.as_ref())?;
-    let respond = |basis: Basis<'_>, question: &CheckQuery, answer: &Answer, step: Option<&Step>| {
+    let respond = |basis: Basis<'_>, question: &CheckQuery, answer: &Answer, step: Option<&TraceStep>| {
         check_known(basis.schema(), question)?;
         let expires = if answer.is_guarded() { step.and_then(|step| step.expires) } else { None };
         let traced = if message.with_tracing { step } else { None };

@@ -3,7 +3,7 @@
 //! As in SpiceDB, each step is a check of its own. A grant, which has no equivalent there, becomes a step on its scope
 //! with the role as the permission and the grant id in `source`. A repeated step is reported as a cached result.
 
-use portcullis_eval::{CaveatStep, Step, StepAnswer, StepKind};
+use portcullis_eval::{CaveatStep, StepAnswer, StepKind, TraceStep};
 use portcullis_model::Object;
 use portcullis_schema::{Schema, print};
 use portcullis_service::size;
@@ -16,7 +16,7 @@ use v1::check_debug_trace::{PermissionType, Permissionship, Resolution, SubProbl
 pub(super) fn debug(
     schema: Option<&Schema>,
     subject: Option<&v1::SubjectReference>,
-    step: &Step,
+    step: &TraceStep,
 ) -> v1::DebugInformation {
     v1::DebugInformation {
         check: Some(trace(subject, step)),
@@ -58,7 +58,7 @@ fn omit_steps(step: &mut v1::CheckDebugTrace) {
     step.resolution = Some(Resolution::WasCachedResult(false));
 }
 
-fn trace(subject: Option<&v1::SubjectReference>, step: &Step) -> v1::CheckDebugTrace {
+fn trace(subject: Option<&v1::SubjectReference>, step: &TraceStep) -> v1::CheckDebugTrace {
     let object: Object = step.object.parse().expect("INVARIANT: checked objects have valid names");
     let (permission_type, source) = match &step.kind {
         StepKind::Relation => (PermissionType::Relation, String::new()),
@@ -97,7 +97,7 @@ fn trace(subject: Option<&v1::SubjectReference>, step: &Step) -> v1::CheckDebugT
 
 /// Returns the caveat information of a step. For a conditional result, clients assume that it is present and print it
 /// instead of the result, so it lists all missing parameters, including those of child steps.
-fn caveat(step: &Step) -> Option<v1::CaveatEvalInfo> {
+fn caveat(step: &TraceStep) -> Option<v1::CaveatEvalInfo> {
     let one = match step.caveats.as_slice() {
         [one] => Some(one),
         _ => None,

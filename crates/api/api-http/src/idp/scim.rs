@@ -1,4 +1,4 @@
-//! The routes of SCIM 2.0 (RFC 7644). `docs/reference/scim.md` lists them.
+//! The routes of SCIM 2.0 (RFC 7644). `docs/integrate/identity-providers.md` lists them.
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, LOCATION};

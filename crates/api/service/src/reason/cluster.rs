@@ -97,12 +97,12 @@ reasons! {
              stop a caller there now, [block it](../operate/shards.md#revoking-a-caller).";
         SHARD_RECOVERING: FailedPrecondition,
             "The shard does not serve again yet, or a recovered root has yet to hear from a shard.",
-            "Finish the [recovery](../operate/backup.md).";
+            "Finish the [recovery](../operate/recovery.md).";
         TENANT_MOVING: Unavailable,
             "The tenant is being handed over to another shard, which did not finish before the deadline.",
             "Retry, and see `tenant get`.";
         MOVE_UNFINISHED: FailedPrecondition,
-            "The call cannot be made while a tenant is being [moved](../operate/moving-tenants.md). A block is in force \
+            "The call cannot be made while a tenant is being [moved](../operate/shards.md#moving-a-tenant). A block is in force \
              in the source, but not in the destination.",
             "Wait for the move, or cancel it. Repeat a block in the destination.";
         MOVE_NOT_FOUND: FailedPrecondition,
@@ -112,10 +112,10 @@ reasons! {
     "Backups" {
         BACKUP_NEEDS_RECIPIENT: FailedPrecondition,
             "The backup of a secured cluster must be encrypted.",
-            "Give a [recipient](backups.md#encryption-and-rights).";
+            "Give a [recipient](../operate/backup.md#encryption-and-rights).";
         BACKUP_LOCATION_MISSING: FailedPrecondition,
-            "The destination of a [move](../operate/moving-tenants.md) needs backups, and has no location for them.",
-            "Give the shard a [location](backups.md#locations-of-shards).";
+            "The destination of a [move](../operate/shards.md#moving-a-tenant) needs backups, and has no location for them.",
+            "Give the shard a [location](../operate/backup.md#locations-of-shards).";
         BACKUP_INTERRUPTED: Unavailable,
             "The node is stopping, the cluster is still being initialised, or the caller stopped reading.",
             "Discard what was received, and start again.";
@@ -147,11 +147,11 @@ reasons! {
              [Limits](limits.md#connections).",
             "Read the responses, or use more connections.";
         ACCESS_DENIED: PermissionDenied,
-            "A [gateway](gateways.md#responses)'s user lacks the permission of the route rule, has it only \
+            "A [gateway](../integrate/gateways.md#responses)'s user lacks the permission of the route rule, has it only \
              conditionally, or is locked.",
             "See `route test --subject`.";
         REQUEST_AMBIGUOUS: PermissionDenied,
-            "An application might [read the request differently](gateways.md#ambiguous-requests) than the route \
+            "An application might [read the request differently](../integrate/gateways.md#ambiguous-requests) than the route \
              rules do.",
             "See `route test`.";
         GATEWAY_NOT_AUTHORIZED: PermissionDenied,
@@ -182,7 +182,7 @@ reasons! {
         TENANT_CROWDED: ResourceExhausted,
             "The tenant has too many concurrent calls for this one to be \
              [scheduled](../operate/tenants.md#fair-scheduling), or the links between nodes are \
-             [saturated](replication.md#revocations-before-bulk-writes). Nothing was changed.",
+             [saturated](../operate/regions.md#revocations-before-bulk-writes). Nothing was changed.",
             "Reduce concurrency, and retry after the delay in `RetryInfo`.";
         NO_LEADER: Unavailable,
             "No leader was found in time, or the node does not belong to a cluster yet. Nothing was changed.",

@@ -9,7 +9,7 @@ reasons! {
             "The tenant already exists, or the target of an import is not empty.",
             "Use it, or import under another name.";
         TENANT_IMPORTING: FailedPrecondition,
-            "The tenant's [import](../operate/tenant-export.md) is incomplete, so it answers no check and accepts no \
+            "The tenant's [import](../operate/tenants.md#exporting-and-importing) is incomplete, so it answers no check and accepts no \
              other write.",
             "Wait for the import, repeat it, or discard it with `tenant delete`.";
         IMPORT_OUT_OF_STEP: FailedPrecondition,
@@ -195,7 +195,7 @@ reasons! {
     "Checks and lookups" {
         CLUSTER_SPLIT: Unavailable,
             "The node has found another cluster with the same data among its peers, and serves nothing.",
-            "Retry on another node. An operator must [choose one cluster](recovery.md#two-clusters).";
+            "Retry on another node. An operator must [choose one cluster](../operate/recovery.md#two-clusters).";
         NOT_FRESH: Unavailable,
             "The node cannot prove that its state is fresh. A node that has been cut off for longer than a lease \
              says so at once.",
@@ -216,7 +216,7 @@ reasons! {
             "The permission is neither in the schema nor named by a role.",
             "Correct the name, or add it.";
         CONTEXTUAL_RELATIONSHIP_INVALID: InvalidArgument,
-            "The tenant could not store one of the [contextual relationships](../model/contextual-relationships.md).",
+            "The tenant could not store one of the [contextual relationships](../model/relationships.md#contextual-relationships).",
             "Correct the relationship or the schema.";
         CAVEAT_EVALUATION_FAILED: InvalidArgument,
             "A caveat cannot be evaluated with the given context. The message says why.",
@@ -239,7 +239,7 @@ reasons! {
     }
     "History and watches" {
         REVISION_LOST: OutOfRange,
-            "The token or cursor is from the cluster that this one was [restored](recovery.md#what-changes) from, \
+            "The token or cursor is from the cluster that this one was [restored](../operate/recovery.md#what-changes) from, \
              and its write may be lost.",
             "Read the current state without it, and continue from the new token.";
         REVISION_NOT_RETAINED: OutOfRange,
@@ -268,7 +268,7 @@ reasons! {
              got.",
             "Split the interval at that point.";
         CHANGES_PRUNED: OutOfRange,
-            "A read needs a change record that has been [pruned](../operate/change-retention.md). The message says \
+            "A read needs a change record that has been [pruned](../operate/backup.md#change-retention). The message says \
              where the remaining records begin.",
             "Start there. Raise `--change-retention-s` to retain more in future.";
         HISTORY_FLOOR_OUT_OF_RANGE: FailedPrecondition,

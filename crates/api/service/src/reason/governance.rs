@@ -59,7 +59,7 @@ reasons! {
             "Fix the problem that the message names.";
         CONDITION_INVALID: InvalidArgument,
             "A condition of the entitlement is not a valid Boolean expression.",
-            "Correct it; [Elevation](elevation-rules.md#conditions) lists the available variables.";
+            "Correct it; [Elevation](../govern/elevation.md#conditions) lists the available variables.";
         NOT_ENTITLED: PermissionDenied,
             "The recipient is not eligible for the entitlement.",
             "See `entitlement list --for SUBJECT`.";
@@ -230,7 +230,7 @@ reasons! {
             "Use a revision from `webhook dead-letters`.";
     }
     "Identity providers",
-    "[SCIM](../integrate/scim.md) and [Shared Signals](../integrate/shared-signals.md) report errors in the formats \
+    "[SCIM](../integrate/identity-providers.md#scim) and [Shared Signals](../integrate/identity-providers.md#shared-signals) report errors in the formats \
      of their own standards." {
         PROVIDER_OF_SYSTEM: InvalidArgument,
             "`system` cannot have an identity provider.",

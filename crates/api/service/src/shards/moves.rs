@@ -54,7 +54,7 @@ impl Service {
         let listed =
             call.last_move(&tenant).await?.filter(|listed| listed.phase != MovePhase::Done).ok_or_else(none)?;
         // The id keeps a delayed cancellation from ending a later move of the same tenant.
-        let cancel = AdvanceMove { tenant: tenant.clone(), id: listed.of.id, phase: MovePhase::Cancelling };
+        let cancel = AdvanceMove { tenant: tenant.clone(), id: listed.tenant_move.id, phase: MovePhase::Cancelling };
         call.write(TenantId::system(), Some(&options), cancel).await?;
         let listed = call.last_move(&tenant).await?;
         Ok(v1::CancelTenantMoveResponse { r#move: listed.map(|listed| call.describe_move(&listed)) })
@@ -100,7 +100,7 @@ impl CallContext {
         Ok(self.node.shards().listed_move(tenant)?)
     }
 
-    fn describe_move(&self, ListedMove { of: tenant_move, phase }: &ListedMove) -> v1::TenantMove {
+    fn describe_move(&self, ListedMove { tenant_move, phase }: &ListedMove) -> v1::TenantMove {
         let directory = self.node.process().directory();
         let state = match phase {
             MovePhase::Copying => v1::MoveState::Copying,
@@ -119,7 +119,7 @@ impl CallContext {
         }
     }
 
-    async fn add_progress(&self, ListedMove { of: tenant_move, phase }: &ListedMove, described: &mut v1::TenantMove) {
+    async fn add_progress(&self, ListedMove { tenant_move, phase }: &ListedMove, described: &mut v1::TenantMove) {
         // The response must be sent in time although a shard is down.
         let now = Instant::now();
         let deadline = now + self.deadline.saturating_duration_since(now) / 3;

@@ -1,4 +1,4 @@
-//! The records of a tenant export as lines of JSON, as `docs/reference/tenant-export.md` describes them.
+//! The records of a tenant export as lines of JSON, as `docs/operate/tenants.md` describes them.
 //!
 //! INVARIANT: the same record always gives the same line, and every name here is part of the released format.
 

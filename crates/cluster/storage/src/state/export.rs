@@ -217,7 +217,7 @@ mod tests {
     use super::EXPORTED;
     use crate::state::tables::{self, idempotency, idp, imports, webhooks};
 
-    /// A new table needs a record or a field in the export, or an entry here and in `docs/reference/tenant-export.md`.
+    /// A new table needs a record or a field in the export, or an entry here and in `docs/operate/tenants.md`.
     #[test]
     fn every_table_of_a_tenant_is_exported_or_deliberately_left_out() {
         let left_out = [

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
 use portcullis_model::{Object, Subject, Tuple};
-use portcullis_schema::{Expression, Member, Mode, Schema, Step};
+use portcullis_schema::{ArrowHop, Expression, Member, Mode, Schema};
 
 /// Maximum number of relations and permissions on one path.
 const DEPTH_MAX: usize = 200;
@@ -125,7 +125,7 @@ impl<'a> Expander<'a> {
         operands.iter().map(|operand| self.expression(object, here, operand)).collect()
     }
 
-    fn arrow(&mut self, object: &Object, steps: &[Step], target: &str) -> anyhow::Result<Subjects> {
+    fn arrow(&mut self, object: &Object, steps: &[ArrowHop], target: &str) -> anyhow::Result<Subjects> {
         let Some((step, later)) = steps.split_first() else { return self.visit(object, target) };
         let mut parts = Vec::new();
         for tuple in self.stored(object, step.relation.as_str()) {

@@ -1,4 +1,4 @@
-//! The rules of temporary access (`docs/govern/elevation.md`, `docs/govern/access-reviews.md`).
+//! The rules of temporary access (`docs/govern/elevation.md`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

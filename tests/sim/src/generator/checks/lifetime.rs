@@ -1,4 +1,4 @@
-//! The rules of how access ends and how it is extended (`docs/reference/elevation-rules.md`, `docs/integrate/shared-signals.md`).
+//! The rules of how access ends and how it is extended (`docs/govern/elevation.md`, `docs/integrate/identity-providers.md`).
 
 use anyhow::{Result, ensure};
 use portcullis_machine::elevation::{self, Elevation, Ending, Extension};

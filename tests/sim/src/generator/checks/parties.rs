@@ -1,4 +1,4 @@
-//! The rules of locked parties, and of restrictions on the caller itself (`docs/reference/locks-and-deactivations.md`).
+//! The rules of locked parties, and of restrictions on the caller itself (`docs/govern/locks.md`).
 
 use anyhow::{Result, bail, ensure};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, Put};

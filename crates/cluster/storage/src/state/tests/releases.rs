@@ -1,6 +1,6 @@
 //! Data folders that releases wrote: they open, and their logs replay to the same state hashes and audit roots.
 //!
-//! `docs/reference/compatibility.md` describes the recordings and what to do when one fails.
+//! `docs/internals/testing.md` describes the recordings and what to do when one fails.
 
 mod recorder;
 
