@@ -39,9 +39,9 @@ const ZSTD_LEVEL: i32 = 1;
 const ZSTD_WINDOW_DEFAULT: i32 = -14;
 /// The number of level 0 files that triggers a compaction.
 const FRESH_TABLES: i32 = 8;
-/// A file is compacted at once if it has this many tombstones among twice as many consecutive rows. That is more than a write
-/// buffer's worth of evicted idempotency records, which would otherwise trigger a compaction with every flush.
-const MASS_DELETION_ROWS: usize = 40_000;
+/// A file is compacted at once if this share of its rows are tombstones. A run of tombstones must not suffice: every file has one
+/// once idempotency records are evicted, and compacting them all rewrites the whole history again and again.
+const MASS_DELETION_SHARE: f64 = 0.5;
 /// The load factor of a data block's hash index.
 const BLOCK_HASH_RATIO: f64 = 0.75;
 
@@ -226,7 +226,7 @@ pub(super) fn rocks_options(options: &Options) -> RocksOptions {
     // Each level 0 compaction rewrites the whole next level, so it pays to accumulate several files. Meanwhile, checks
     // on a spilled tenant must consult each of them. All other checks read from memory.
     rocks.set_level_zero_file_num_compaction_trigger(FRESH_TABLES);
-    rocks.add_compact_on_deletion_collector_factory(2 * MASS_DELETION_ROWS, MASS_DELETION_ROWS, 0.0);
+    rocks.add_compact_on_deletion_collector_factory(0, 0, MASS_DELETION_SHARE);
     // Most of a command's reads are for rows that do not exist yet, because IDs must be new.
     rocks.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     rocks.set_memtable_whole_key_filtering(true);

@@ -49,6 +49,24 @@ fn evictions_cost_the_same_every_day() {
     assert!(late > 2 * early, "{early} {late}");
 }
 
+#[test]
+fn only_a_file_of_mostly_tombstones_is_compacted_at_once() {
+    let is_compacted = |deleted: u32, written: u32| {
+        let folder = folder();
+        let options = crate::state::open::rocks_options(&Options::new(GroupId::FIRST));
+        let db = rocksdb::DB::open(&options, folder.path()).unwrap();
+        let mut batch = rocksdb::WriteBatch::default();
+        (0..deleted).for_each(|key| batch.delete(key.to_be_bytes()));
+        (deleted..deleted + written).for_each(|key| batch.put(key.to_be_bytes(), []));
+        db.write(batch).unwrap();
+        db.flush().unwrap();
+        db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        db.live_files().unwrap().iter().all(|file| file.level > 0)
+    };
+    assert!(!is_compacted(50_000, 100_000));
+    assert!(is_compacted(50_000, 10_000));
+}
+
 fn ended_grants(size: usize) -> Costs {
     let (mut bench, here, mut costs) = (uncompacted(u64::MAX, Faults::default()), tenant("t"), Costs::default());
     let revoke = || command(Command::RevokeByFilter(RevokeByFilter { filter: grant_filter("", "old", "") }));
