@@ -11,8 +11,10 @@ use crate::{
     Precondition, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
 };
 
-/// Maximum number of idempotency records that one command evicts, which bounds its latency.
-const EVICTIONS_MAX: usize = 16;
+/// The most idempotency records that one command evicts: one more than it adds. Each costs a read from disk and two tombstones.
+const EVICTIONS_MAX: usize = 2;
+/// The same before [`since::GRADUAL_EVICTION`].
+const EVICTIONS_MAX_V10: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
@@ -66,7 +68,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     }
     // Evictions are the first effects, so that evicting an expired record cannot delete a new one with the same key.
     // They also accompany refusals, which add records too.
-    let mut effects = if is_held { Vec::new() } else { evictions(state, &envelope.tenant, clock)? };
+    let mut effects = if is_held { Vec::new() } else { evictions(state, &envelope.tenant, clock, envelope.version)? };
     let mut repeats = None;
     let mut decided_at = revision;
     let context = context(state, revision, &envelope, clock);
@@ -111,7 +113,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
             {
                 effects.push(remember(record_key(&envelope, idempotency), idempotency, &context, stored.clone()));
                 if let Some(key) = movable {
-                    effects.extend(evictions(state, &key.tenant, clock)?);
+                    effects.extend(evictions(state, &key.tenant, clock, envelope.version)?);
                     effects.push(remember(key, idempotency, &context, stored.clone()));
                 }
             }
@@ -312,13 +314,14 @@ pub(crate) fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {
 }
 
 /// Evicts expired and excess idempotency records, oldest first.
-fn evictions<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effect>> {
+fn evictions<S: State>(state: &S, tenant: &TenantId, clock: Clock, version: u32) -> Read<Vec<Effect>> {
     // The extra one leaves room for the record that this command may add.
     let too_many = (state.idempotency_record_count(tenant)? + 1).saturating_sub(limit::IDEMPOTENCY_KEYS_MAX);
     // Most commands have nothing to evict, so check only the oldest record first.
     let must_evict =
         state.oldest_idempotency_records(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_expired(old, clock));
-    let oldest = if must_evict { state.oldest_idempotency_records(tenant, EVICTIONS_MAX)? } else { Vec::new() };
+    let max = if version >= since::GRADUAL_EVICTION { EVICTIONS_MAX } else { EVICTIONS_MAX_V10 };
+    let oldest = if must_evict { state.oldest_idempotency_records(tenant, max)? } else { Vec::new() };
     let outdated = (0_u64..).zip(oldest).take_while(|(index, (_, old))| is_expired(old, clock) || *index < too_many);
     let effects = outdated.map(|(_, (key, old))| Effect::Forget {
         tenant: key.tenant,

@@ -181,6 +181,8 @@ pub mod since {
     pub const SPARED_RECORDS: u32 = 11;
     /// A change of a shard finds it by its id, without reading the deleted shards.
     pub const SHARD_BY_ID: u32 = 11;
+    /// A command evicts at most two idempotency records.
+    pub const GRADUAL_EVICTION: u32 = 11;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

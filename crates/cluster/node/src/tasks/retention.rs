@@ -8,6 +8,7 @@ use portcullis_machine::command::{CompactHistory, SetHistoryRetention};
 use portcullis_machine::{Command, since};
 use portcullis_model::Revision;
 use portcullis_storage::state::CompactionRange;
+use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::tasks::scheduler::propose;
@@ -20,31 +21,45 @@ const IDLE_ENTRIES_MAX: u64 = 1_000;
 
 /// Compacts history while this node leads. Ends when the node is dropped.
 pub(crate) async fn keep_history_short(node: Weak<Node>) {
-    let mut ticks = tokio::time::interval(POLL_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut seen = Revision(0);
     loop {
-        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         store_retention(&node).await;
-        while let Some(compactable) = compactable(&node, seen) {
-            let begins = node.reader.history_floor().unwrap_or_default();
-            if compactable.replaces || compactable.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
-                let command = Command::CompactHistory(CompactHistory { floor: compactable.upto });
-                node.process.points.wait(Point::RetentionBeforePropose).await;
-                let is_applied = propose(&node, node.reached_clock(), command).await;
-                node.process.points.wait(Point::RetentionProposed).await;
-                // Otherwise this range would stay until a later one expires.
-                if !is_applied {
-                    break;
-                }
-            }
-            seen = compactable.upto;
-            if !compactable.more {
-                break;
-            }
+        let pause = compact_step(&node, &mut seen).await;
+        drop(node);
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Compacts the next expired changes after `seen`, and returns how long to wait before the next step.
+async fn compact_step(node: &Arc<Node>, seen: &mut Revision) -> Duration {
+    let started = Instant::now();
+    let Some(compactable) = compactable(node, *seen) else { return POLL_EVERY };
+    let begins = node.reader.history_floor().unwrap_or_default();
+    if compactable.replaces || compactable.upto.0.saturating_sub(begins.0) > IDLE_ENTRIES_MAX {
+        let command = Command::CompactHistory(CompactHistory { floor: compactable.upto });
+        node.process.points.wait(Point::RetentionBeforePropose).await;
+        let is_applied = propose(node, node.reached_clock(), command).await;
+        node.process.points.wait(Point::RetentionProposed).await;
+        // Otherwise this range would stay until a later one expires.
+        if !is_applied {
+            return POLL_EVERY;
         }
     }
+    *seen = compactable.upto;
+    if compactable.more {
+        backlog_pause(started.elapsed(), Duration::from_millis(compactable.span_ms))
+    } else {
+        POLL_EVERY
+    }
+}
+
+/// Returns the pause after a step that took `took`, for changes that were written over `span`.
+///
+/// All writes wait behind a step, so a backlog gets a tenth of the time. It gets more if it would otherwise not shrink.
+fn backlog_pause(took: Duration, span: Duration) -> Duration {
+    let to_catch_up = (span * 3 / 4).saturating_sub(took);
+    (took * 9).min(to_catch_up).min(POLL_EVERY)
 }
 
 /// Makes the leader's setting the cluster's.
@@ -80,5 +95,19 @@ fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
             tracing::error!(%error, "the change records cannot be read");
             None
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_yields_to_writes_and_still_shrinks() {
+        let pause = |took, span| backlog_pause(Duration::from_millis(took), Duration::from_millis(span)).as_millis();
+        assert_eq!(pause(50, 60_000), 450);
+        assert_eq!(pause(50, 200), 100);
+        assert_eq!(pause(50, 0), 0);
+        assert_eq!(pause(5_000, u64::MAX), POLL_EVERY.as_millis());
     }
 }

@@ -35,6 +35,8 @@ pub struct CompactionRange {
     pub replaces: bool,
     /// Whether later changes may also be old enough.
     pub more: bool,
+    /// The time from the first of the changes to the last.
+    pub span_ms: u64,
 }
 
 /// Finds the changes after `after` that were made at or before `by`, up to the limits for one step.
@@ -46,10 +48,12 @@ pub(super) fn compactable(
     let mut compactable: Option<CompactionRange> = None;
     let mut changes = 0;
     let mut effects = 0;
+    let mut first_at = None;
     let resets = TimeResets::read(reads)?;
     for change in reads.changes_after(after) {
         let change = change?;
-        if resets.time_of(&change) > by {
+        let at = resets.time_of(&change);
+        if at > by {
             break;
         }
         changes += 1;
@@ -59,7 +63,8 @@ pub(super) fn compactable(
         }
         let replaces = change.effects.iter().any(|effect| replaced(reads.keys, effect).is_some());
         let replaces = replaces || compactable.is_some_and(|compactable| compactable.replaces);
-        compactable = Some(CompactionRange { upto: change.revision, replaces, more: false });
+        let span_ms = at.0.abs_diff(*first_at.get_or_insert(at.0));
+        compactable = Some(CompactionRange { upto: change.revision, replaces, more: false, span_ms });
     }
     Ok(compactable)
 }

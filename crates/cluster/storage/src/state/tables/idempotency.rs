@@ -15,6 +15,9 @@ use crate::state::row;
 use crate::state::source::Source;
 use crate::state::table::{Erase, Global, Index, Kind, Table, tables};
 
+/// The oldest records that one scan caches.
+const READ_AHEAD: usize = 32;
+
 tables! {
     #[kept(Limit("a day, and a million keys for each tenant"))]
     IDEMPOTENCY_RECORDS: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
@@ -49,7 +52,7 @@ impl Reads {
             return Ok(oldest);
         }
         // Once evictions have begun, the next commands will ask for the following records.
-        let wanted = if max > 1 { max.saturating_mul(2) } else { max };
+        let wanted = if max > 1 { max.max(READ_AHEAD) } else { max };
         let by_age = self.rows(&IDEMPOTENCY_RECORDS_BY_AGE.prefix(self.keys, tenant));
         for (position, row) in by_age.take(wanted).enumerate() {
             let (key, _) = row?;

@@ -217,13 +217,19 @@ fn compactable_history_is_found_in_bounded_steps() {
     let reader = bench.store.reader();
     let compactable = |after: Revision, ms: i64| reader.compactable(after, Timestamp(NOW.0 + ms)).unwrap();
     assert_eq!(compactable(Revision(0), -1), None);
-    assert_eq!(compactable(Revision(0), 0), Some(CompactionRange { upto: Revision(1), replaces: false, more: false }));
-    assert_eq!(compactable(Revision(0), 1_999), Some(CompactionRange { upto: first, replaces: true, more: false }));
+    assert_eq!(
+        compactable(Revision(0), 0),
+        Some(CompactionRange { upto: Revision(1), replaces: false, more: false, span_ms: 0 })
+    );
+    assert_eq!(
+        compactable(Revision(0), 1_999),
+        Some(CompactionRange { upto: first, replaces: true, more: false, span_ms: 1_000 })
+    );
     assert_eq!(compactable(first, 1_999), None);
     let some = compactable(first, 2_000).unwrap();
-    assert_eq!(some, CompactionRange { upto: Revision(second.0 + 999), replaces: true, more: true });
+    assert_eq!(some, CompactionRange { upto: Revision(second.0 + 999), replaces: true, more: true, span_ms: 0 });
     let rest = compactable(some.upto, 9_000).unwrap();
-    assert_eq!(rest, CompactionRange { upto: Revision(second.0 + 1_500), replaces: true, more: false });
+    assert_eq!(rest, CompactionRange { upto: Revision(second.0 + 1_500), replaces: true, more: false, span_ms: 0 });
 }
 
 /// A row version that was never visible is not kept in the history.
