@@ -152,7 +152,7 @@ CASES = [
     ("watch", {"optionalStartCursor": {"token": "nonsense"}}),
 ]
 
-# The differences that docs/integrate/http-api.md lists, as patterns of this program's output. Each must occur.
+# The differences that docs/integrate/spicedb.md lists, as patterns of this program's output. Each must occur.
 KNOWN = [
     r'/details/0/metadata(/\w+)?: SpiceDB .*, Portcullis "ABSENT"$',
     r'/details: SpiceDB \[(\{"@type": "[\w./]+buf.validate.Violations".*)?\], Portcullis .*"domain": "portcullis"',

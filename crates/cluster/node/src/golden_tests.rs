@@ -240,10 +240,11 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::WriteTuples(_)) => {
             Action::WriteAssertions(command::WriteAssertions { model: MODEL.parse().unwrap(), assertions: Vec::new() })
         }
-        Some(Action::WriteAssertions(_)) => {
-            Action::Other(Box::new(command::Command::ApplyConfiguration(Box::default())))
-        }
-        Some(Action::Other(_)) => return None,
+        Some(Action::WriteAssertions(_)) => Action::Other {
+            command: Box::new(command::Command::ApplyConfiguration(Box::default())),
+            generates_id: false,
+        },
+        Some(Action::Other { .. }) => return None,
     })
 }
 
@@ -448,8 +449,9 @@ fn messages_are_frozen() {
 fn a_peer_can_forward_only_an_operation() {
     use portcullis_storage::codec::{decode, encode};
 
-    let forward = |command| decode::<portcullis_machine::Proposal>(&encode(&Action::Other(Box::new(command))));
+    let encoded = |command| encode(&Action::Other { command: Box::new(command), generates_id: true });
+    let forward = |command| decode::<portcullis_machine::Proposal>(&encoded(command));
     let operation = forward(command::Command::ApplyConfiguration(Box::default())).unwrap();
-    assert_eq!(encode(&operation), encode(&Action::Other(Box::new(operation.command().clone()))));
+    assert_eq!(encode(&operation), encoded(operation.command().clone()));
     assert!(forward(command::Command::ExpireLocks(command::ExpireLocks { due: Vec::new() })).is_err());
 }

@@ -119,7 +119,7 @@ impl Serialize for Proposal {
 impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let action = Action::deserialize(deserializer)?;
-        if matches!(&action, Action::Other(command) if !command.is_operation()) {
+        if matches!(&action, Action::Other { command, .. } if !command.is_operation()) {
             return Err(serde::de::Error::custom("only the leader proposes this command"));
         }
         Ok(action.into())

@@ -1,6 +1,6 @@
 //! What `backup restore` and `cluster force-new` build: a new cluster, the root of a running one, or one of its other shards.
 //!
-//! INVARIANT: the root is recovered only if the operator has named each shard that it knows as either running or lost.
+//! INVARIANT: the root is recovered only if the operator has named each formed shard as either running or lost.
 
 use std::collections::BTreeSet;
 

@@ -18,8 +18,8 @@ macro_rules! actions {
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Action {
             $($variant $(($type))? $({ $($fields)* })?,)*
-            /// Any command of cluster version 11 or later.
-            Other(Box<Command>),
+            /// An operation without a variant of its own, from cluster version 11.
+            Other { command: Box<Command>, generates_id: bool },
         }
 
         #[expect(unreachable_code, reason = "`Annotated` has no values")]
@@ -37,7 +37,7 @@ macro_rules! actions {
                         Self::CreateLock { id: is_named.then_some(id), target, end }
                     }
                     Command::Elevate(step) => Self::Elevate { step: Box::new(step), is_named },
-                    other if other.is_operation() => Self::Other(Box::new(other)),
+                    other if other.is_operation() => Self::Other { command: Box::new(other), generates_id },
                     _ => return None,
                 })
             }
@@ -56,7 +56,7 @@ macro_rules! actions {
                         (Command::CreateLock(CreateLock { id: id.unwrap_or_else(placeholder), target, end }), generates_id)
                     }
                     Self::Elevate { step, is_named } => (Command::Elevate(*step), !is_named),
-                    Self::Other(command) => (*command, false),
+                    Self::Other { command, generates_id } => (*command, generates_id),
                 }
             }
         }

@@ -20,14 +20,15 @@
 //! * S2. Each batch names the position that it follows, and is refused at any other. Otherwise an earlier leader's
 //!   batch could restore a right.
 //! * S3. A new shard takes a full copy, a *dump*. So does one whose next records are pruned, are too many, or include
-//!   an erasure. A dump never moves the position back, and counts as a reduction of rights.
+//!   an erasure, a recovery or the activation of generations. A dump never moves the position back, and
+//!   counts as a reduction of rights.
 //! * S4. The shard records a reduction of rights under its own revision, so that writes that were authorized before it
 //!   are authorized again. Otherwise a revoked caller's write could commit.
 //! * S5. A shard serves nothing until its copy includes the entry that lists it as formed. Otherwise it could miss a
 //!   revocation that did not wait for it.
 //! * S6. A write to `system`, even one that changed nothing, succeeds only once its position is visible in every shard
 //!   that is listed as formed there, whether or not that shard serves yet. A write that cannot leave access in another
-//!   shard need not wait.
+//!   shard need not wait. A recovering shard is not awaited, because it takes a dump before it serves (V1).
 //!
 //! An unreachable shard keeps accepting a revoked caller. An operator can *block* the caller there, with a lock that
 //! copying leaves alone.
