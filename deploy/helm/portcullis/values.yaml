@@ -7,7 +7,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Nodes of this release. All of them vote, so use an odd total.
+# Nodes of this release. All of them vote, so use an odd total. A change restarts every pod.
 replicas: 3
 # `guarded`: an update restarts a ready pod only while all pods are available. This installs admission policies, which needs
 # cluster-wide rights. `manual`: no policies, and a pod is updated when you delete it.
@@ -20,7 +20,7 @@ clusterDomain: cluster.local
 bootstrap:
   # The Secret with the files of `portcullis cluster bootstrap-files`. The default is FULLNAME-bootstrap.
   existingSecret: ""
-  # Never form a new cluster. Set it once the cluster exists.
+  # Never form a new cluster. Set it once the cluster exists. A change restarts every pod.
   joinOnly: false
   # For a cluster of several releases: the DNS name of every node, this release's included.
   peers: []
@@ -55,6 +55,7 @@ persistence:
   storageClass: ""
 
 # The memory budget follows the memory limit. A CPU limit would stall lease renewals.
+# These are for each pod. On a laptop, request `cpu: 100m` and `memory: 256Mi`.
 resources:
   requests:
     cpu: "1"
@@ -104,7 +105,8 @@ monitoring:
   # The labels by which your Prometheus selects both.
   labels: {}
 
-# Each list holds NetworkPolicy peers, and an empty list admits nobody. Outgoing connections are not restricted.
+# Each list holds NetworkPolicy peers, and an empty list admits no other pods than the chart's.
+# Outgoing connections are not restricted.
 networkPolicy:
   enabled: true
   clients:

@@ -10,6 +10,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: node
 {{- end }}
 
+{{- define "portcullis.testSelector" -}}
+{{ merge (dict "app.kubernetes.io/component" "test") (include "portcullis.selector" . | fromYaml) | toYaml }}
+{{- end }}
+
 {{- define "portcullis.labels" -}}
 app.kubernetes.io/name: portcullis
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

@@ -17,6 +17,10 @@ spec:
         {{- with .Values.networkPolicy.peers }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+    - ports: [{port: 8622}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "portcullis.testSelector" . | nindent 14 }}
     {{- /* A rule with an empty list of sources would admit everyone. */}}
     {{- with .Values.networkPolicy.clients }}
     - ports: [{port: 8620}]

@@ -28,7 +28,7 @@ metadata:
   # A Job cannot be changed, so each attempt has its own.
   name: {{ $name }}-recovery-{{ .Release.Revision }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "portcullis.labels" . | nindent 4 }}
+  labels: {{- merge (dict "app.kubernetes.io/component" "recovery") (include "portcullis.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   backoffLimit: 0
   template:
