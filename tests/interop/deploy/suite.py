@@ -1,12 +1,13 @@
 """Tests deploy/: the image, the Helm chart and the Compose file. Usage: suite.py PORTCULLIS TOOLS [TEST...]
 
-TOOLS is a folder with kube-apiserver, kube-controller-manager, etcd, kubectl, helm and docker-compose.
+TOOLS is a folder with the programs of Kubernetes, etcd, coredns, helm and docker-compose. kubelet.sh lists what `Guide` also needs.
 """
 
 import base64
 import json
 import os
 import shutil
+import signal
 import socket
 import ssl
 import sys
@@ -17,6 +18,7 @@ from pathlib import Path
 
 import kubernetes
 from containers import Container, memory_limit
+from guide import Guide, image_name
 from machines import Machine, Network, isolate, run, until
 from updates import Updates  # noqa: F401 (unittest finds it here)
 
@@ -35,11 +37,13 @@ subject = "user:{sub}"
 
 
 def build_image(binary, folder):
-    """Returns the image's configuration, and the folder with its files."""
+    """Returns the image's configuration, and the folder with its files. Also saves it as image.tar, under the guide's name."""
     storage = folder / "storage.conf"
     storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{folder}/graph"\nrunroot = "{folder}/run"\n')
     environment = os.environ | {"CONTAINERS_STORAGE_CONF": str(storage), "BUILDER": "buildah"}
     run(DEPLOY / "container/build.sh", binary, env=environment)
+    archive = f"docker-archive:{folder}/image.tar:{image_name()}"
+    run("buildah", "push", "localhost/portcullis:latest", archive, env=environment)
     exported, files = folder / "exported", folder / "files"
     run("buildah", "push", "--disable-compression", "localhost/portcullis:latest", f"dir:{exported}", env=environment)
     manifest = json.loads((exported / "manifest.json").read_text())
@@ -480,6 +484,8 @@ class Deployment(unittest.TestCase):
 
 if __name__ == "__main__":
     isolate()
+    # The kubelet outlives this process unless the test gets to stop it.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.umask(0o022)
     os.environ["PATH"] += os.pathsep + "/usr/sbin"
     os.environ["PATH"] = os.path.abspath(sys.argv[2]) + os.pathsep + os.environ["PATH"]
@@ -492,4 +498,5 @@ if __name__ == "__main__":
         IMAGE, FILES = build_image(binary, FOLDER)
         PROGRAM = FILES / "usr/bin/portcullis"
         Machine.library_path = ":".join(str(library.parent) for library in FILES.rglob("librocksdb.so*"))
+        Guide.inputs = (PROGRAM, FOLDER / "image.tar", os.path.abspath(sys.argv[2]))
         unittest.main(argv=[sys.argv[0], *sys.argv[3:]], verbosity=2)
