@@ -58,7 +58,11 @@ const SUITES: &[Suite] = &[
     Suite { name: "stock-clients", needs: "Go 1.26", run: stock_clients::run },
     Suite { name: "backup", needs: "micromamba, openssl", run: backup::run },
     Suite { name: "broker", needs: "a PostgreSQL server, pgbouncer, micromamba, openssl, jq", run: broker::run },
-    Suite { name: "deploy", needs: "root, micromamba, buildah, ip, openssl, control groups", run: deploy::run },
+    Suite {
+        name: "deploy",
+        needs: "root, micromamba, buildah, ip, nft, openssl, cc, containerd, runc, iptables, CNI plugins, cgroup v1",
+        run: deploy::run,
+    },
 ];
 
 /// Runs the suite with this name, or all of them.
