@@ -351,3 +351,17 @@ mod slow {
         cluster.finish()
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_idempotency_key_does_not_pass_a_quota() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    run(&cluster, "tenant quota default --grants 1").await?.done();
+    let grant = "grant user:alice viewer document:plan --idempotency-key first";
+    run(&cluster, grant).await?.done();
+    // A retry is answered although the quota is exhausted.
+    run(&cluster, grant).await?.done();
+    let _clock = WallClock::attach(&mut cluster, 1, DAY_S + 60).await?;
+    run(&cluster, grant).await?.assert_refused(&["quota"]);
+    cluster.finish()
+}

@@ -174,7 +174,7 @@ impl Metering<'_> {
                 caller: write_request.actor.caller.clone(),
                 key,
             };
-            if self.node.reader.idempotency_record(&key)?.is_some() {
+            if self.node.reads().unexpired_record(&key)?.is_some() {
                 return Ok(None);
             }
         }

@@ -7,7 +7,7 @@ use portcullis_machine::elevation::{
     Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, approved_renewals, current_reviewers,
 };
 use portcullis_machine::membership::{Bound, Graph};
-use portcullis_machine::{Command, IdempotencyRecordKey, Outcome, since};
+use portcullis_machine::{Command, IdempotencyRecord, IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
     AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
     RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
@@ -223,10 +223,18 @@ impl Reads<'_> {
         self,
         key: &IdempotencyRecordKey,
     ) -> Result<Option<Result<Outcome, portcullis_machine::Refusal>>, ViewError> {
-        let record = self.node.reader.idempotency_record(key).map_err(|error| ViewError::failed(&error))?;
-        let now = self.node.wall().reading.0;
-        let record = record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS);
+        let record = self.unexpired_record(key).map_err(|error| ViewError::failed(&error))?;
         Ok(record.map(|record| record.result))
+    }
+
+    /// Eviction is lazy, so a stored record may have expired, and a write under its key then runs again.
+    pub(crate) fn unexpired_record(
+        self,
+        key: &IdempotencyRecordKey,
+    ) -> portcullis_machine::Read<Option<IdempotencyRecord>> {
+        let record = self.node.reader.idempotency_record(key)?;
+        let now = self.node.wall().reading.0;
+        Ok(record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS))
     }
 
     /// Returns the request that a caller's earlier call with this idempotency key created, as far as this node knows.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::RaiseAlert;
-use portcullis_machine::{Change, IdempotencyRecord, IdempotencyRecordKey, Operation, Refusal, Unreadable, since};
-use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Revision, Subject, TenantId, Verified, limit};
+use portcullis_machine::{Change, IdempotencyRecordKey, Operation, Refusal, Unreadable, since};
+use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Revision, Subject, TenantId, Verified};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -75,12 +75,10 @@ impl Events<'_> {
     pub fn was_raised(self, tenant: &TenantId, alert: &Alert, secret: &[u8; 32]) -> Result<bool, WriteError> {
         let known = self
             .node
-            .reader
-            .idempotency_record(&record_key(tenant, alert, secret))
+            .reads()
+            .unexpired_record(&record_key(tenant, alert, secret))
             .map_err(|error| WriteError::Failed(error.to_string()))?;
-        let now = self.node.wall().reading.0;
-        let is_recent = |known: &IdempotencyRecord| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
-        Ok(known.is_some_and(|known| known.digest == ALERT_DIGEST && is_recent(&known)))
+        Ok(known.is_some_and(|known| known.digest == ALERT_DIGEST))
     }
 }
 

@@ -1,8 +1,9 @@
 use portcullis_model::{Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
+use crate::apply::is_expired;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Refusal, State, WriteSet};
+use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Refusal, State, WriteSet, since};
 
 /// Takes the place of a log entry that stops every replica. No node proposes it: an operator writes it into each stopped node's log.
 /// Runs in the `system` tenant.
@@ -31,7 +32,8 @@ impl SkipEntry {
             return Ok(((), Vec::new()));
         };
         let key = IdempotencyRecordKey { tenant: self.tenant.clone(), caller: self.caller.clone(), key };
-        if !context.state.has_tenant(&key.tenant)? || context.state.idempotency_record(&key)?.is_some() {
+        let is_live = |old| context.version < since::SKIP_OVER_EXPIRED_KEY || !is_expired(&old, context.clock);
+        if !context.state.has_tenant(&key.tenant)? || context.state.idempotency_record(&key)?.is_some_and(is_live) {
             return Ok(((), Vec::new()));
         }
         let revision = context.revision;
