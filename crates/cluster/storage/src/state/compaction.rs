@@ -35,7 +35,7 @@ pub struct CompactionRange {
     pub replaces: bool,
     /// Whether later changes may also be old enough.
     pub more: bool,
-    /// The time from the first of the changes to the last.
+    /// The time from the first of the changes to the last, or with `more` to the next one, so that a single change has a span too.
     pub span_ms: u64,
 }
 
@@ -56,14 +56,14 @@ pub(super) fn compactable(
         if at > by {
             break;
         }
+        let span_ms = at.0.abs_diff(*first_at.get_or_insert(at.0));
         changes += 1;
         effects += change.effects.iter().map(|effect| effect.unwrapped().len()).sum::<usize>();
         if compactable.is_some() && (changes > CHANGES_MAX || effects > EFFECTS_MAX) {
-            return Ok(compactable.map(|compactable| CompactionRange { more: true, ..compactable }));
+            return Ok(compactable.map(|compactable| CompactionRange { more: true, span_ms, ..compactable }));
         }
         let replaces = change.effects.iter().any(|effect| replaced(reads.keys, effect).is_some());
         let replaces = replaces || compactable.is_some_and(|compactable| compactable.replaces);
-        let span_ms = at.0.abs_diff(*first_at.get_or_insert(at.0));
         compactable = Some(CompactionRange { upto: change.revision, replaces, more: false, span_ms });
     }
     Ok(compactable)
