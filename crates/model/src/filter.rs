@@ -256,7 +256,7 @@ impl FromStr for TupleFilter {
         let prefix = id.and_then(|id| id.strip_suffix(ANY).or_else(|| id.strip_suffix('*')));
         Ok(Self {
             resource_type: if resource_type == "*" { None } else { Some(TypeName::new(resource_type)?) },
-            resource_key: id.filter(|_| prefix.is_none()).map(ObjectKey::new).transpose()?,
+            resource_key: if prefix.is_some() { None } else { id.map(ObjectKey::new).transpose()? },
             resource_prefix: prefix.map(Prefix::new).transpose()?,
             relation,
             subject,

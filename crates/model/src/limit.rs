@@ -1,4 +1,4 @@
-//! The limits and defaults of the API. The table in `docs/reference/limits.md` repeats these values.
+//! The limits and defaults of the API. `docs/reference/limits.md` repeats these values.
 
 use std::num::NonZeroUsize;
 

@@ -47,7 +47,7 @@ impl Agreement {
             let Disagreement { boot, raw } = passed;
             boot.abs_diff(raw) > READ_GAP_MAX
         });
-        let compared = self.since.filter(|_| !is_step).and_then(|since| passed(&since, now));
+        let compared = if is_step { None } else { self.since.and_then(|since| passed(&since, now)) };
         let Some(Disagreement { boot, raw }) = compared else {
             // A step, such as a suspend, says nothing about rates. The interval restarts, and the last verdict stands.
             self.since = Some(*now);

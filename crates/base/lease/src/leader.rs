@@ -319,8 +319,10 @@ impl Leader {
         }
         let mut visible = self.committed.index.min(self.log.last().index);
         // A majority is not enough: each holder serves reads alone, so the slowest one sets the bound.
-        for session in self.sessions.values().filter(|_| !self.faults.has(Fault::NoSessions)) {
-            visible = visible.min(session.allows(self.epoch, self.faults)?);
+        if !self.faults.has(Fault::NoSessions) {
+            for session in self.sessions.values() {
+                visible = visible.min(session.allows(self.epoch, self.faults)?);
+            }
         }
         // A new session may be behind the visible index. Its barrier keeps it from serving, so nothing is taken back.
         if visible <= self.visible {

@@ -5,7 +5,6 @@ mod configuration;
 mod coverage;
 mod diagnostics;
 mod elevation;
-mod footprints;
 pub(crate) mod histories;
 mod holdings;
 mod imports;
@@ -13,6 +12,7 @@ mod previews;
 mod properties;
 pub(crate) mod scripts;
 mod stores;
+mod write_sets;
 
 use portcullis_model::{Actor, Grant, GrantState, Revision, Tenant, TenantId, Timestamp, Verified, Window, limit};
 

@@ -78,8 +78,8 @@ impl<'a> Scanner<'a> {
     fn time(&mut self, defaults: TimeDefaults) -> Result<UnixTime, Remedy> {
         if self.skip(&["@"]) {
             // Eleven digits reach the year 5138. More are milliseconds, given by mistake.
-            let seconds = self.number(1, 11).filter(|_| self.0.is_empty()).ok_or(ANY_TIME)?;
-            return Ok(UnixTime { seconds, nanos: 0 });
+            let seconds = self.number(1, 11).ok_or(ANY_TIME)?;
+            return if self.0.is_empty() { Ok(UnixTime { seconds, nanos: 0 }) } else { Err(ANY_TIME) };
         }
         if !self.0.is_empty() && self.0.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(NO_NUMBER);
@@ -210,7 +210,7 @@ impl<'a> Scanner<'a> {
         let length = self.0.bytes().take(digits_max).take_while(u8::is_ascii_digit).count();
         let (digits, rest) = self.0.split_at(length);
         self.0 = rest;
-        digits.parse().ok().filter(|_| length >= digits_min)
+        if length >= digits_min { digits.parse().ok() } else { None }
     }
 
     fn take_while(&mut self, accepts: fn(&char) -> bool) -> &'a str {

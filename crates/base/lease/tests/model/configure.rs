@@ -87,7 +87,10 @@ impl Rules<'_> {
         let applied = self.configuration(node, node.configured);
         let is_lowered_at_once = self.fault == Some(Fault::LoweredAtOnce);
         let applied = if is_lowered_at_once { applied.settled().assumed_bounds() } else { applied.assumed_bounds() };
-        let later = node.log.iter().skip(node.configured as usize).filter(|_| with_log);
+        if !with_log {
+            return applied;
+        }
+        let later = node.log.iter().skip(node.configured as usize);
         later.fold(applied, |assumed_bounds, entry| match entry.what {
             EntryKind::Length(length) => assumed_bounds.with_change(Some(length), None),
             EntryKind::Nothing

@@ -326,7 +326,9 @@ impl Rules<'_> {
         stopped.voter = Voter::default().with_mutants(self.faults());
         let led = stopped.leads.take();
         stopped.read = None;
-        if let Some(led) = led.filter(|_| self.fault == Some(Fault::LeadsAgain)) {
+        if let Some(led) = led
+            && self.fault == Some(Fault::LeadsAgain)
+        {
             self.leads_again(state, node, led);
         }
     }

@@ -94,7 +94,7 @@ impl ChangeContract {
 
 impl RemoveExternal {
     /// Empty, because no access changes.
-    #[expect(clippy::unused_self, reason = "every step has a footprint")]
+    #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }

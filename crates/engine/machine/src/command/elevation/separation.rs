@@ -33,7 +33,7 @@ pub struct DeleteSeparation {
 
 impl CreateSeparation {
     /// Empty, because no access changes.
-    #[expect(clippy::unused_self, reason = "every step has a footprint")]
+    #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }
@@ -80,7 +80,7 @@ pub(crate) fn check_holders<S: State>(context: &Context<'_, S>, sets: &[Separati
 
 impl DeleteSeparation {
     /// Empty, because no access changes.
-    #[expect(clippy::unused_self, reason = "every step has a footprint")]
+    #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }

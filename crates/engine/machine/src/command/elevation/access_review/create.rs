@@ -34,7 +34,7 @@ pub enum Due {
 
 impl CreateReview {
     /// Empty, because no access changes.
-    #[expect(clippy::unused_self, reason = "every step has a footprint")]
+    #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(in crate::command::elevation) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }

@@ -157,13 +157,14 @@ impl TakeOver {
             let passed = self.events.partition_point(|(place, _)| *place <= old);
             EventPlace { revision, effect: u32::try_from(passed).unwrap_or(u32::MAX) }
         };
-        let created = translation.of(webhook.created);
-        let webhook = Webhook { created, redelivered: translation.of(webhook.redelivered), ..webhook.clone() };
+        let created = translation.translate(webhook.created);
+        let webhook = Webhook { created, redelivered: translation.translate(webhook.redelivered), ..webhook.clone() };
         let progress = WebhookProgress { upto: place(progress.upto), ..*progress };
         let has_event = |letter: &&DeadLetter| self.events.binary_search_by_key(&letter.place, |it| it.0).is_ok();
         let letters = letters.iter().filter(has_event);
         let letters = letters.map(|letter| DeadLetter { place: place(letter.place), ..letter.clone() });
-        let discarded: BTreeSet<_> = discarded.iter().map(|it| (translation.of(it.0), translation.of(it.1))).collect();
+        let discarded: BTreeSet<_> =
+            discarded.iter().map(|it| (translation.translate(it.0), translation.translate(it.1))).collect();
         [WebhookEffect::Put(Box::new(webhook)), WebhookEffect::Told(progress)]
             .into_iter()
             .chain(letters.map(|letter| WebhookEffect::PutLetter(Box::new(letter))))

@@ -57,7 +57,7 @@ impl Effect {
 
 impl Translation<'_> {
     /// Revision 0 stands for none, and stays.
-    pub(super) fn of(self, revision: Revision) -> Revision {
+    pub(super) fn translate(self, revision: Revision) -> Revision {
         let passed = self.0.thresholds.partition_point(|threshold| *threshold <= revision);
         let translated = Revision(self.0.base.0 + passed as u64);
         let may_stay = revision == Revision::default() || self.0.thresholds.first() == Some(&NEVER_RAISES);
@@ -71,7 +71,7 @@ impl Translation<'_> {
         }
         let kept = version_of(row).copied();
         for revision in of_effect(row) {
-            *revision = self.of(*revision);
+            *revision = self.translate(*revision);
         }
         if context.version >= since::TRANSPARENT_MOVES
             && let Some((version, kept)) = version_of(row).zip(kept)
