@@ -107,6 +107,8 @@ class Guide(unittest.TestCase):
         before = self.until_serving()["clusterId"]
         forgetful = replaced(reinstall, "helm install", "helm install --set bootstrap.joinOnly=false")
         self.assertIn("has no `admin.key`", self.shell(forgetful, succeeds=False))
+        # A second paste must not overwrite the saved values.
+        self.shell(f"set +e\n{reinstall}", succeeds=False)
         self.shell(reinstall[reinstall.index("helm install") :])
         self.assertEqual(self.until_serving()["clusterId"], before)
 
@@ -141,7 +143,10 @@ class Guide(unittest.TestCase):
         # Without its Secret, the Job stays pending.
         self.shell("upgrade --set recovery.mode=force-new,recovery.identitySecret=absent")
         self.assertIn("has not succeeded", self.shell("upgrade --set recovery.mode=", succeeds=False))
-        self.shell(restore)
+        claims = self.shell("kubectl get pvc --output name")
+        self.shell(f"upgrade --set recovery.mode=stop,recovery.from=/absent; set +e\n{restore}", succeeds=False)
+        self.assertEqual(self.shell("kubectl get pvc --output name"), claims)
+        self.shell(f"upgrade --set recovery.from=,recovery.verify=false\n{restore}")
         clusters.add(self.until_serving()["clusterId"])
 
         # A shell into which the block is pasted goes on after an error. A failed Job must still cost no volume.

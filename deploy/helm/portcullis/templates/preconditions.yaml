@@ -17,10 +17,9 @@ with `lookup`, and so skips these checks.
   {{- end }}
 
   {{- /* Helm would delete the Job, and by then the operator may have deleted every other volume. */}}
-  {{- $stopped := eq (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 1 | int) 0 }}
-  {{- if $stopped }}
-    {{- range $job := (lookup "batch/v1" "Job" .Release.Namespace "").items }}
-      {{- if and (hasPrefix (printf "%s-recovery-" $name) $job.metadata.name) (not (dig "status" "succeeded" 0 $job)) }}
+  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "portcullis/recovery-job" "" }}
+    {{- with $job := lookup "batch/v1" "Job" $.Release.Namespace . }}
+      {{- if not (dig "status" "succeeded" 0 $job) }}
         {{- fail (printf "the Job `%s` has not succeeded: wait for it and read its log, or abandon it with recovery.mode=stop" $job.metadata.name) }}
       {{- end }}
     {{- end }}

@@ -5,10 +5,12 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "portcullis.labels" . | nindent 4 }}
-  {{- if include "portcullis.hasOtherReleases" . }}
   annotations:
+    # The Job that must succeed before nodes start. Always present, so that Helm also resets it after a failed upgrade.
+    portcullis/recovery-job: "{{ if has .Values.recovery.mode (list "restore" "force-new") }}{{ $name }}-recovery-{{ .Release.Revision }}{{ end }}"
+    {{- if include "portcullis.hasOtherReleases" . }}
     portcullis/other-releases: "true"
-  {{- end }}
+    {{- end }}
 spec:
   replicas: {{ if .Values.recovery.mode }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-peers

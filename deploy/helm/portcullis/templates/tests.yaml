@@ -14,6 +14,10 @@ metadata:
 spec:
   {{- /* A rule that keeps the nodes apart could leave no machine for this pod. */}}
   {{- omit (include "portcullis.pod" $ | fromYaml) "affinity" | toYaml | nindent 2 }}
+  {{- with include "portcullis.pod" $ | fromYaml | dig "affinity" "nodeAffinity" "" }}
+  affinity:
+    nodeAffinity: {{- toYaml . | nindent 6 }}
+  {{- end }}
   restartPolicy: Never
   containers:
     - name: health
