@@ -16,6 +16,8 @@ PAGE = (KUBELET.parents[3] / "docs/operate/kubernetes.md").read_text()
 NOT_RUN = {"Three regions", "Recovering a regional shard"}
 BLOCK_TIMEOUT_S = 420
 ROLLOUT = "kubectl rollout status statefulset/portcullis"
+# A verification Job has a scratch claim of its own.
+LIST_CLAIMS = "kubectl get pvc --output name | grep -v /portcullis-verify-"
 # The guide's port forward ends with its pod, so later calls use the Service, as an application does.
 CLIENT = "portcullis --endpoint=portcullis.portcullis.svc:8620 --ca-file=secrets/ca.crt --api-key-file=secrets/admin.key"
 SHARED_CLAIM = """
@@ -143,17 +145,17 @@ class Guide(unittest.TestCase):
         # Without its Secret, the Job stays pending.
         self.shell("upgrade --set recovery.mode=force-new,recovery.identitySecret=absent")
         self.assertIn("has not succeeded", self.shell("upgrade --set recovery.mode=", succeeds=False))
-        claims = self.shell("kubectl get pvc --output name")
+        claims = self.shell(LIST_CLAIMS)
         self.shell(f"upgrade --set recovery.mode=stop,recovery.from=/absent; set +e\n{restore}", succeeds=False)
-        self.assertEqual(self.shell("kubectl get pvc --output name"), claims)
+        self.assertEqual(self.shell(LIST_CLAIMS), claims)
         self.shell(f"upgrade --set recovery.from=,recovery.verify=false\n{restore}")
         clusters.add(self.until_serving()["clusterId"])
 
         # A shell into which the block is pasted goes on after an error. A failed Job must still cost no volume.
-        claims = self.shell("kubectl get pvc --output name")
+        claims = self.shell(LIST_CLAIMS)
         failing = replaced(force_new, "--confirm-others-stopped", "--mistyped")
         self.assertIn("--mistyped", self.shell(f"set +e\n{failing}", succeeds=False))
-        self.assertEqual(self.shell("kubectl get pvc --output name"), claims)
+        self.assertEqual(self.shell(LIST_CLAIMS), claims)
         self.shell(force_new)
         clusters.add(self.until_serving()["clusterId"])
         self.assertEqual(len(clusters), 3)
