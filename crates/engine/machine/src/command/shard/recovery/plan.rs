@@ -202,7 +202,7 @@ impl Round {
         let copy = newest.and_then(|(shard, _)| evidence.copies.get(&shard));
         let directory = copy.map(|rows| CopiedDirectory::read(rows));
         let mut decision = self.unchanged();
-        // Each round finds the disputes anew, whereas losses accumulate (V7).
+        // Each round finds the disputes again, whereas losses accumulate (V7).
         decision.recoveries.disputes.clear();
         for report in evidence.reports.values() {
             decision.recoveries.merge(&report.recoveries);
