@@ -83,7 +83,6 @@ moved! {
     ACCESS_REQUEST |tenant, it| elevation(tenant, Put::Request(it.into()));
     STRICT_REQUEST |tenant, it| elevation(tenant, Put::StrictRequest(it.into()));
     REQUEST_TERMS |tenant, it| elevation(tenant, Put::RequestTerms(it.into()));
-    REQUEST_GROUPS |tenant, it| elevation(tenant, Put::RequestGroups(it.into()));
     REQUEST_KEEP_ALIVE => |reader| {
         reader.rows(&REQUEST_KEEP_ALIVE.info, &|tenant, key, value| {
             Ok(elevation(tenant, Put::RequestKeepAlive(id(key)?, decode(key, value)?)))
@@ -104,6 +103,7 @@ moved! {
     QUOTAS |tenant, quotas| Effect::PutQuotas { tenant, quotas };
     IMPORT |tenant, it| Effect::Import { tenant, progress: it.into() };
     IDEMPOTENCY_RECORDS => |reader| reader.idempotency_records();
+    REQUEST_GROUPS |tenant, it| elevation(tenant, Put::RequestGroups(it.into()));
 }
 
 impl Reader {
@@ -292,6 +292,16 @@ mod tests {
     use super::*;
     use crate::state::tables::idp::{RECEIVED, SCIM_ALIAS_BY_USER, SCIM_COUNT, SCIM_POSITION};
     use crate::state::tables::{self, moves::ARRIVAL};
+
+    /// Another release may continue a move from its stored cursor.
+    #[test]
+    fn tables_keep_their_positions() {
+        let frozen = [
+            0xc0, 0xc1, 0xc2, 0x32, 0x10, 0x69, 0x68, 0x60, 0x5a, 0x24, 0x26, 0xab, 0x6a, 0x25, 0x30, 0x20, 0x65, 0x62,
+            0x5b, 0x5c, 0xb2, 0x6e, 0x6c, 0xb0, 0xb1, 0x98, 0xa0, 0xa3, 0xa1, 0xa9, 0xa6, 0xa8, 0x43, 0x44, 0x40, 0x5d,
+        ];
+        assert_eq!(MOVED.iter().map(|it| it.0.tag).collect::<Vec<_>>(), frozen, "a new table goes last in both lists");
+    }
 
     #[test]
     fn every_table_of_a_tenant_moves() {
