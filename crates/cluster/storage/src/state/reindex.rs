@@ -1,7 +1,7 @@
 //! Rebuilds the indexes that an older build does not maintain.
 //!
 //! These indexes are derived from other rows and are not part of the state hash. A replica rebuilds them when it opens
-//! a state that an older build wrote last, or that came from a snapshot or a backup.
+//! a state that an older build may have written last, or that came from a snapshot or a backup.
 
 use portcullis_model::{AccessRequest, Grant, Revision, TenantId};
 
@@ -11,7 +11,7 @@ use super::reads::{Reads, StoreError, decode};
 use super::row;
 use super::source::Source;
 use super::table::{Global, Single};
-use super::tables::cluster::{META, PURGED};
+use super::tables::cluster::{META, PURGED, VERSION};
 use super::tables::constraints::TERMS;
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::grant_lists::{ENDED_GRANT, ended_keys, ended_label_keys};
@@ -26,6 +26,8 @@ use crate::log::LogId;
 pub(super) static MARK: Single<(u32, u64)> = META.single("lists");
 /// The index layout of this build. Changing the number makes every replica rebuild its indexes.
 const LAYOUT: u32 = 4;
+/// Below this cluster version, a build may have run that leaves [`MARK`] in place when its own rebuild is interrupted.
+const MARK_TRUSTED_SINCE: u32 = 11;
 /// The write batch size while rebuilding the indexes, in bytes.
 const BATCH_BYTES: usize = 4 * 1_024 * 1_024;
 
@@ -39,17 +41,21 @@ pub(super) fn rebuild_if_stale(reads: &Reads, applied: Option<LogId>) -> Result<
     let Some(LogId { index, .. }) = applied else { return Ok(()) };
     let key = MARK.key(reads.keys, Global, ());
     let mark = mark(index);
-    if reads.get(&MARK, Global, ())? == Some(mark) {
+    let is_marked = reads.get(&MARK, Global, ())? == Some(mark);
+    if is_marked && reads.get(&VERSION, Global, ())? >= Some(MARK_TRUSTED_SINCE) {
         return Ok(());
     }
+    // After a crash, the build that wrote the marker must not take half-built indexes for its own.
+    let mut batch = Pending::default();
+    batch.put(key.clone(), None);
+    reads.db.write(&std::mem::take(&mut batch))?;
     let tenants = reads.all(&TENANT, Global)?;
     // All ranges are deleted at once, because the first read after each deletion sorts all the earlier ones.
-    let mut batch = Pending::default();
     for tenant in &tenants {
         for outdated in prefixes(reads, &tenant.id) {
             if reads.rows(&outdated).next().is_some() {
                 // An older build leaves erased names in the indexes that it does not know, so purge the files again.
-                if outdated != REQUEST_LIST.prefix(reads.keys, &tenant.id) {
+                if !is_marked && outdated != REQUEST_LIST.prefix(reads.keys, &tenant.id) {
                     batch.put(PURGED.key(reads.keys, Global, ()), None);
                 }
                 batch.drop_all(outdated);

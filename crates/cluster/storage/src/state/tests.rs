@@ -137,6 +137,11 @@ struct Bench {
 }
 
 impl Bench {
+    fn raise_version(&mut self) {
+        let raise = portcullis_machine::command::RaiseVersion { version: portcullis_machine::VERSION_SUPPORTED };
+        self.done(envelope(&TenantId::system(), Command::RaiseVersion(raise)));
+    }
+
     fn empty() -> Self {
         Self::within(u64::MAX)
     }

@@ -70,6 +70,7 @@ fn only_a_file_of_mostly_tombstones_is_compacted_at_once() {
 fn ended_grants(size: usize) -> Costs {
     let (mut bench, here, mut costs) = (uncompacted(u64::MAX, Faults::default()), tenant("t"), Costs::default());
     let revoke = || command(Command::RevokeByFilter(RevokeByFilter { filter: grant_filter("", "old", "") }));
+    bench.raise_version();
     create_role(&mut bench, "old");
     create_role(&mut bench, "kept");
     for n in 0..size {

@@ -1,7 +1,7 @@
 //! Pruning deletes exactly the chosen change records, and readers notice.
 
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_machine::command::{CompactHistory, PruneChanges, RaiseVersion};
+use portcullis_machine::command::{CompactHistory, PruneChanges};
 
 use super::*;
 use crate::state::{ReadLimits, StoreError};
@@ -37,7 +37,7 @@ fn a_spared_record_stays_until_a_command_releases_it() {
         bench.done(write(&tenant, vec![touch(&format!("group:g#member@user:{nth}"))]));
     }
     let of_system = |command| Envelope { version: VERSION_SUPPORTED, ..envelope(&TenantId::system(), command) };
-    bench.done(envelope(&TenantId::system(), Command::RaiseVersion(RaiseVersion { version: VERSION_SUPPORTED })));
+    bench.raise_version();
     bench.done(of_system(Command::CompactHistory(CompactHistory { floor: Revision(9) })));
     let mut prune = |upto: u64, kept: Vec<Revision>| {
         let upto = Revision(upto);

@@ -15,7 +15,8 @@ use crate::state::reads::Reads;
 use crate::state::reindex::{self, MARK, mark};
 use crate::state::row;
 use crate::state::source::Source;
-use crate::state::tables::requests::{List, REQUEST_LIST, RequestsByAge};
+use crate::state::tables::cluster::VERSION;
+use crate::state::tables::requests::{ACCESS_REQUEST, List, REQUEST_LIST, RequestsByAge};
 
 /// Asserts that the derived indexes have exactly the rows that a rebuild would write.
 pub(super) fn assert_listed(reads: &Reads) {
@@ -241,6 +242,7 @@ fn entitlements_are_found_through_all_memberships() {
 #[test]
 fn stale_request_indexes_are_rebuilt() {
     let mut bench = filled();
+    bench.raise_version();
     let expected = rows(&bench.store);
     let key = MARK.key(KEYS, Global, ());
     for left in [None, Some(mark(1))] {
@@ -261,4 +263,27 @@ fn stale_request_indexes_are_rebuilt() {
         assert!(rows(&bench.store) == expected, "the rows differ");
         compare(&bench.store);
     }
+}
+
+#[test]
+fn an_unfinished_rebuild_leaves_no_marker_for_a_rollback_to_trust() {
+    let bench = filled();
+    let (reads, applied) = (&bench.store.reads, bench.store.applied());
+    let key = MARK.key(KEYS, Global, ());
+    reads.db.put(key.clone(), row::encode(Revision(1), &mark(1))).unwrap();
+    let unreadable = ACCESS_REQUEST.prefix(KEYS, &TenantId::default_tenant()).text("unreadable");
+    reads.db.put(unreadable, Vec::new()).unwrap();
+    reindex::rebuild_if_stale(&Reads::stored(std::sync::Arc::clone(&reads.db), KEYS), applied).unwrap_err();
+    assert_eq!(reads.db.get(&key).unwrap(), None);
+}
+
+#[test]
+fn indexes_are_rebuilt_after_an_interrupted_rollback() {
+    let mut bench = filled();
+    let db = &bench.store.reads.db;
+    db.put(VERSION.key(KEYS, Global, ()), row::encode(Revision(1), &10_u32)).unwrap();
+    let lists = REQUEST_LIST.prefix(KEYS, &TenantId::default_tenant());
+    db.rocks.delete(bench.store.reads.rows(&lists).next().unwrap().unwrap().0).unwrap();
+    bench.reopen();
+    assert_listed(&bench.store.reads);
 }

@@ -157,6 +157,7 @@ fn grant_filters_select_what_a_full_scan_would_and_indexes_are_rebuilt() {
     let member = "group:g#member@user:a";
     bench.done(write(&tenant("fresh"), vec![touch(member)]));
     bench.done(write(&tenant("fresh"), vec![Update::Delete(member.parse().unwrap())]));
+    bench.raise_version();
     let expected = rows(&bench.store);
     for derived in [0x90, 0x91] {
         let keys: Vec<_> = expected.iter().filter(|(key, _)| tag(key) == Some(derived)).collect();
