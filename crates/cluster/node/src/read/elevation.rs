@@ -233,7 +233,8 @@ impl Reads<'_> {
         key: &IdempotencyRecordKey,
     ) -> portcullis_machine::Read<Option<IdempotencyRecord>> {
         let record = self.node.reader.idempotency_record(key)?;
-        let now = self.node.wall().reading.0;
+        // As in `apply`, time does not fall behind the log.
+        let now = self.node.wall().reading.max(self.node.reader.last_stamp()?).0;
         Ok(record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS))
     }
 

@@ -19,11 +19,11 @@ use crate::state::table::{Erase, Global, Index, Kind, Table, tables};
 const READ_AHEAD: usize = 32;
 
 tables! {
-    #[kept(Limit("a day, and a million keys for each tenant"))]
+    #[kept(Limit("a million keys for each tenant, whose writes evict those older than a day"))]
     IDEMPOTENCY_RECORDS: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
         Table::new(0x40, Kind::Hashed, Erase::With(erase)).on_rename(invalidate_oldest);
     /// Idempotency records by revision.
-    #[kept(Limit("a day, and a million keys for each tenant"))]
+    #[kept(Limit("a million keys for each tenant, whose writes evict those older than a day"))]
     IDEMPOTENCY_RECORDS_BY_AGE: Index<(Revision, Subject, IdempotencyKey)> = Table::index(0x41);
 }
 
