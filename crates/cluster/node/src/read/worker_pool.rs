@@ -31,7 +31,7 @@ impl WorkerPool {
 
     pub(crate) fn new(threads: Option<Handle>) -> Self {
         let alone = Self::threads() - 1;
-        let slots = SlotLimits { all: alone + 1, alone, shared: alone.div_ceil(2) };
+        let slots = SlotLimits { all: alone + 1, alone, beside_idle: alone, shared: alone.div_ceil(2) };
         Self { fair_queue: FairQueue::new(slots), threads }
     }
 

@@ -100,7 +100,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn cancelled_waiters_block_nobody() {
-        let fair_queue = FairQueue::new(SlotLimits { all: 1, alone: 1, shared: 1 });
+        let fair_queue = FairQueue::new(SlotLimits { all: 1, alone: 1, beside_idle: 1, shared: 1 });
         let tenant: TenantId = "t".parse().unwrap();
         let soon = Instant::now() + Duration::from_secs(1);
         let acquire = || fair_queue.acquire(&tenant, ONE, soon);

@@ -45,15 +45,14 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Limits on writes in flight (proposed and not yet visible). A new write waits behind all of them, so a tenant gets
 /// few slots while others are writing too.
-const WRITERS: SlotLimits = SlotLimits { all: 256, alone: 192, shared: 16 };
+const WRITERS: SlotLimits = SlotLimits { all: 256, alone: 192, beside_idle: 32, shared: 16 };
 
-/// The multiplier for these limits in wide-area clusters, where network latency dominates.
-const WIDE_AREA: usize = 8;
+/// The limits in wide-area clusters, where writes in flight mostly wait for the network and hardly delay each other.
+const WIDE_AREA_WRITERS: SlotLimits = SlotLimits { all: 2_048, alone: 1_536, beside_idle: 1_536, shared: 128 };
 
 /// Returns the limits on writes in flight for a group's timing.
 pub(crate) fn slot_limits(timing: Timing) -> SlotLimits {
-    let times = if timing.heartbeat > Timing::LAN.heartbeat { WIDE_AREA } else { 1 };
-    SlotLimits { all: WRITERS.all * times, alone: WRITERS.alone * times, shared: WRITERS.shared * times }
+    if timing.heartbeat > Timing::LAN.heartbeat { WIDE_AREA_WRITERS } else { WRITERS }
 }
 
 /// An applied write.

@@ -7,6 +7,8 @@ use portcullis_model::TenantId;
 
 /// How long slots stay shared after requests of different tenants have arrived.
 const SHARED_FOR: Duration = Duration::from_secs(1);
+/// How long after that those tenants count as idle neighbours.
+const NEIGHBOUR_FOR: Duration = Duration::from_mins(1);
 /// The maximum number of waiters per tenant.
 const WAITING_MAX: usize = 10_000;
 
@@ -16,6 +18,8 @@ pub(crate) struct SlotLimits {
     pub(crate) all: usize,
     /// The limit for a tenant without competition. Below the total, so that another tenant finds a slot immediately.
     pub(crate) alone: usize,
+    /// The limit while a neighbour is idle. It bounds the work that the neighbour's next request finds ahead of it.
+    pub(crate) beside_idle: usize,
     /// The limit for each tenant under contention.
     pub(crate) shared: usize,
 }
@@ -38,9 +42,28 @@ pub(crate) struct Queue<W> {
     lines: HashMap<TenantId, Line<W>>,
     /// The tenants with waiters, in round-robin order.
     round_robin: VecDeque<TenantId>,
-    /// The tenant of the last arrival, and until when slots are shared.
+    arrivals: Arrivals,
+    /// Leaves out `system`, whose background writes would give every tenant a neighbour.
+    neighbours: Arrivals,
+}
+
+/// Notices when consecutive requests come from different tenants.
+#[derive(Debug, Default)]
+struct Arrivals {
     last: Option<TenantId>,
-    shared_until: Duration,
+    alternated_at: Option<Duration>,
+}
+
+impl Arrivals {
+    fn note(&mut self, now: Duration, tenant: &TenantId) {
+        if self.last.as_ref() != Some(tenant) && self.last.replace(tenant.clone()).is_some() {
+            self.alternated_at = Some(now);
+        }
+    }
+
+    fn alternated_within(&self, period: Duration, now: Duration) -> bool {
+        self.alternated_at.is_some_and(|at| now < at + period)
+    }
 }
 
 /// One tenant's slots and waiters.
@@ -71,14 +94,14 @@ impl<W> Queue<W> {
     pub(crate) fn new(slots: SlotLimits) -> Self {
         let lines = HashMap::new();
         let round_robin = VecDeque::new();
-        let shared_until = Duration::ZERO;
-        Self { slots, taken: 0, lines, round_robin, last: None, shared_until }
+        Self { slots, taken: 0, lines, round_robin, arrivals: Arrivals::default(), neighbours: Arrivals::default() }
     }
 
     /// Takes slots for a request if enough are available and no waiter of its tenant is ahead of it.
     pub(crate) fn acquire(&mut self, now: Duration, tenant: &TenantId, cost: Cost) -> bool {
-        if self.last.as_ref() != Some(tenant) && self.last.replace(tenant.clone()).is_some() {
-            self.shared_until = now + SHARED_FOR;
+        self.arrivals.note(now, tenant);
+        if *tenant != TenantId::system() {
+            self.neighbours.note(now, tenant);
         }
         let (cost, slots) = (self.fitted(cost), self.slots_for(now, cost));
         let line = self.lines.entry(tenant.clone()).or_default();
@@ -150,7 +173,15 @@ impl<W> Queue<W> {
     }
 
     fn slots_for(&self, now: Duration, cost: Cost) -> usize {
-        if cost.urgent || now >= self.shared_until { self.slots.alone } else { self.slots.shared }
+        if cost.urgent {
+            self.slots.alone
+        } else if self.arrivals.alternated_within(SHARED_FOR, now) {
+            self.slots.shared
+        } else if self.neighbours.alternated_within(NEIGHBOUR_FOR, now) {
+            self.slots.beside_idle
+        } else {
+            self.slots.alone
+        }
     }
 }
 
@@ -158,7 +189,7 @@ impl<W> Queue<W> {
 mod tests {
     use super::*;
 
-    const LIMITS: SlotLimits = SlotLimits { all: 10, alone: 8, shared: 3 };
+    const LIMITS: SlotLimits = SlotLimits { all: 10, alone: 8, beside_idle: 5, shared: 3 };
     const ONE: Cost = Cost { slots: 1, urgent: false };
     const URGENT: Cost = Cost { slots: 1, urgent: true };
     const START: Duration = Duration::from_secs(100);
@@ -195,15 +226,22 @@ mod tests {
         queue.release(&tenant("loud"), ONE);
         assert_eq!(next(&mut queue, START), Some(("loud".to_owned(), 8)), "in arrival order");
         assert_eq!(next(&mut queue, START), None);
-        // Once the other tenant has been idle for a while, the uncontended limit applies again.
-        let later = START + SHARED_FOR;
-        let let_in = std::iter::from_fn(|| next(&mut queue, later)).count();
-        assert_eq!(let_in, 5);
+        // The limit rises in two steps while the other tenant stays idle.
+        let mut let_in = |idle_for| std::iter::from_fn(|| next(&mut queue, START + idle_for)).count();
+        assert_eq!([let_in(SHARED_FOR), let_in(NEIGHBOUR_FOR / 2), let_in(NEIGHBOUR_FOR)], [2, 0, 3]);
+    }
+
+    #[test]
+    fn system_is_not_an_idle_neighbour() {
+        let mut queue = Queue::new(LIMITS);
+        assert_eq!(come(&mut queue, START, "system", 1), 1);
+        assert_eq!(come(&mut queue, START, "loud", 100), 3);
+        assert_eq!(std::iter::from_fn(|| next(&mut queue, START + SHARED_FOR)).count(), 5);
     }
 
     #[test]
     fn tenants_take_turns() {
-        let mut queue = Queue::new(SlotLimits { all: 3, alone: 2, shared: 1 });
+        let mut queue = Queue::new(SlotLimits { all: 3, alone: 2, beside_idle: 2, shared: 1 });
         let come = |queue: &mut _, name, count| come(queue, START, name, count);
         assert_eq!([come(&mut queue, "a", 9), come(&mut queue, "b", 3), come(&mut queue, "c", 2)], [2, 1, 0]);
         let mut order = Vec::new();
@@ -244,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_large_request_is_not_starved() {
-        let mut queue = Queue::new(SlotLimits { all: 4, alone: 4, shared: 3 });
+        let mut queue = Queue::new(SlotLimits { all: 4, alone: 4, beside_idle: 4, shared: 3 });
         let large = Cost { slots: 1_000, urgent: false };
         assert_eq!(come(&mut queue, START, "small", 9), 4);
         assert!(!queue.acquire(START, &tenant("large"), large));
