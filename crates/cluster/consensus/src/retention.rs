@@ -84,12 +84,14 @@ pub(crate) async fn purge_periodically(group: Weak<Group>, kept: u64) {
 fn needed_after(follower: &mut Follower, matched: u64, snapshot: u64, now: Instant) -> Option<u64> {
     let catch_up = follower.catch_up.as_ref()?;
     let heard_at = follower.replied_at.map_or(catch_up.progressed_at, |at| at.max(catch_up.progressed_at));
-    if matched >= snapshot || now.saturating_duration_since(heard_at) > SILENCE_MAX {
+    if matched >= snapshot {
         follower.catch_up = None;
         return None;
     }
     let after = catch_up.snapshot.max(matched);
-    (follower.purged <= Some(after)).then_some(after)
+    // A silent member still counts as catching up, so that a second snapshot raises the alarm.
+    let is_silent = now.saturating_duration_since(heard_at) > SILENCE_MAX;
+    (!is_silent && follower.purged <= Some(after)).then_some(after)
 }
 
 #[cfg(test)]
@@ -104,6 +106,9 @@ mod tests {
         assert_eq!(needed_after(&mut follower, 0, 900, now), Some(100));
         assert_eq!(needed_after(&mut follower, 300, 900, now), Some(300));
         assert_eq!(needed_after(&mut follower, 300, 900, now + 2 * SILENCE_MAX), None);
+        follower.purge(800);
+        follower.receives_snapshot(900, now + 2 * SILENCE_MAX);
+        assert!(follower.catch_up.unwrap().is_outrun);
     }
 
     #[test]
