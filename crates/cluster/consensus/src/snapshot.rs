@@ -24,7 +24,7 @@ pub(crate) enum Form {
 /// Runs blocking disk work without delaying heartbeats. A single-threaded runtime runs it inline, because a simulation
 /// is deterministic only if no other thread is involved.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    if let RuntimeFlavor::CurrentThread = Handle::current().runtime_flavor() {
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread) {
         Ok(work())
     } else {
         tokio::task::spawn_blocking(work).await

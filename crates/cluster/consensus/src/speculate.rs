@@ -8,14 +8,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use portcullis_fault::Point;
 use portcullis_lease::Position;
 use portcullis_storage::state::{ApplyError, Reader, SpeculativeState};
 
 use crate::leases::Leases;
-use crate::state_machine;
+use crate::snapshot::block_in_place;
+use crate::state_machine::with_envelope;
 use crate::types::Reply;
 
 /// The maximum number of attempts when the replica overtakes the speculation.
@@ -52,7 +53,7 @@ impl Speculator {
     /// regular apply then reports the outcome.
     pub(crate) fn foresee(&self, entry: Position) -> Option<Reply> {
         self.leases.points.pass(Point::ForesightBeforeDecide);
-        let mut kept = self.speculation.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
+        let mut kept = self.lock();
         for _ in 0..TRIES {
             // A failure leaves the speculative state unusable, so it is put back only on success.
             match self.go_on(kept.take(), entry) {
@@ -74,8 +75,14 @@ impl Speculator {
 
     /// Drops the speculative state if the replica has caught up with it, or if a write failed.
     pub(crate) fn forget(&self, is_valid: bool) {
-        let mut kept = self.speculation.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
+        let mut kept = self.lock();
         *kept = kept.take().filter(|speculation| is_valid && speculation.speculative.is_ahead().unwrap_or(false));
+    }
+
+    /// The lock's holder may be applying a long command, and the other tasks of this thread must not wait for that.
+    fn lock(&self) -> MutexGuard<'_, Option<Speculation>> {
+        let locked = self.speculation.try_lock().ok().or_else(|| block_in_place(|| self.speculation.lock().ok()));
+        locked.expect("INVARIANT: nothing panics while holding the speculation lock")
     }
 
     fn go_on(&self, kept: Option<Speculation>, entry: Position) -> io::Result<Option<Speculation>> {
@@ -97,8 +104,7 @@ impl Speculator {
                 speculation.speculative.skip(index);
                 continue;
             };
-            let envelope = state_machine::envelope(&command)?;
-            let decided = speculation.speculative.decide(index, envelope);
+            let decided = with_envelope(&command, |envelope| speculation.speculative.decide(index, envelope))?;
             let Some(applied) = decided.map_err(|error: ApplyError| io::Error::other(error))? else { return Ok(None) };
             speculation.replies.insert(index, Reply { revision: applied.revision, result: applied.result });
             speculation.retained += 1;

@@ -77,11 +77,8 @@ impl StateMachine {
         match entry.payload {
             EntryPayload::Blank => self.store.apply_blank(id).map(|()| None).map_err(io::Error::other),
             EntryPayload::Normal(proposal) => {
-                let envelope = envelope(&proposal.command)?;
-                let may_block = proposal.command.len() >= BLOCKING_BYTES || removes_many(&envelope.command);
-                let apply = || self.store.apply(id, envelope).map_err(io::Error::other);
-                // This thread's other tasks move to another one, so that heartbeats and lease renewals continue.
-                let applied = if may_block { block_in_place(apply) } else { apply() }?;
+                let applied = with_envelope(&proposal.command, |envelope| self.store.apply(id, envelope))?;
+                let applied = applied.map_err(io::Error::other)?;
                 self.configured |= applied.change.effects.iter().any(configures);
                 let reply = Reply { revision: applied.revision, result: applied.result };
                 Ok(Some(Proposed { reply, acked: Acked::Everywhere { after_commit: None } }))
@@ -252,15 +249,23 @@ fn is_long(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.command.len() >= LONG_BYTES)
 }
 
-/// Whether a short command can remove any number of rows.
-fn removes_many(command: &Command) -> bool {
-    command.selects_removals()
-        || matches!(
+/// Decodes a command for `apply`. If that may take long, this thread's other tasks move to another one, so that heartbeats and lease
+/// renewals continue.
+pub(crate) fn with_envelope<T>(command: &[u8], apply: impl FnOnce(Envelope) -> T) -> io::Result<T> {
+    let envelope = envelope(command)?;
+    let is_quick = command.len() < BLOCKING_BYTES && names_its_rows(&envelope.command);
+    Ok(if is_quick { apply(envelope) } else { block_in_place(|| apply(envelope)) })
+}
+
+/// Whether this is one of the frequent commands whose work follows their size.
+fn names_its_rows(command: &Command) -> bool {
+    !command.selects_removals()
+        && matches!(
             command,
-            Command::RevokeByFilter(_)
-                | Command::DeleteTenant(_)
-                | Command::CompactHistory(_)
-                | Command::PruneChanges(_)
+            Command::WriteRelationships(_)
+                | Command::WriteTuples(_)
+                | Command::CreateGrant(_)
+                | Command::RevokeGrants(_)
         )
 }
 
