@@ -24,7 +24,7 @@ pub(crate) enum Form {
 /// Runs blocking disk work without delaying heartbeats. A single-threaded runtime runs it inline, because a simulation
 /// is deterministic only if no other thread is involved.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread) {
+    if let RuntimeFlavor::CurrentThread = Handle::current().runtime_flavor() {
         Ok(work())
     } else {
         tokio::task::spawn_blocking(work).await
@@ -33,7 +33,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + S
 
 /// Like [`run_blocking`], for work that borrows.
 pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    if let RuntimeFlavor::CurrentThread = Handle::current().runtime_flavor() {
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread) {
         work()
     } else {
         tokio::task::block_in_place(work)
