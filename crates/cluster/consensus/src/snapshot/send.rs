@@ -78,7 +78,10 @@ impl Transfer<'_> {
         self.note_answer(0);
         // The node has just answered, so a failure most likely means that it does not know the request.
         let form = if self.enqueue(Form::Compressed, None).await.is_ok() { Form::Compressed } else { Form::Plain };
-        self.send_chunks(form, after).await
+        tracing::info!(to = self.link.to, resumed = after.is_some(), "sending a snapshot");
+        let vote = self.send_chunks(form, after).await?;
+        tracing::info!(to = self.link.to, "finished sending a snapshot");
+        Ok(vote)
     }
 
     async fn send_chunks(&mut self, form: Form, mut after: Option<Vec<u8>>) -> io::Result<WireVote> {

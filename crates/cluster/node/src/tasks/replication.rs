@@ -126,7 +126,8 @@ pub(crate) async fn monitor_replication(node: Weak<Node>) {
 fn outrun_alarm(node: NodeId) -> ReplicationAlarm {
     let description = format!(
         "node {node} needs another snapshot, because the log after its last one was too large to keep or named an erased \
-         subject: reduce the write rate, pause erasures, or free disk space on the leader"
+         subject, or because the node fell silent: reduce the write rate, pause erasures, free disk space on the leader, or check \
+         the node"
     );
     ReplicationAlarm { node, name: "FOLLOWER_LAGGING".to_owned(), description }
 }
