@@ -7,7 +7,7 @@ use portcullis_model::TenantId;
 
 /// How long slots stay shared after requests of different tenants have arrived.
 const SHARED_FOR: Duration = Duration::from_secs(1);
-/// How long after that those tenants count as idle neighbours.
+/// How long a tenant counts as a neighbour after its last request.
 const NEIGHBOUR_FOR: Duration = Duration::from_mins(1);
 /// The maximum number of waiters per tenant.
 const WAITING_MAX: usize = 10_000;
@@ -51,18 +51,19 @@ pub(crate) struct Queue<W> {
 #[derive(Debug, Default)]
 struct Arrivals {
     last: Option<TenantId>,
+    last_at: Duration,
     alternated_at: Option<Duration>,
+    /// The last arrival of any tenant but the last one.
+    other_at: Option<Duration>,
 }
 
 impl Arrivals {
     fn note(&mut self, now: Duration, tenant: &TenantId) {
         if self.last.as_ref() != Some(tenant) && self.last.replace(tenant.clone()).is_some() {
             self.alternated_at = Some(now);
+            self.other_at = Some(self.last_at);
         }
-    }
-
-    fn alternated_within(&self, period: Duration, now: Duration) -> bool {
-        self.alternated_at.is_some_and(|at| now < at + period)
+        self.last_at = now;
     }
 }
 
@@ -175,9 +176,9 @@ impl<W> Queue<W> {
     fn slots_for(&self, now: Duration, cost: Cost) -> usize {
         if cost.urgent {
             self.slots.alone
-        } else if self.arrivals.alternated_within(SHARED_FOR, now) {
+        } else if self.arrivals.alternated_at.is_some_and(|at| now < at + SHARED_FOR) {
             self.slots.shared
-        } else if self.neighbours.alternated_within(NEIGHBOUR_FOR, now) {
+        } else if self.neighbours.other_at.is_some_and(|at| now < at + NEIGHBOUR_FOR) {
             self.slots.beside_idle
         } else {
             self.slots.alone
@@ -232,11 +233,13 @@ mod tests {
     }
 
     #[test]
-    fn system_is_not_an_idle_neighbour() {
-        let mut queue = Queue::new(LIMITS);
-        assert_eq!(come(&mut queue, START, "system", 1), 1);
-        assert_eq!(come(&mut queue, START, "loud", 100), 3);
-        assert_eq!(std::iter::from_fn(|| next(&mut queue, START + SHARED_FOR)).count(), 5);
+    fn neither_system_nor_a_long_idle_tenant_is_a_neighbour() {
+        for (other, at) in [("system", START), ("quiet", Duration::ZERO)] {
+            let mut queue = Queue::new(LIMITS);
+            assert_eq!(come(&mut queue, at, other, 1), 1);
+            assert_eq!(come(&mut queue, START, "loud", 100), 3);
+            assert_eq!(std::iter::from_fn(|| next(&mut queue, START + SHARED_FOR)).count(), 5, "{other}");
+        }
     }
 
     #[test]
