@@ -41,6 +41,8 @@ fn keys_unused(secrets: &[v1::ApiKey], since: Timestamp) -> Vec<ReportFinding> {
         let known = keys.entry(&secret.id).or_default();
         *known = last.max(*known);
     }
+    // Uses are recorded to the minute, so one in the same minute may be later.
+    let since = Timestamp(since.0 - since.0.rem_euclid(60_000));
     let unused = keys.into_iter().filter(|(_, last)| last.is_none_or(|last| last < since));
     unused.map(|(id, last)| row("key", id, last, "no running node has recorded a use")).collect()
 }
@@ -106,7 +108,8 @@ mod tests {
             last_used_at: last.map(|last| wire_timestamp(Timestamp(last))),
             ..v1::ApiKey::default()
         };
-        let secrets = [secret("a", Some(1_000)), secret("a", Some(3_000)), secret("b", Some(1_000)), secret("c", None)];
-        assert_eq!(described(keys_unused(&secrets, Timestamp(2_000))), ["key b 1970-01-01T00:00:01Z", "key c -"]);
+        let secrets =
+            [secret("a", Some(60_000)), secret("a", Some(120_000)), secret("b", Some(60_000)), secret("c", None)];
+        assert_eq!(described(keys_unused(&secrets, Timestamp(150_000))), ["key b 1970-01-01T00:01:00Z", "key c -"]);
     }
 }
