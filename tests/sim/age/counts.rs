@@ -39,6 +39,10 @@ impl Counts {
         self.0.entry((name, unit)).and_modify(|least| *least = value.min(*least)).or_insert(value);
     }
 
+    pub(crate) fn get(&self, name: &'static str, unit: Unit) -> u64 {
+        self.0.get(&(name, unit)).copied().unwrap_or_default()
+    }
+
     pub(crate) fn add_work(&mut self, name: &'static str, before: &Work, after: &Work) {
         for ((unit, before), (_, after)) in before.0.into_iter().zip(after.0) {
             // A node's counters start again when it installs a snapshot.
@@ -57,7 +61,7 @@ impl Counts {
     pub(crate) fn grown_since(&self, earlier: &Self, prints_all: bool) -> Vec<(&'static str, Unit)> {
         let mut grown = Vec::new();
         for (&(name, unit), &now) in &self.0 {
-            let earlier = |unit| earlier.0.get(&(name, unit)).copied().unwrap_or_default();
+            let earlier = |unit| earlier.get(name, unit);
             let (before, label) = (earlier(unit), format!("{unit:?} {name}"));
             let is_kept = workload::section("kept").any(|listed| label.starts_with(listed));
             // The records that a write evicts are adjacent, so few runs of tombstones lie between them.

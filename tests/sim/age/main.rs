@@ -79,7 +79,7 @@ async fn age(flags: &Flags, cluster: &Cluster) -> Result<(Counts, Counts)> {
     for month in 1..=MONTHS {
         counts = Counts::default();
         for _ in 0..flags.days {
-            let day = Box::pin(run_day(flags, cluster, &mut workload, &mut counts));
+            let day = Box::pin(run_day(flags, cluster, month, &mut workload, &mut counts));
             day.await.with_context(|| format!("in month {month}"))?;
         }
         cluster.count_restart(&mut counts)?;
@@ -99,11 +99,19 @@ async fn age(flags: &Flags, cluster: &Cluster) -> Result<(Counts, Counts)> {
     Ok((second, counts))
 }
 
-async fn run_day(flags: &Flags, cluster: &Cluster, workload: &mut Workload<'_>, counts: &mut Counts) -> Result<()> {
+async fn run_day(
+    flags: &Flags,
+    cluster: &Cluster,
+    month: u32,
+    workload: &mut Workload<'_>,
+    counts: &mut Counts,
+) -> Result<()> {
     cluster.jump(MONTH / flags.days).await?;
     cluster.count_idle(counts).await?;
     workload.begin_day();
-    workload.run_line(workload::EVICTING_CALL, counts).await?;
+    if month == 2 || month == MONTHS {
+        workload.evict(counts).await?;
+    }
     for _ in 0..flags.rounds {
         workload.run("round", counts).await?;
     }

@@ -11,10 +11,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, LOOPBACK, TIMEOUT, settle};
-use crate::counts::{Counts, Work};
+use crate::counts::{Counts, Unit, Work};
 
-/// The first write of each day. It scans nothing but the idempotency records that it evicts.
+/// The first write of a day in the compared months. It scans nothing but the idempotency records that it evicts.
 pub(crate) const EVICTING_CALL: &str = r#"RiskScores/SetRiskScore {"subject":"user:ann","score":1,<key>}"#;
+/// Evictions read ahead, so only one write in this many is sure to scan.
+const EVICTING_CALLS: usize = 16;
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Workload<'a> {
@@ -64,7 +66,7 @@ impl<'a> Workload<'a> {
         Ok(())
     }
 
-    pub(crate) async fn run_line(&mut self, line: &'static str, counts: &mut Counts) -> Result<()> {
+    async fn run_line(&mut self, line: &'static str, counts: &mut Counts) -> Result<()> {
         let (line, awaited) = line.split_once(" UNTIL ").unwrap_or((line, ""));
         let (call, capture) = line.split_once(" SET ").unwrap_or((line, ""));
         let deadline = Instant::now() + TIMEOUT;
@@ -89,6 +91,21 @@ impl<'a> Workload<'a> {
             ensure!(!awaited.is_empty() && Instant::now() < deadline, "{response}");
             settle(POLL_EVERY).await;
         }
+    }
+
+    /// Counts the tombstones that the longest scan for evictions steps over.
+    pub(crate) async fn evict(&mut self, counts: &mut Counts) -> Result<()> {
+        let mut most = 0;
+        for _ in 0..EVICTING_CALLS {
+            let mut of_call = Counts::default();
+            self.run_line(EVICTING_CALL, &mut of_call).await?;
+            most = most.max(of_call.get(EVICTING_CALL, Unit::TombstonesSkipped));
+            for unit in [Unit::RowsRead, Unit::Allocations] {
+                counts.add(EVICTING_CALL, unit, of_call.get(EVICTING_CALL, unit));
+            }
+        }
+        counts.add(EVICTING_CALL, Unit::TombstonesSkipped, most);
+        Ok(())
     }
 
     fn read_clock(&mut self) {
