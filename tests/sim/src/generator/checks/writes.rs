@@ -108,7 +108,7 @@ fn is_done(call: &Call, response: &Value, state: &State) -> bool {
         "ReactivateSubject" => !tenant.deactivated.contains(subject),
         "SetNotBefore" => state.facts.not_before.contains_key(subject),
         "DeleteRole" => !tenant.roles.contains_key(id),
-        "WriteSchema" => tenant.schema.as_deref() == request["schema"].as_str(),
+        "WriteSchema" => tenant.schema.as_deref() == Some(text(&request["schema"])),
         "DeleteTenant" => !state.facts.tenants.contains_key(id),
         _ => true,
     }
