@@ -185,6 +185,8 @@ pub mod since {
     pub const GRADUAL_EVICTION: u32 = 11;
     /// The refusal of a skipped command replaces an expired idempotency record.
     pub const SKIP_OVER_EXPIRED_KEY: u32 = 11;
+    /// A partial deletion removes exclusions last.
+    pub const EXCLUSIONS_LAST: u32 = 11;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

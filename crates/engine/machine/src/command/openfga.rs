@@ -149,6 +149,22 @@ impl Exclusions {
             || self.store.as_ref().is_some_and(|store| store.exclusions.contains(relationship))
     }
 
+    /// Returns the relations of the schema, and of a store's older models, that no permission subtracts.
+    pub(crate) fn other_relations<S: State>(
+        &self,
+        state: &S,
+        tenant: &TenantId,
+    ) -> Read<BTreeSet<(TypeName, RelationName)>> {
+        let (mut others, mut subtracted) = (BTreeSet::new(), BTreeSet::new());
+        for model in self.schema.iter().chain(&older_models(state, tenant)?) {
+            for (object_type, name, _) in model.stored_relations() {
+                let set = if model.takes_away(object_type, name.as_str()) { &mut subtracted } else { &mut others };
+                set.insert((object_type.clone(), name));
+            }
+        }
+        Ok(&others - &subtracted)
+    }
+
     /// Returns whether writing the relationship may remove access.
     pub(crate) fn takes_away(&self, relationship: &Relationship) -> bool {
         self.contains(relationship) || self.store.as_ref().is_some_and(|store| store.takes_away(relationship))
