@@ -44,10 +44,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     if envelope.version > VERSION_SUPPORTED {
         return Err(Fault::VersionUnsupported { version: envelope.version });
     }
-    let mut clock = Clock::from(envelope.stamp);
-    // A new leader's clock may lag. Clamping it before anything reads it keeps what has expired from becoming valid
-    // again.
-    clock.reading = clock.reading.max(state.last_stamp()?);
+    let clock = clamped(state, envelope.stamp.into())?;
 
     // The lookup precedes the decision, because a retry must get the original result even if the state has changed.
     // Eviction is lazy, so an expired record may still be stored.
@@ -135,12 +132,12 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
 
 /// Returns what applying the command at `revision` would answer. Its idempotency key is ignored.
 pub fn dry_run<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Result<Outcome, Refusal>> {
-    answer(&context(state, revision, envelope, envelope.stamp.into()), envelope)
+    answer(&context(state, revision, envelope, clamped(state, envelope.stamp.into())?), envelope)
 }
 
 /// Returns a refusal if [admission] must stop a command, which `apply` might accept under an older cluster version.
 pub fn admit<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Option<Refusal>> {
-    let old = context(state, revision, envelope, envelope.stamp.into());
+    let old = context(state, revision, envelope, clamped(state, envelope.stamp.into())?);
     let gated = Context { is_gated: true, ..old };
     let Err(refusal) = answer(&gated, envelope)? else { return Ok(None) };
     // A retry gets its first result.
@@ -156,6 +153,11 @@ pub fn admit<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Re
         Err(Stop::Refused(_)) => Ok(Some(own)),
         Err(Stop::Unreadable(unreadable)) => Err(unreadable),
     }
+}
+
+/// Raises a clock to the log's time. A new leader's clock may lag, and what has expired must not become valid again.
+pub(crate) fn clamped<S: State>(state: &S, clock: Clock) -> Read<Clock> {
+    Ok(Clock { reading: clock.reading.max(state.last_stamp()?), ..clock })
 }
 
 fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Envelope, clock: Clock) -> Context<'a, S> {

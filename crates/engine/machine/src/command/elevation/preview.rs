@@ -31,6 +31,7 @@ pub fn preview<S: State>(
     command: &RequestAccess,
 ) -> Read<Preview> {
     let version = state.active_version()?;
+    let clock = crate::apply::clamped(state, clock)?;
     let context = Context { groups, reason, ..Context::outside(state, version, tenant, actor, clock) };
     let mut objections = Vec::new();
     let Some(entitlement) = note(command.entitlement(&context), &mut objections)? else {
