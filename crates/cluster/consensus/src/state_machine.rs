@@ -19,7 +19,8 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use portcullis_fault::Point;
 use portcullis_lease::Fault as Broken;
-use portcullis_machine::{Command, Effect, Envelope, Fault, VERSION_SUPPORTED};
+use portcullis_machine::command::{Update, WriteTuples};
+use portcullis_machine::{Command, Effect, Envelope, Fault, Precondition, Target, VERSION_SUPPORTED};
 use portcullis_storage::codec;
 use portcullis_storage::state::{Reader, Received, Snapshot, Store};
 use tokio::sync::watch;
@@ -253,20 +254,25 @@ fn is_long(entry: &Entry) -> bool {
 /// renewals continue.
 pub(crate) fn with_envelope<T>(command: &[u8], apply: impl FnOnce(Envelope) -> T) -> io::Result<T> {
     let envelope = envelope(command)?;
-    let is_quick = command.len() < BLOCKING_BYTES && names_its_rows(&envelope.command);
+    let is_quick = command.len() < BLOCKING_BYTES
+        && names_its_rows(&envelope.command)
+        && !envelope.preconditions.iter().any(has_filter);
     Ok(if is_quick { apply(envelope) } else { block_in_place(|| apply(envelope)) })
 }
 
 /// Whether this is one of the frequent commands whose work follows their size.
 fn names_its_rows(command: &Command) -> bool {
-    !command.selects_removals()
-        && matches!(
-            command,
-            Command::WriteRelationships(_)
-                | Command::WriteTuples(_)
-                | Command::CreateGrant(_)
-                | Command::RevokeGrants(_)
-        )
+    // Ending a membership resolves the groups of everyone who holds a strict grant through it.
+    let may_end_membership = |update: &Update| matches!(update, Update::Delete(_) | Update::TouchQualified(_));
+    if let Command::WriteRelationships(write) | Command::WriteTuples(WriteTuples { write, .. }) = command {
+        return !write.updates.iter().any(may_end_membership);
+    }
+    !command.selects_removals() && matches!(command, Command::CreateGrant(_) | Command::RevokeGrants(_))
+}
+
+fn has_filter(precondition: &Precondition) -> bool {
+    let (Precondition::Exists(target) | Precondition::Missing(target)) = precondition else { return false };
+    matches!(target, Target::Relationship(_) | Target::Tuples(_))
 }
 
 /// Whether an effect changes who may hold leases, or how they are granted.
