@@ -62,6 +62,8 @@ pub struct Node {
     pub(crate) accounts: Accounts,
     /// The fair queue for write proposals, while this node leads.
     pub(crate) writers: Arc<FairQueue>,
+    /// The fair queue for testing whether a waiting write only narrows access.
+    pub(crate) probes: Arc<FairQueue>,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
     /// The replication alarms, while this node leads.

@@ -194,6 +194,7 @@ impl Node {
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
                 writers,
+                probes: FairQueue::new(propose::PROBES),
                 write_budget: WriteBudget::new(),
                 replication_alarms: RaisedAlarms::default(),
                 fatal_error: SetOnce::new(),

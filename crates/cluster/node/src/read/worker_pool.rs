@@ -9,12 +9,12 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::write::fair_queue::{Cost, FairQueue, Overloaded, SlotLimits};
+use crate::write::fair_queue::{Cost, FairQueue, Overloaded, Priority, SlotLimits};
 
 /// The number of checks that justifies moving to another thread, which costs about as much as a few checks.
 pub(crate) const LONG: usize = 64;
 
-const ONE: Cost = Cost { slots: 1, urgent: false };
+const ONE: Cost = Cost { slots: 1, priority: Priority::Normal };
 
 /// A worker pool for expensive evaluations.
 pub(crate) struct WorkerPool {

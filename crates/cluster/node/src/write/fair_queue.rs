@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use queue::Queue;
-pub(crate) use queue::{Cost, SlotLimits};
+pub(crate) use queue::{Cost, Priority, SlotLimits};
 
 /// A call was not admitted because its tenant has too many concurrent calls.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +58,28 @@ impl FairQueue {
         }
     }
 
+    /// Like [`FairQueue::acquire`], and raises the call to [`Priority::High`] if `may_overtake` returns true before it has a permit.
+    pub(crate) async fn acquire_or_overtake(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        cost: Cost,
+        deadline: Instant,
+        may_overtake: impl Future<Output = bool>,
+    ) -> Result<Permit, Overloaded> {
+        tokio::select! {
+            biased;
+            Ok(permit) = self.acquire(tenant, cost, deadline) => return Ok(permit),
+            true = may_overtake => {}
+            else => return Err(Overloaded(tenant.clone())),
+        }
+        self.acquire(tenant, Cost { priority: Priority::High, ..cost }, deadline).await
+    }
+
+    /// Notes a call that skips the queue, so that its tenant's next one finds less work ahead of it.
+    pub(crate) fn note_neighbour(&self, tenant: &TenantId) {
+        self.queue().note_neighbour(self.started.elapsed(), tenant);
+    }
+
     fn release(self: &Arc<Self>, tenant: &TenantId, cost: Cost) {
         self.queue().release(tenant, cost);
         loop {
@@ -96,7 +118,24 @@ mod tests {
 
     use super::*;
 
-    const ONE: Cost = Cost { slots: 1, urgent: false };
+    const ONE: Cost = Cost { slots: 1, priority: Priority::Normal };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_overtakes_its_tenants_waiters_within_the_shared_limit() {
+        let fair_queue = FairQueue::new(SlotLimits { all: 9, alone: 8, beside_idle: 1, shared: 1 });
+        let tenant: TenantId = "t".parse().unwrap();
+        fair_queue.note_neighbour(&"quiet".parse().unwrap());
+        let soon = Instant::now() + Duration::from_secs(1);
+        let acquire = |overtakes| fair_queue.acquire_or_overtake(&tenant, ONE, soon, std::future::ready(overtakes));
+        let first = acquire(false).await.unwrap();
+        let (mut addition, mut ban) = (Box::pin(acquire(false)), Box::pin(acquire(true)));
+        assert!((&mut addition).now_or_never().is_none() && (&mut ban).now_or_never().is_none());
+        drop(first);
+        let permit = ban.await.unwrap();
+        assert_eq!(addition.await.err(), Some(Overloaded(tenant.clone())));
+        drop(permit);
+        assert!(acquire(false).now_or_never().is_some_and(|permit| permit.is_ok()), "the abandoned places are free");
+    }
 
     #[tokio::test(start_paused = true)]
     async fn cancelled_waiters_block_nobody() {

@@ -24,7 +24,7 @@ use crate::read::view::ViewError;
 use crate::shards::{ShardError, Unconfirmed};
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
-use crate::write::fair_queue::{self, Overloaded, SlotLimits};
+use crate::write::fair_queue::{self, Cost, Overloaded, Priority, SlotLimits};
 use crate::write::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
 use crate::write::write_request::WriteRequest;
 
@@ -36,6 +36,12 @@ const PENDING_MAX: u64 = 10_000;
 
 /// How long an addition may wait in the leader's fair queue before it is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a write waits before it overtakes its tenant's additions, if it only narrows access. Finding that out costs reads.
+const OVERTAKE_AFTER: Duration = Duration::from_millis(250);
+
+/// Limits on those reads, each of which takes a blocking thread.
+pub(crate) const PROBES: SlotLimits = SlotLimits { all: 4, alone: 1, beside_idle: 1, shared: 1 };
 
 /// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait.
 const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -468,9 +474,15 @@ impl<'n> Writes<'n> {
         let tenant = &write_request.tenant;
         let cost = write_request.cost();
         let bytes = codec::encode(write_request).len();
-        if !cost.urgent {
+        if cost.priority != Priority::Urgent {
             let deadline = Instant::now() + QUEUE_TIMEOUT;
-            let queue_permit = self.node.writers.acquire(tenant, cost, deadline).await?;
+            let narrows = async {
+                tokio::time::sleep(OVERTAKE_AFTER).await;
+                let priority = if bytes > SMALL_WRITE_BYTES_MAX { Priority::Normal } else { Priority::High };
+                let turn = self.node.probes.acquire(tenant, Cost { slots: 1, priority }, deadline).await;
+                turn.is_ok() && self.may_use_reserve(write_request).await
+            };
+            let queue_permit = self.node.writers.acquire_or_overtake(tenant, cost, deadline, narrows).await?;
             let permit = self.node.write_budget.acquire(tenant, bytes, deadline).await;
             return Ok((Some(queue_permit), permit.ok_or_else(|| Overloaded(tenant.clone()))?));
         }
@@ -478,6 +490,7 @@ impl<'n> Writes<'n> {
         let queue_permit = if is_bulk {
             self.node.writers.acquire(tenant, cost, Instant::now() + URGENT_TIMEOUT).await.ok()
         } else {
+            self.node.writers.note_neighbour(tenant);
             None
         };
         Ok((queue_permit, self.node.write_budget.take(bytes)))

@@ -11,7 +11,7 @@ use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId, 
 use portcullis_storage::codec;
 use sha2::{Digest, Sha256};
 
-use crate::write::fair_queue::Cost;
+use crate::write::fair_queue::{Cost, Priority};
 
 /// The number of updates that delay other writers about as much as one single-update write.
 const UPDATES_PER_SLOT: usize = 64;
@@ -74,7 +74,8 @@ impl WriteRequest {
     /// Returns the write's cost in the leader's fair queue: large writes weigh more, and revocations go first.
     pub(crate) fn cost(&self) -> Cost {
         let declaration = self.proposal.declaration();
-        Cost { slots: 1 + declaration.quota.items() / UPDATES_PER_SLOT, urgent: declaration.adds == Adds::Not }
+        let priority = if declaration.adds == Adds::Not { Priority::Urgent } else { Priority::Normal };
+        Cost { slots: 1 + declaration.quota.items() / UPDATES_PER_SLOT, priority }
     }
 
     /// Builds the command envelope with the values that the leader chooses.

@@ -29,8 +29,16 @@ pub(crate) struct SlotLimits {
 pub(crate) struct Cost {
     /// The number of slots that it takes, capped at the shared limit.
     pub(crate) slots: usize,
-    /// Whether it goes ahead of its tenant's other requests, and may use the uncontended limit.
-    pub(crate) urgent: bool,
+    pub(crate) priority: Priority,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Priority {
+    Normal,
+    /// It takes turns with its tenant's normal requests, within the same limit, so that a flood of either kind starves nobody.
+    High,
+    /// It goes ahead of its tenant's normal requests, and may use the uncontended limit.
+    Urgent,
 }
 
 /// Assigns slots to tenants round-robin, and in arrival order within a tenant.
@@ -71,13 +79,16 @@ impl Arrivals {
 #[derive(Debug)]
 struct Line<W> {
     taken: usize,
+    /// The waiters above normal priority.
     urgent: VecDeque<(Cost, W)>,
     others: VecDeque<(Cost, W)>,
+    /// Whether the last waiter to be served had high priority.
+    was_overtaken: bool,
 }
 
 impl<W> Default for Line<W> {
     fn default() -> Self {
-        Self { taken: 0, urgent: VecDeque::new(), others: VecDeque::new() }
+        Self { taken: 0, urgent: VecDeque::new(), others: VecDeque::new(), was_overtaken: false }
     }
 }
 
@@ -86,8 +97,25 @@ impl<W> Line<W> {
         self.urgent.len() + self.others.len()
     }
 
+    /// Returns the number of waiters that a new request would follow.
+    fn ahead_of(&self, cost: Cost) -> usize {
+        if cost.priority == Priority::Normal { self.waiting() } else { self.urgent.len() }
+    }
+
+    fn is_normal_next(&self) -> bool {
+        let must_yield = self.was_overtaken && !self.others.is_empty();
+        self.urgent.front().is_none_or(|(cost, _)| cost.priority == Priority::High && must_yield)
+    }
+
     fn first(&self) -> Option<Cost> {
-        self.urgent.front().or(self.others.front()).map(|(cost, _)| *cost)
+        let waiters = if self.is_normal_next() { &self.others } else { &self.urgent };
+        waiters.front().map(|(cost, _)| *cost)
+    }
+
+    fn pop(&mut self) -> Option<W> {
+        let (cost, who) = if self.is_normal_next() { self.others.pop_front() } else { self.urgent.pop_front() }?;
+        self.was_overtaken = cost.priority == Priority::High;
+        Some(who)
     }
 }
 
@@ -101,12 +129,10 @@ impl<W> Queue<W> {
     /// Takes slots for a request if enough are available and no waiter of its tenant is ahead of it.
     pub(crate) fn acquire(&mut self, now: Duration, tenant: &TenantId, cost: Cost) -> bool {
         self.arrivals.note(now, tenant);
-        if *tenant != TenantId::system() {
-            self.neighbours.note(now, tenant);
-        }
+        self.note_neighbour(now, tenant);
         let (cost, slots) = (self.fitted(cost), self.slots_for(now, cost));
         let line = self.lines.entry(tenant.clone()).or_default();
-        let is_first = if cost.urgent { line.urgent.is_empty() } else { line.waiting() == 0 };
+        let is_first = line.ahead_of(cost) == 0;
         let fits = self.taken + cost.slots <= self.slots.all && line.taken + cost.slots <= slots;
         if is_first && fits {
             line.taken += cost.slots;
@@ -115,17 +141,24 @@ impl<W> Queue<W> {
         is_first && fits
     }
 
+    /// Counts a tenant as a neighbour of the others.
+    pub(crate) fn note_neighbour(&mut self, now: Duration, tenant: &TenantId) {
+        if *tenant != TenantId::system() {
+            self.neighbours.note(now, tenant);
+        }
+    }
+
     /// Enqueues a waiter, or returns it if the tenant has too many. Urgent waiters are always accepted.
     pub(crate) fn wait(&mut self, tenant: &TenantId, cost: Cost, who: W) -> Result<(), W> {
         let cost = self.fitted(cost);
         let line = self.lines.entry(tenant.clone()).or_default();
-        if !cost.urgent && line.waiting() >= WAITING_MAX {
+        if cost.priority != Priority::Urgent && line.ahead_of(cost) >= WAITING_MAX {
             return Err(who);
         }
         if line.waiting() == 0 {
             self.round_robin.push_back(tenant.clone());
         }
-        if cost.urgent { &mut line.urgent } else { &mut line.others }.push_back((cost, who));
+        if cost.priority == Priority::Normal { &mut line.others } else { &mut line.urgent }.push_back((cost, who));
         Ok(())
     }
 
@@ -157,7 +190,7 @@ impl<W> Queue<W> {
                 self.round_robin.push_back(tenant);
                 continue;
             }
-            let (_, who) = line.urgent.pop_front().or_else(|| line.others.pop_front())?;
+            let who = line.pop()?;
             line.taken += cost.slots;
             self.taken += cost.slots;
             if line.waiting() > 0 {
@@ -174,7 +207,7 @@ impl<W> Queue<W> {
     }
 
     fn slots_for(&self, now: Duration, cost: Cost) -> usize {
-        if cost.urgent {
+        if cost.priority == Priority::Urgent {
             self.slots.alone
         } else if self.arrivals.alternated_at.is_some_and(|at| now < at + SHARED_FOR) {
             self.slots.shared
@@ -191,8 +224,8 @@ mod tests {
     use super::*;
 
     const LIMITS: SlotLimits = SlotLimits { all: 10, alone: 8, beside_idle: 5, shared: 3 };
-    const ONE: Cost = Cost { slots: 1, urgent: false };
-    const URGENT: Cost = Cost { slots: 1, urgent: true };
+    const ONE: Cost = Cost { slots: 1, priority: Priority::Normal };
+    const URGENT: Cost = Cost { slots: 1, priority: Priority::Urgent };
     const START: Duration = Duration::from_secs(100);
 
     fn tenant(name: &str) -> TenantId {
@@ -243,6 +276,15 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_skips_the_queue_limits_only_other_tenants() {
+        for (revoking, admitted) in [("quiet", 5), ("loud", 8), ("system", 8)] {
+            let mut queue = Queue::new(LIMITS);
+            queue.note_neighbour(START, &tenant(revoking));
+            assert_eq!(come(&mut queue, START, "loud", 100), admitted, "{revoking}");
+        }
+    }
+
+    #[test]
     fn tenants_take_turns() {
         let mut queue = Queue::new(SlotLimits { all: 3, alone: 2, beside_idle: 2, shared: 1 });
         let come = |queue: &mut _, name, count| come(queue, START, name, count);
@@ -284,9 +326,20 @@ mod tests {
     }
 
     #[test]
+    fn high_and_normal_requests_take_turns() {
+        let mut queue = Queue::new(LIMITS);
+        let high = Cost { priority: Priority::High, ..ONE };
+        for (nth, cost) in [ONE, ONE, high, high, high, high].into_iter().enumerate() {
+            queue.wait(&tenant("loud"), cost, nth).unwrap();
+        }
+        let order: Vec<_> = std::iter::from_fn(|| next(&mut queue, START)).map(|(_, nth)| nth).collect();
+        assert_eq!(order, [2, 0, 3, 1, 4, 5]);
+    }
+
+    #[test]
     fn a_large_request_is_not_starved() {
         let mut queue = Queue::new(SlotLimits { all: 4, alone: 4, beside_idle: 4, shared: 3 });
-        let large = Cost { slots: 1_000, urgent: false };
+        let large = Cost { slots: 1_000, priority: Priority::Normal };
         assert_eq!(come(&mut queue, START, "small", 9), 4);
         assert!(!queue.acquire(START, &tenant("large"), large));
         queue.wait(&tenant("large"), large, 50).unwrap();
@@ -313,5 +366,6 @@ mod tests {
         assert_eq!(queue.wait(&loud, ONE, 5), Err(5));
         assert_eq!(queue.wait(&tenant("quiet"), ONE, 5), Ok(()));
         assert_eq!(queue.wait(&loud, URGENT, 6), Ok(()));
+        assert_eq!(queue.wait(&loud, Cost { priority: Priority::High, ..ONE }, 7), Ok(()));
     }
 }
