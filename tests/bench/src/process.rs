@@ -13,8 +13,8 @@ use nix::unistd::Pid;
 
 const READY_WITHIN: Duration = Duration::from_mins(2);
 
-/// A program that is stopped when this value is dropped.
-pub(crate) struct Process(Child);
+/// A program that is stopped with the signal when this value is dropped.
+pub(crate) struct Process(Child, Signal);
 
 /// The id of a process that this one has started, or that one of those has.
 #[derive(Clone, Copy)]
@@ -25,13 +25,15 @@ impl Process {
     pub(crate) fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let log = File::create(log)?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
-        Ok(Self(child.with_context(|| format!("cannot start `{}`", command.get_program().display()))?))
+        Ok(Self(child.with_context(|| format!("cannot start `{}`", command.get_program().display()))?, Signal::SIGINT))
     }
 
     /// Starts a server that prints its address, and returns that too.
     pub(crate) async fn listening(program: &Path, argument: &str) -> Result<(Self, String)> {
         let log = tempfile::NamedTempFile::new()?;
-        let process = Self::start(Command::new(program).arg(argument), log.path())?;
+        let mut process = Self::start(Command::new(program).arg(argument), log.path())?;
+        // It installs no handler, and the background jobs of a script inherit an ignored SIGINT.
+        process.1 = Signal::SIGTERM;
         let printed =
             async || Ok(std::fs::read_to_string(log.path())?.split_once('\n').context("no address")?.0.to_owned());
         Ok((process, until(argument, printed).await?))
@@ -94,7 +96,7 @@ impl Observed {
 impl Drop for Process {
     fn drop(&mut self) {
         // Both fail only if it has already ended.
-        let _ = kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGINT);
+        let _ = kill(Pid::from_raw(self.0.id().cast_signed()), self.1);
         let _ = self.0.wait();
     }
 }
