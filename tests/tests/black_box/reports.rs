@@ -72,7 +72,8 @@ async fn reports_are_exact_at_one_revision() -> anyhow::Result<()> {
     }
     let request = portcullis_client::v1::GetAccessRequestRequest { id: "c".to_owned(), ..Default::default() };
     let latest = cluster.client(1).get_access_request(request).await?.request.and_then(|request| request.requested_at);
-    let latest = latest.unwrap_or_default().to_string();
+    // Unlike protobuf's text form, a report omits the trailing zeros of a fraction.
+    let latest = latest.unwrap_or_default().to_string().parse::<portcullis_model::Timestamp>()?.to_string();
     let unused = run("report unused --for 1ms -o json").await?;
     assert!(unused.contains(&latest) && unused.matches("never been requested").count() == 1, "{latest}: {unused}");
     assert_eq!(column("unused", "id").await?, ["owner", "spare", "idle"]);
