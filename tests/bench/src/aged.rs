@@ -8,7 +8,8 @@ use portcullis_client::Client;
 use portcullis_client::v1::relationship_update::Operation::{Delete, Touch};
 
 use crate::checks::{self, DOCS_SIZE};
-use crate::drive::{CALLERS, Load, compare, connections};
+use crate::compare::compare;
+use crate::drive::{CALLERS, Load, connections};
 use crate::node::Node;
 use crate::report::Row;
 use crate::{Args, cluster, process, shards, writes};

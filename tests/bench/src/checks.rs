@@ -11,14 +11,15 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 use crate::cluster::{Cluster, Dataset, parts};
-use crate::drive::{CALLERS, Load, channel, compare, connections};
+use crate::compare::compare;
+use crate::drive::{CALLERS, Load, channel, connections};
 use crate::process::Process;
 use crate::report::Row;
 use crate::{gateway, json};
 
 /// The number of relationships in the dataset `docs`.
 pub(crate) const DOCS_SIZE: u32 = 153_000;
-const BATCH: usize = 1_000;
+pub(crate) const BATCH: usize = 1_000;
 pub(crate) const FOLLOWER: u16 = 2;
 const EMPTY: &str = "an empty gRPC service";
 
@@ -40,11 +41,8 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
     });
     rows.push(Row::rates("`StreamCheck`", compare(&streamed, &empty, CALLERS).await?, EMPTY));
 
-    let shared = Arc::clone(&dataset);
-    let batches = Load::new(clients, move |client, nth| batch(client, Arc::clone(&shared), nth * BATCH));
-    let (mut checks, reference) = compare(&batches, &empty, CALLERS).await?;
-    checks.rate *= BATCH as f64;
-    rows.push(Row::rates("Checks in batches of 1,000", (checks, reference), EMPTY));
+    let batched = compare(&batches(clients, &dataset), &empty, CALLERS).await?;
+    rows.push(Row::rates("Checks in batches of 1,000", batched.of_items(BATCH, 1), EMPTY));
 
     drop(cluster);
     let cluster = Cluster::start(binary, 3, true, &[]).await?;
@@ -111,6 +109,11 @@ pub(crate) fn single(clients: Vec<Client>, dataset: &Arc<Dataset>) -> Load {
             dataset.nth(nth).verify(client.check(dataset.nth(nth).request()).await?.decision() == v1::Decision::Allow)
         }
     })
+}
+
+pub(crate) fn batches(clients: Vec<Client>, dataset: &Arc<Dataset>) -> Load {
+    let dataset = Arc::clone(dataset);
+    Load::new(clients, move |client, nth| batch(client, Arc::clone(&dataset), nth * BATCH))
 }
 
 async fn batch(client: Client, dataset: Arc<Dataset>, first: usize) -> Result<()> {

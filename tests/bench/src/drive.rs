@@ -5,17 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 
 /// The usual number of concurrent callers, and of the gRPC connections that they share.
 pub(crate) const CALLERS: usize = 32;
 pub(crate) const CONNECTIONS: usize = 4;
-/// How often a load and its reference alternate.
-pub(crate) const ROUNDS: usize = 7;
-const WARM_UP: Duration = Duration::from_millis(500);
-const PERIOD: Duration = Duration::from_secs(2);
 
 type Sender = dyn Fn(usize, usize) -> BoxFuture<'static, Result<()>> + Send + Sync;
 
@@ -26,7 +22,7 @@ pub(crate) struct Load {
     sent: Arc<AtomicUsize>,
 }
 
-/// The result of one round.
+/// The result of one turn.
 #[derive(Clone, Copy)]
 pub(crate) struct Sample {
     /// Calls per second.
@@ -45,13 +41,13 @@ impl Load {
         Self { send: Arc::new(send), sent: Arc::default() }
     }
 
-    /// Runs one round. Any failed call fails it.
-    pub(crate) async fn run(&self, callers: usize) -> Result<Sample> {
-        let start = Instant::now() + WARM_UP;
-        let tasks = (0..callers).map(|caller| tokio::spawn(self.clone().call(caller, start)));
+    /// Starts calls for a period, and waits for them, so that none runs into the next sample. Any failed call fails it.
+    pub(crate) async fn run(&self, callers: usize, period: Duration) -> Result<Sample> {
+        let start = Instant::now();
+        let tasks = (0..callers).map(|caller| tokio::spawn(self.clone().call(caller, start + period)));
         let mut latencies = try_join_all(tasks).await?.into_iter().collect::<Result<Vec<_>>>()?.concat();
-        ensure!(!latencies.is_empty(), "no call finished within {PERIOD:?}");
-        Ok(Sample { rate: latencies.len() as f64 / PERIOD.as_secs_f64(), median: percentile(&mut latencies, 50) })
+        let rate = latencies.len() as f64 / start.elapsed().as_secs_f64();
+        Ok(Sample { rate, median: percentile(&mut latencies, 50) })
     }
 
     /// Sends a number of calls as fast as the callers can.
@@ -86,33 +82,18 @@ impl Load {
         (self.send)(caller, self.sent.fetch_add(1, Ordering::Relaxed)).await
     }
 
-    async fn call(self, caller: usize, start: Instant) -> Result<Vec<Duration>> {
+    async fn call(self, caller: usize, end: Instant) -> Result<Vec<Duration>> {
         let mut latencies = Vec::new();
         loop {
             let begun = Instant::now();
             self.send_one(caller).await?;
             let ended = Instant::now();
-            if ended >= start + PERIOD {
+            latencies.push(ended - begun);
+            if ended >= end {
                 return Ok(latencies);
             }
-            latencies.extend((ended >= start).then(|| ended - begun));
         }
     }
-}
-
-/// Alternates a load and its reference, and returns the round with the median ratio.
-pub(crate) async fn compare(load: &Load, reference: &Load, callers: usize) -> Result<(Sample, Sample)> {
-    median_round(async || Ok((load.run(callers).await?, reference.run(callers).await?))).await
-}
-
-/// Repeats a round, and returns the one with the median ratio.
-pub(crate) async fn median_round(mut round: impl AsyncFnMut() -> Result<(Sample, Sample)>) -> Result<(Sample, Sample)> {
-    let mut rounds = Vec::new();
-    for _ in 0..ROUNDS {
-        rounds.push(round().await?);
-    }
-    rounds.sort_by(|a, b| (a.0.rate / a.1.rate).total_cmp(&(b.0.rate / b.1.rate)));
-    Ok(rounds[ROUNDS / 2])
 }
 
 pub(crate) fn percentile(latencies: &mut [Duration], percent: usize) -> Duration {

@@ -16,7 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 
 use crate::cluster::{Check, Dataset, parts};
-use crate::drive::{CALLERS, Load, compare};
+use crate::compare::compare;
+use crate::drive::{CALLERS, Load};
 use crate::process::Process;
 use crate::report::Row;
 

@@ -12,7 +12,8 @@ use tonic::transport::Channel;
 use crate::Args;
 use crate::checks::{fully_consistent, object, subject};
 use crate::cluster::Cluster;
-use crate::drive::{ROUNDS, Sample, channel, median_round};
+use crate::compare::{LONG_ROUNDS, repeat};
+use crate::drive::{Sample, channel};
 use crate::report::Row;
 use crate::servers::{SPICEDB, Server, authorized, write_schema};
 
@@ -36,12 +37,12 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     load(&theirs).await?;
     spicedb.analyze()?;
     let (client, mut user) = (cluster.client(2, "default")?, 0);
-    let native = median_round(async || {
+    let native = repeat(LONG_ROUNDS, async || {
         user += 1;
         Ok((look_up_natively(&client, user).await?, look_up(&theirs, user).await?))
     });
     let native = Row::rates("Results of a lookup of 100,000 resources", native.await?, SPICEDB);
-    let compatible = median_round(async || {
+    let compatible = repeat(LONG_ROUNDS, async || {
         user += 1;
         Ok((look_up(&ours, user).await?, look_up(&theirs, user).await?))
     });
@@ -63,7 +64,7 @@ async fn load(channel: &Channel) -> Result<()> {
         let folder = format!("folder:f{nth}");
         let documents = (0..DOCUMENTS_PER_FOLDER).map(|at| touch(&format!("document:d{nth}-{at}"), "parent", &folder));
         // Each round asks for another user, so that no result is cached.
-        let viewers = (1..=2 * ROUNDS).map(|user| touch(&folder, "viewer", &format!("user:u{user}")));
+        let viewers = (1..=2 * LONG_ROUNDS).map(|user| touch(&folder, "viewer", &format!("user:u{user}")));
         let request =
             authzed::WriteRelationshipsRequest { updates: documents.chain(viewers).collect(), ..<_>::default() };
         PermissionsServiceClient::new(channel.clone()).write_relationships(authorized(request)).await?;

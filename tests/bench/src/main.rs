@@ -8,6 +8,8 @@ mod aged;
 mod alternatives;
 mod checks;
 mod cluster;
+mod compare;
+mod containers;
 mod drive;
 mod footprint;
 mod gateway;
@@ -63,6 +65,7 @@ struct Args {
 #[derive(Clone, Copy, ValueEnum)]
 enum Group {
     Checks,
+    Containers,
     Alternatives,
     Protocols,
     Writes,
@@ -92,6 +95,7 @@ async fn main() -> Result<()> {
     for group in groups {
         let rows = match group {
             Group::Checks => checks::run(&args.portcullis).await?,
+            Group::Containers => containers::run(&args.portcullis).await?,
             Group::Alternatives => alternatives::run(&args).await?,
             Group::Protocols => checks::protocols(&args.portcullis).await?,
             Group::Writes => writes::run(&args).await?,

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::drive::Sample;
+use crate::compare::{Estimate, Rounds};
 
 const HEADER: &str = "| Measurement | Portcullis | Reference | Ratio |\n|---|---|---|---|\n";
 const DIGITS: usize = 3;
-/// Ratios vary by up to a fifth between runs.
+/// For ratios whose error is unknown.
 const RATIO_DIGITS: usize = 2;
 
 /// One line of the table.
@@ -18,10 +18,19 @@ pub(crate) struct Row([String; 4]);
 
 impl Row {
     /// A ratio of rates, of which more is better.
-    pub(crate) fn rates(name: &str, (ours, theirs): (Sample, Sample), reference: &str) -> Self {
-        let own = format!("{}/s", rounded(ours.rate, DIGITS));
-        let other = format!("{reference}: {}/s", rounded(theirs.rate, DIGITS));
-        Self([name.to_owned(), own, other, rounded(ours.rate / theirs.rate, RATIO_DIGITS).to_string()])
+    pub(crate) fn rates(name: &str, rounds: Rounds, reference: &str) -> Self {
+        let rates = rounds.estimate(|sample| sample.rate);
+        let own = format!("{}/s", rounded(rates.ours, DIGITS));
+        let other = format!("{reference}: {}/s", rounded(rates.theirs, DIGITS));
+        Self([name.to_owned(), own, other, ratio(&rates)])
+    }
+
+    /// A ratio of median latencies, of which less is better.
+    pub(crate) fn latencies(name: &str, rounds: Rounds, reference: &str) -> Self {
+        let seconds = rounds.estimate(|sample| sample.median.as_secs_f64());
+        let mut row = Self::times(name, [seconds.ours, seconds.theirs].map(Duration::from_secs_f64).into(), reference);
+        row.0[3] = ratio(&seconds);
+        row
     }
 
     /// A ratio of times, of which less is better.
@@ -51,6 +60,10 @@ impl Display for Row {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "| {} |", self.0.join(" | "))
     }
+}
+
+fn ratio(estimate: &Estimate) -> String {
+    format!("{} ± {}%", rounded(estimate.ours / estimate.theirs, DIGITS), (estimate.error * 100.0).ceil())
 }
 
 /// Rounds to a number of significant digits.

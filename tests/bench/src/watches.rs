@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 
 use crate::checks::DOCS_SIZE;
 use crate::cluster::{self, Check, Cluster, Dataset};
-use crate::drive::{CALLERS, connections, median_round, percentile};
+use crate::compare::{LONG_ROUNDS, repeat};
+use crate::drive::{CALLERS, Sample, connections, percentile};
 use crate::report::Row;
 use crate::writes;
 
@@ -27,19 +28,15 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
     let followers = [cluster.client(2, &dataset.tenant)?, cluster.client(3, &dataset.tenant)?];
     let load = writes::load(writers.clone());
     let round = async || {
-        let alone = load.run(CALLERS).await?;
+        let alone = load.run(CALLERS, HEARTBEAT / 2).await?;
         let mut streams = open(&followers, &dataset).await?;
-        let (started, mut rates) = (Instant::now(), Vec::new());
-        while started.elapsed() < 2 * HEARTBEAT {
-            rates.push(load.run(CALLERS).await?.rate);
-        }
+        let beside = load.run(CALLERS, 2 * HEARTBEAT).await?;
         ensure!(streams.try_join_next().is_none(), "a stream ended, or its decision changed");
         streams.shutdown().await;
-        let reference = f64::midpoint(alone.rate, load.run(CALLERS).await?.rate);
-        let rate = rates.iter().sum::<f64>() / rates.len() as f64;
-        Ok((crate::drive::Sample { rate, ..alone }, crate::drive::Sample { rate: reference, ..alone }))
+        let reference = f64::midpoint(alone.rate, load.run(CALLERS, HEARTBEAT / 2).await?.rate);
+        Ok((beside, Sample { rate: reference, ..alone }))
     };
-    let rates = median_round(round).await?;
+    let rates = repeat(LONG_ROUNDS, round).await?;
     let _streams = open(&followers, &dataset).await?;
     let delay = revocations(&writers[0], &followers[0]).await?;
     Ok(vec![

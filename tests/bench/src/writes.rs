@@ -10,7 +10,8 @@ use tonic::transport::Channel;
 
 use crate::checks::DOCS_SIZE;
 use crate::cluster::{self, Cluster};
-use crate::drive::{CALLERS, Load, channel, compare, connections};
+use crate::compare::compare;
+use crate::drive::{CALLERS, Load, channel, connections};
 use crate::process::{self, Process};
 use crate::report::Row;
 use crate::servers::{OPENFGA, Server};
@@ -71,7 +72,7 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     });
     let rates = compare(&ours, &theirs, CALLERS).await?;
     let crowded = compare(&ours, &theirs, MANY_CALLERS).await?;
-    let (alone, reference) = compare(&ours, &theirs, 1).await?;
+    let alone = compare(&ours, &theirs, 1).await?;
     let server = Server::openfga(openfga).await?;
     let unreplicated = compare(&ours, &alternatives::openfga_writes(&server).await?, CALLERS).await?;
     drop(server);
@@ -86,7 +87,7 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     Ok(vec![
         Row::rates("Single writes", rates, ETCD),
         Row::rates("Single writes, 256 callers", crowded, ETCD),
-        Row::times("A lone write, median", (alone.median, reference.median), ETCD),
+        Row::latencies("A lone write, median", alone, ETCD),
         Row::rates("Single writes, against OpenFGA", unreplicated, OPENFGA),
         Row::rates("Writes of 100 relationships", compare(&ours, &theirs, CALLERS).await?, ETCD),
     ])
