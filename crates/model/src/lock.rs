@@ -36,7 +36,7 @@ pub struct LockTarget(Subject);
 
 impl Lock {
     /// Returns whether a relationship with `relation` could extend the lock, by adding a member or a descendant of the
-    /// target.
+    /// target. It knows only `parent`, and not the containers that a schema declares.
     pub fn widens_by(&self, relation: &RelationName) -> bool {
         match &self.target.0 {
             Subject::Userset { .. } => true,

@@ -207,7 +207,7 @@ pub(crate) enum Lookup {
         /// Type of the objects to list.
         #[arg(value_name = "TYPE")]
         object_type: TypeName,
-        /// List only this object and its descendants by the relation `parent`, such as `folder:q3`.
+        /// List only this object, such as `folder:q3`, and what it contains through `parent` or `portcullis_parent`.
         #[arg(long, value_name = "OBJECT")]
         within: Option<Object>,
         #[command(flatten)]

@@ -19,6 +19,8 @@ mod queries;
 mod report;
 mod shrink;
 mod spicedb;
+#[cfg(test)]
+mod twins;
 mod validation;
 
 use std::collections::BTreeMap;

@@ -274,7 +274,18 @@ impl Session {
     /// `Deprovision` finds only the parents with the group's own type and relation, and the settings may have changed in between.
     async fn leave_parents_of_other_form(&mut self, group: Entry) -> Result<(), Error> {
         let member = group.subject();
+        let deletion = Deprovision {
+            id: group.id.clone(),
+            object: group.object.clone(),
+            relation: group.relation.clone(),
+            max: 1,
+        };
         let parents = self.read(move |directory| directory.parents_of_other_form(&group)).await?;
+        if !parents.is_empty() {
+            // A lock on one of them refuses the deletion, and could not once the group has left.
+            let request = self.call.write_request(self.tenant.clone(), None, deletion.proposal().untyped()).await?;
+            self.call.dry_run(request).await?;
+        }
         for Entry { id, object, relation, .. } in parents {
             let removal = Provision {
                 id,

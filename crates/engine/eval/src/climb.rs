@@ -15,6 +15,7 @@ use foldhash::fast::FixedState;
 
 use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
+use crate::containers::children_of;
 use crate::key::RelationKey;
 use crate::snapshot::{NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::subject::CheckedSubject;
@@ -137,6 +138,12 @@ impl<S: Snapshot> Walk<'_, S> {
                 Transition::Member(relation) => self.follow(node, relation, to, depth + 1, meter)?,
                 Transition::Arrow { end, relation } => {
                     self.follow(NodeKey { relation: end, ..node }, relation, to, depth + 1, meter)?;
+                }
+                Transition::Children => {
+                    for edge in children_of(snapshot, node) {
+                        meter.visit()?;
+                        self.arrive(to, edge.node.object, depth + 1);
+                    }
                 }
                 Transition::Grant(permission) => {
                     for row in snapshot.grants_of(node) {

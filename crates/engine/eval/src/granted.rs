@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use portcullis_model::Permission;
 
 use crate::budget::{Error, Meter};
+use crate::containers::parents_of;
 use crate::members::Members;
 use crate::order::Order;
 use crate::snapshot::{GrantRow, NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::value::Value;
-use crate::walk::{self, Reached, Targets};
+use crate::walk::{Reached, Targets};
 
 impl<S: Snapshot> Members<'_, '_, S> {
     /// Evaluates the term on an object.
@@ -143,7 +144,7 @@ pub(crate) fn grants_above<S: Snapshot>(
                 rows.push(row);
             }
         }
-        for edge in walk::parents_of(snapshot, NodeKey::object(scope)) {
+        for edge in parents_of(snapshot, NodeKey::object(scope)) {
             meter.visit()?;
             if scopes.insert(edge.node.object) {
                 waiting.push(edge.node.object);

@@ -25,6 +25,7 @@ mod budget;
 mod check;
 mod climb;
 mod conditions;
+mod containers;
 mod covers;
 mod expand;
 mod explain;

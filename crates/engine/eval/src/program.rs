@@ -6,6 +6,7 @@ use foldhash::fast::FixedState;
 use portcullis_model::{CaveatName, Permission, SUBJECT_RISK, TypeName};
 use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 
+use crate::containers::Containers;
 use crate::key::{RelationKey, TypeKey};
 use crate::model_filter::ModelFilter;
 
@@ -33,6 +34,7 @@ pub struct Program {
     has_exclusions: bool,
     caveats: HashMap<CaveatName, portcullis_caveat::Program, FixedState>,
     model_filter: Option<Box<ModelFilter>>,
+    containers: Containers,
 }
 
 /// The index of a relation or permission in the program.
@@ -120,6 +122,7 @@ impl Program {
             has_exclusions: false,
             caveats: HashMap::default(),
             model_filter: schema.is_model().then(|| Box::new(ModelFilter::new(schema, keys))),
+            containers: Containers::new(schema, keys),
         };
         for definition in schema.definitions() {
             let object_type = keys.type_key(definition.name());
@@ -168,6 +171,11 @@ impl Program {
     #[inline]
     pub fn model_filter(&self) -> Option<&ModelFilter> {
         self.model_filter.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn containers(&self) -> &Containers {
+        &self.containers
     }
 
     /// Returns whether OpenFGA's rules apply to missing parameters, depth and cycles.

@@ -11,7 +11,6 @@ mod wide;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
 use crate::key::RelationKey;
 use crate::snapshot::{Edge, NodeKey, Snapshot};
@@ -191,13 +190,4 @@ impl Reached {
 /// Returns the groups that directly contain a subject, in a tenant without a schema.
 pub(crate) fn groups_of<S: Snapshot>(snapshot: &S, subject: NodeKey) -> impl Iterator<Item = Edge> {
     snapshot.usersets_of(subject, RelationKey::MEMBER)
-}
-
-pub(crate) fn parents_of<S: Snapshot>(snapshot: &S, object: NodeKey) -> impl Iterator<Item = Edge> {
-    let userset = NodeKey { relation: RelationKey::PARENT, object: object.object };
-    let parents = snapshot.subjects_of(userset).map(move |edge| {
-        if snapshot.is_disallowed(userset, edge.node) { Edge { certainty: Bounds::YES, ..edge } } else { edge }
-    });
-    // Only objects can be scopes, not usersets.
-    parents.filter(|edge| edge.node.relation == RelationKey::NONE)
 }

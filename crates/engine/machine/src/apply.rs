@@ -3,6 +3,7 @@
 use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 use sha2::{Digest, Sha256};
 
+use crate::command::relationships::write_schema;
 use crate::command::{Context, Stop};
 use crate::invariant::{administrators, admission, restriction, rights};
 use crate::shard::moves;
@@ -217,6 +218,9 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
         precondition.check(context, command)?;
     }
     let (mut outcome, mut effects) = command.decide(context)?;
+    if matches!(command, Command::WriteSchema(_) | Command::WriteModel(_) | Command::ApplyConfiguration(_)) {
+        write_schema::check_declarations(context, &effects)?;
+    }
     if context.is_gated {
         let parties = command.declaration().parties;
         admission::check(context, parties, &effects)?;

@@ -5,15 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{
-    Clock, Lock, PARENT, Qualifier, Relationship, RequestState, Revision, Subject, TenantId, TypeName,
-};
+use portcullis_model::{Clock, Lock, Qualifier, Relationship, RequestState, Revision, Subject, TenantId, TypeName};
 use portcullis_schema::{Change, ChangeKind, Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::configuration::ApplyConfiguration;
 use crate::idp::{Expected, Provision};
-use crate::membership::{Bound, Graph};
+use crate::membership::{Bound, Containers, Graph};
 use crate::openfga::{Exclusions, older_models};
 use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 
@@ -194,7 +192,9 @@ fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relati
     let graph = || Graph::new(state, &envelope.tenant, Clock::from(envelope.stamp));
     let before = graph()?;
     let after = graph()?.after(&effects);
-    if relationship.relation.as_str() == PARENT && before.lock_on_resource(locks, who)?.is_some() {
+    if Containers::for_locks(state, &envelope.tenant, locks)?.is_link(relationship)
+        && before.lock_on_resource(locks, who)?.is_some()
+    {
         return Ok(true);
     }
     let Some(lock) = after.lock_on_subject(locks, who)? else { return Ok(false) };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Command, Precondition};
 
 /// The newest cluster version that this build supports.
-pub const VERSION_SUPPORTED: u32 = 11;
+pub const VERSION_SUPPORTED: u32 = 12;
 
 /// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
 /// and new builds agree.
@@ -187,6 +187,12 @@ pub mod since {
     pub const SKIP_OVER_EXPIRED_KEY: u32 = 11;
     /// A partial deletion removes exclusions last.
     pub const EXCLUSIONS_LAST: u32 = 11;
+    /// The right `define_roles` with its precondition, and the role `writer`.
+    pub const CUSTOM_ROLES: u32 = 12;
+    /// Grants and locks follow the containers that a schema declares.
+    pub const DECLARED_CONTAINERS: u32 = 12;
+    /// No command deletes, as a side effect, a relationship through which a lock covers others.
+    pub const LOCK_PATHS: u32 = 12;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

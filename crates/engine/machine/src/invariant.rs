@@ -5,7 +5,9 @@
 
 pub(crate) mod administrators;
 pub(crate) mod admission;
+pub(crate) mod custom_roles;
 pub(crate) mod escaped_ids;
+pub(crate) mod lock_paths;
 pub(crate) mod observed;
 pub(crate) mod precondition;
 pub(crate) mod restriction;

@@ -7,6 +7,7 @@
 //! INVARIANT: the evaluator's answer lies between the two bounds, whatever the context. Work is limited, but only relationships
 //! that can lead to the target count against the limit, and reaching it widens the bounds instead of refusing the command.
 
+mod containers;
 mod relationships;
 mod search;
 pub(crate) mod v9;
@@ -14,13 +15,15 @@ pub(crate) mod v9;
 use std::collections::{BTreeSet, VecDeque};
 
 use portcullis_model::{
-    Clock, Lock, Object, PARENT, Qualifier, Relationship, Subject, TenantId, Timestamp, Tuple, TupleFilter, limit,
+    Clock, Lock, Object, PARENT, Qualifier, RelationName, Relationship, Subject, TenantId, Timestamp, Tuple,
+    TupleFilter, limit,
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
 use crate::openfga::older_models;
 use crate::{Effect, Read, State, since};
+pub(crate) use containers::Containers;
 use relationships::{Changes, Relationships};
 use search::Search;
 
@@ -180,14 +183,20 @@ impl<'a, S: GraphSource> Graph<'a, S> {
             if is_outer(&object) {
                 return Ok(true);
             }
-            let filter = TupleFilter {
-                resource_type: Some(object.object_type),
-                resource_key: Some(object.key),
-                relation: PARENT.parse().ok(),
-                ..TupleFilter::default()
-            };
-            let room = limit::MEMBERSHIPS_MAX.saturating_sub(known.len());
-            let Some(parents) = self.relationships.matching(&filter, room)? else { return Ok(Truth::Maybe.at(bound)) };
+            let mut parents = Vec::new();
+            for relation in self.containers_of(&object) {
+                let filter = TupleFilter {
+                    resource_type: Some(object.object_type.clone()),
+                    resource_key: Some(object.key.clone()),
+                    relation: Some(relation),
+                    ..TupleFilter::default()
+                };
+                let room = limit::MEMBERSHIPS_MAX.saturating_sub(known.len() + parents.len());
+                let Some(edges) = self.relationships.matching(&filter, room)? else {
+                    return Ok(Truth::Maybe.at(bound));
+                };
+                parents.extend(edges);
+            }
             for edge in parents.into_iter().filter(|edge| edge.holds.at(bound)) {
                 let parent = match edge.relationship.subject {
                     Subject::Object(parent) => parent,
@@ -200,6 +209,13 @@ impl<'a, S: GraphSource> Graph<'a, S> {
             }
         }
         Ok(false)
+    }
+
+    fn containers_of(&self, object: &Object) -> impl Iterator<Item = RelationName> {
+        let schema =
+            self.schema.iter().filter(|_| self.relationships.edition >= Edition::of(since::DECLARED_CONTAINERS));
+        let declared = schema.flat_map(|schema| schema.declared_containers(&object.object_type));
+        PARENT.parse().into_iter().chain(declared.cloned())
     }
 
     /// Returns the objects that may be above `inner`, as far as the limit on work allows.

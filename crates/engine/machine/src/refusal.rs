@@ -327,6 +327,11 @@ pub enum Refusal {
     OpenFga(crate::openfga::Refusal),
     #[error(transparent)]
     Configuration(crate::configuration::Refusal),
+    #[error(
+        "lock `{id}` applies through `{link}`, so this change could lift a part of it: remove the lock first, or delete \
+         such relationships yourself"
+    )]
+    LockPath { id: LockId, link: Box<Relationship> },
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -382,6 +387,7 @@ impl Refusal {
             Self::TenantNotSystem(_) => "TENANT_NOT_SYSTEM",
             Self::HistoryFloorOutOfRange { .. } => "HISTORY_FLOOR_OUT_OF_RANGE",
             Self::SchemaInvalid(_) => "SCHEMA_INVALID",
+            Self::LockPath { .. } => "WOULD_LIFT_LOCK",
             Self::LockOnGrants(_) => "LOCK_ON_GRANTS",
             Self::SchemaInUse { .. } | Self::SchemaLocked { .. } => "SCHEMA_IN_USE",
             Self::TypeUnknown(_) => "TYPE_NOT_FOUND",

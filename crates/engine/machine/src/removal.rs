@@ -136,6 +136,13 @@ impl Removals {
             {
                 continue;
             }
+            // An offboarding has kept such a link on purpose.
+            if let Effect::DeleteRelationship { tenant, relationship } = &effect
+                && matches!(change.command, Command::OffboardSubject(_))
+                && self.lock_reach(state, tenant)?.passes_through(state, tenant, relationship)?
+            {
+                continue;
+            }
             let text = self.describe(state, change, &effect, role.as_ref())?;
             removals.extend(text.map(|text| Removal {
                 effect,
@@ -242,16 +249,19 @@ impl Removals {
         if self.is_exclusion(state, tenant, added)? {
             return Ok(Some(format!("added the exclusion {added}")));
         }
+        let is_extended = self.lock_reach(state, tenant)?.is_extended_by(state, tenant, added)?;
+        Ok(is_extended.then(|| format!("added {added}, which extends a lock and may also add access")))
+    }
+
+    fn lock_reach<S: State>(&mut self, state: &S, tenant: &TenantId) -> Read<&LockReach> {
         if !self.locks.contains_key(tenant) {
             let later = self.survey.locks.get(tenant).cloned().unwrap_or_default();
             let locks = [state.locks(tenant)?, later].concat();
-            let all_added = self.survey.added.remove(tenant).unwrap_or_default();
-            self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &locks, all_added)?);
+            let added = self.survey.added.remove(tenant).unwrap_or_default();
+            let schemas = self.survey.schemas.get(tenant).map_or(&[][..], Vec::as_slice);
+            self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &locks, added, schemas)?);
         }
-        let Some(reach) = self.locks.get(tenant) else { return Ok(None) };
-        Ok(reach
-            .is_extended_by(state, tenant, added)?
-            .then(|| format!("added {added}, which extends a lock and may also add access")))
+        Ok(&self.locks[tenant])
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use portcullis_model::{PermissionName, RelationName, TypeName};
 
 use crate::caveat::{Caveat, ParameterType};
+use crate::containers::CONTAINERS;
 use crate::expression::Expression;
 use crate::name::CaveatName;
 use crate::schema::{AllowedSubject, Definition, Permission, Schema, SubjectKind};
@@ -111,7 +112,10 @@ impl Pair<'_> {
         }
         let added = self.after.permissions().iter();
         let added = added.filter(|permission| self.before.permission(permission.name.as_str()).is_none());
-        changes.extend(added.map(|added| harmless(ChangeKind::PermissionAdded(name(), added.name.clone()))));
+        changes.extend(added.map(|added| {
+            let kind = ChangeKind::PermissionAdded(name(), added.name.clone());
+            if added.name.as_str() == CONTAINERS { taking(kind) } else { harmless(kind) }
+        }));
     }
 
     fn relations(&self, changes: &mut Vec<Change>) {
@@ -143,9 +147,10 @@ impl Pair<'_> {
         let names = || (self.before.name().clone(), before.name.clone());
         if before.expression != after.expression {
             let (object_type, name) = names();
-            // Widening a permission removes no access, unless another permission excludes it.
+            // Widening a permission removes no access, unless another permission excludes it or locks follow it.
             let wider = is_wider(&before.expression, &after.expression);
-            let takes_access = !wider || self.new.takes_away(&object_type, name.as_str());
+            let takes_access =
+                !wider || name.as_str() == CONTAINERS || self.new.takes_away(&object_type, name.as_str());
             let kind = ChangeKind::PermissionExpressionChanged(object_type, name);
             changes.push(Change { kind, takes_access, orphans: false });
         }
@@ -234,6 +239,13 @@ impl fmt::Display for ChangeKind {
             Self::SubjectAdded(on, name, subject) => write!(f, "relation `{on}#{name}` allows `{subject}`"),
             Self::SubjectRemoved(on, name, subject) => {
                 write!(f, "relation `{on}#{name}` no longer allows `{subject}`")
+            }
+            Self::PermissionAdded(on, name)
+            | Self::PermissionRemoved(on, name)
+            | Self::PermissionExpressionChanged(on, name)
+                if name.as_str() == CONTAINERS =>
+            {
+                write!(f, "`{on}#{name}` changed how far grants and locks reach, which may give access")
             }
             Self::PermissionAdded(on, name) => write!(f, "permission `{on}#{name}` added"),
             Self::PermissionRemoved(on, name) => write!(f, "permission `{on}#{name}` removed"),

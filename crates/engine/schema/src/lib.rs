@@ -14,13 +14,16 @@
 
 pub mod limit;
 
+mod bypass;
 mod caveat;
 mod check;
 mod compile;
+mod containers;
 mod dependency;
 mod diff;
 mod excerpt;
 mod expression;
+mod gap;
 mod granted;
 mod graph;
 mod layout;
@@ -40,12 +43,14 @@ mod tests;
 mod token;
 mod wording_v8;
 
+pub use bypass::Bypass;
 pub use caveat::{Caveat, Parameter, ParameterType};
 pub use compile::{compile, compile_in};
+pub use containers::{CONTAINERS, is_container_link, may_extend_lock};
 pub use dependency::Reference;
 pub use diff::{Change, ChangeKind, diff};
 pub use expression::{Arrow, ArrowHop, Expression, Mode};
-pub use granted::Bypass;
+pub use gap::{Hierarchy, Link};
 pub use layout::has_spicedb_layout;
 pub use lint::{Warning, WarningKind, lint};
 pub use location::Location;

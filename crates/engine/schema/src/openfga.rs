@@ -69,6 +69,7 @@ impl Schema {
         let definition = self.definition(object_type).into_iter();
         let permissions =
             definition.clone().flat_map(Definition::permissions).map(|permission| permission.name.clone());
+        let permissions = permissions.filter(|name| name.as_str() != crate::CONTAINERS);
         let relations = definition.flat_map(Definition::relations).map(|relation| relation.name.as_str());
         let relations = relations.filter(|name| self.is_model() && !name.ends_with(DIRECT_SUFFIX));
         permissions.chain(relations.filter_map(|name| name.parse().ok()))

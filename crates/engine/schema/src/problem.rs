@@ -197,6 +197,11 @@ pub enum ProblemKind {
         /// The permission that has the term.
         name: String,
     },
+    #[error(
+        "`{object_type}#portcullis_parent` {problem}: it must list relations of `{object_type}` that allow only plain objects, as in \
+         `permission portcullis_parent = folder + org`, or `define portcullis_parent: folder or org` in OpenFGA"
+    )]
+    BadContainers { object_type: String, problem: String },
 }
 
 fn remedy(similar: Option<&str>, otherwise: &str) -> String {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use portcullis_model::{PermissionName, RelationName, TypeName};
 
 use crate::caveat::Caveat;
+use crate::containers;
 use crate::dependency;
 use crate::expression::Expression;
 use crate::granted;
@@ -33,6 +34,7 @@ struct Inner {
     subtracted: BTreeSet<usize>,
     wavering: BTreeSet<usize>,
     granting: BTreeSet<usize>,
+    containers: BTreeMap<TypeName, Vec<RelationName>>,
 }
 
 /// A top-level declaration.
@@ -159,7 +161,10 @@ impl Schema {
         let subtracted = dependency::subtracted(&graph);
         let wavering = dependency::wavering(&graph);
         let granting = granted::dependents(&items, &graph);
-        Self(Arc::new(Inner { directives, items, definitions, caveats, graph, subtracted, wavering, granting }), None)
+        let containers = containers::declared(&items);
+        let inner =
+            Inner { directives, items, definitions, caveats, graph, subtracted, wavering, granting, containers };
+        Self(Arc::new(inner), None)
     }
 
     /// Returns a copy that keeps `shared` alive, so that its text is not compiled again while the copy is in use.
@@ -204,6 +209,10 @@ impl Schema {
 
     pub(crate) fn wavering(&self) -> &BTreeSet<usize> {
         &self.0.wavering
+    }
+
+    pub(crate) fn containers(&self) -> &BTreeMap<TypeName, Vec<RelationName>> {
+        &self.0.containers
     }
 
     pub(crate) fn granting(&self) -> &BTreeSet<usize> {

@@ -132,7 +132,7 @@ fn problem(kind: &ProblemKind) -> String {
             format!("caveat `{name}` has no expression: write a condition between the braces")
         }
         // This does not occur in version 8.
-        ProblemKind::GrantedExcluded { .. } => kind.to_string(),
+        ProblemKind::GrantedExcluded { .. } | ProblemKind::BadContainers { .. } => kind.to_string(),
         ProblemKind::Caveat(kind) => kind.message(Edition::V8),
         ProblemKind::UnterminatedCaveat { name } => format!(
             "the expression of caveat `{name}` does not end: close what is open in it, and then the caveat by `}}`"

@@ -37,6 +37,7 @@ pub(crate) struct Offboard {
 struct Ended {
     rows: Vec<Vec<String>>,
     seen: HashSet<Vec<String>>,
+    has_kept: bool,
 }
 
 /// Runs the command. What was ended is printed even if a later step fails.
@@ -62,7 +63,10 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     }
     output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
     // Keys belong to no tenant, so they do not show that the right one was given.
-    if result.is_ok() && ended.rows.iter().all(|row| ["deactivation", "tokens", "key"].contains(&row[1].as_str())) {
+    if result.is_ok()
+        && !ended.has_kept
+        && ended.rows.iter().all(|row| ["deactivation", "tokens", "key"].contains(&row[1].as_str()))
+    {
         let subject = &ended.rows[0][2];
         eprintln!(
             "warning: `{subject}` had no grants, relationships or requests left: check its spelling and the tenant"
@@ -115,11 +119,30 @@ async fn from_tenant(
         if response.more && request.dry_run {
             eprintln!("warning: tenant `{}` has more items than are listed", response.tenant);
         }
+        if !response.more && !request.dry_run {
+            warn_about_kept(client, &request, ended).await;
+        }
         if !response.more || request.dry_run {
             return Ok(());
         }
         request.keep_credentials = true;
         request.options.get_or_insert_default().idempotency_key.clear();
+    }
+}
+
+/// The response cannot name the relationships that were kept for a lock. The offboarding has succeeded, so a failed read is ignored.
+async fn warn_about_kept(client: &Client, request: &v1::OffboardSubjectRequest, ended: &RefCell<Ended>) {
+    let filter = Some(v1::RelationshipFilter { subject: request.subject.clone(), ..Default::default() });
+    let read =
+        v1::ReadRelationshipsRequest { tenant: request.tenant.clone(), filter, page_size: 1, ..Default::default() };
+    if let Ok(left) = client.read_relationships(read).await
+        && let Some(example) = left.relationships.first()
+    {
+        ended.borrow_mut().has_kept = true;
+        eprintln!(
+            "warning: relationships such as `{example}` remain, because a lock applies through them: repeat the command \
+             once the lock has ended"
+        );
     }
 }
 

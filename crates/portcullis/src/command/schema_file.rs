@@ -52,7 +52,8 @@ impl Source {
 
     /// Compiles the text. With imports, each problem names its file.
     pub(super) fn compile(&self) -> anyhow::Result<Schema> {
-        compile(&self.text).map_err(|problems| {
+        let checked = compile(&self.text).and_then(|schema| schema.check_containers(&self.text).map(|()| schema));
+        checked.map_err(|problems| {
             if !self.has_imports() {
                 return anyhow!("{problems}");
             }

@@ -66,14 +66,16 @@ impl Outline {
     fn definition(&self, rng: &mut StdRng, at: usize) -> Definition {
         let (name, relations, permissions) = &self.members[at];
         let made = relations.iter().map(|name| Relation { name: name.clone(), subjects: self.subjects(rng) });
-        let relations_made = made.collect();
+        let relations_made: Vec<Relation> = made.collect();
         let made = permissions.iter().enumerate().map(|(nth, name)| {
             // Only earlier permissions are used, so that there are no cycles.
             let names = [&relations[..], &permissions[..nth]].concat();
             let types = if rng.random_bool(0.03) { some(rng, &["user", "team"], 1) } else { Vec::new() };
             Permission { name: name.clone(), types, expression: self.expression(rng, &names, relations, DEPTH) }
         });
-        Definition { name: name.clone(), permissions: made.collect(), relations: relations_made }
+        let mut permissions: Vec<Permission> = made.collect();
+        permissions.extend(containers(rng, &relations_made));
+        Definition { name: name.clone(), permissions, relations: relations_made }
     }
 
     fn subjects(&self, rng: &mut StdRng) -> Vec<Allowed> {
@@ -149,6 +151,16 @@ impl Outline {
             _ => names.choose(rng).map_or(Expression::Nil, |name| Expression::Name(name.clone())),
         }
     }
+}
+
+/// Declares some of the relations that allow only objects as containers. For SpiceDB, that is an ordinary permission.
+fn containers(rng: &mut StdRng, relations: &[Relation]) -> Option<Permission> {
+    let plain = relations.iter().filter(|relation| relation.subjects.iter().all(|one| one.which == Which::One));
+    let mut names = plain.filter(|_| rng.random_bool(0.6)).map(|relation| Expression::Name(relation.name.clone()));
+    let first = names.next()?;
+    let rest: Vec<_> = names.map(|name| ('+', name)).collect();
+    let expression = if rest.is_empty() { first } else { Expression::Row(Box::new(first), rest) };
+    Some(Permission { name: portcullis_schema::CONTAINERS.to_owned(), types: Vec::new(), expression })
 }
 
 /// Returns whether SpiceDB confuses the two subject types.

@@ -339,12 +339,15 @@ impl<'a> Walk<'a> {
         any(locks, |lock| if scopes.contains(&lock.target) { Decision::Allow } else { self.is(&lock.target) })
     }
 
-    /// Returns the object and everything above it through `parent`.
+    /// Returns the object and everything above it. A declared container counts as a second `parent`.
     fn ancestors(&self, object: &str) -> BTreeSet<String> {
         let (mut found, mut next) = (BTreeSet::new(), vec![object.to_owned()]);
         while let Some(object) = next.pop() {
             if found.insert(object.clone()) {
-                next.extend(self.edges(&object, "parent").into_iter().map(|(parent, _)| parent));
+                let declared = self.member(type_of(&object), "portcullis_parent", " = ");
+                for relation in declared.into_iter().flat_map(|names| names.split(" + ")).chain(["parent"]) {
+                    next.extend(self.edges(&object, relation).into_iter().map(|(parent, _)| parent));
+                }
             }
         }
         found

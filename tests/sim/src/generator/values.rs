@@ -388,6 +388,7 @@ impl Draw<'_> {
             0..3 => (format!("{group}#member@{}", self.user()), true),
             3 => (format!("{group}#member@{}", self.pick(&GROUPS)), false),
             4 | 5 if self.chance(0.03) => (format!("{}#parent@{}", self.resource(), GROUPS[0]), false),
+            5 if uses_schema => (format!("{}#space@{}", self.resource(), self.pick(&RESOURCES[2..])), false),
             4 | 5 => (format!("{}#parent@{}", self.resource(), self.pick(&RESOURCES[2..])), false),
             6 => (
                 format!("{group}#{}@{}", self.pick(&["owner", "owner", "owner", "staff", "other"]), self.user()),
@@ -475,11 +476,12 @@ pub(super) fn schema(rng: &mut StdRng) -> String {
     let view = pick(rng, &["viewer + parent->view", "viewer + parent->view - banned", "viewer + granted - banned"]);
     let edit = pick(rng, &["", "permission edit = viewer & parent->view", "permission edit = view - parent->view"]);
     let edit = if view.contains("granted") { "" } else { edit };
+    let links = "relation parent: folder\nrelation space: folder\npermission portcullis_parent = space";
     let text = format!(
         "use expiration\nuse grants\ncaveat flag(open bool) {{ open }}\ndefinition user {{}}\n\
          definition group {{\nrelation member: {user} | group#member\nrelation owner: user\npermission staff = {staff}\n}}\n\
-         definition folder {{\nrelation parent: folder\nrelation viewer: {viewer}\npermission view = viewer + parent->view\n}}\n\
-         definition document {{\nrelation parent: folder\nrelation viewer: {viewer}\nrelation banned: {user}\n\
+         definition folder {{\n{links}\nrelation viewer: {viewer}\npermission view = viewer + parent->view\n}}\n\
+         definition document {{\n{links}\nrelation viewer: {viewer}\nrelation banned: {user}\n\
          permission view = {view}\n{edit}\n}}\n"
     );
     match rng.random_range(0..30) {
@@ -488,6 +490,8 @@ pub(super) fn schema(rng: &mut StdRng) -> String {
         3 => text.replace(" | user:* | user:* with flag", ""),
         4..12 => text.replace("bool) { open }", "bool, subject_risk int) { open && subject_risk < 50 }"),
         12 => text.replace("use grants", "use grants\nuse openfga"),
+        13..20 => text.replacen("portcullis_parent = space", "portcullis_parent = parent", 1),
+        20..23 => text.replace("\npermission portcullis_parent = space", ""),
         _ => text,
     }
 }

@@ -276,14 +276,18 @@ impl Workload<'_> {
 
     /// Creates the tenant with roles, a group and some grants.
     async fn furnish(self, is_large: bool) {
+        let mut links = vec!["document:a#parent@folder:x".to_owned()];
+        let declared = "document:b#space@folder:x".to_owned();
         if self.session.borrow().features.has_store && !is_large {
             self.create_store().await;
+            links.push(declared);
         } else {
             if !self.place(TENANT).await {
                 self.by_root("CreateTenant", json!({"id": TENANT})).await;
             }
             if is_large || self.chance(0.5) {
                 self.by_root("WriteSchema", json!({"tenant": TENANT, "schema": self.roll(schema)})).await;
+                links.push(declared);
             }
         }
         if self.session.borrow().world.shape.shards.outside > 0 {
@@ -294,7 +298,7 @@ impl Workload<'_> {
             self.by_root("CreateRole", json!({"tenant": TENANT, "id": id, "permissions": permissions})).await;
         }
         let members = USERS.into_iter().filter(|_| self.chance(0.9)).map(|user| format!("group:eng#member@{user}"));
-        self.touch(members.chain(["document:a#parent@folder:x".to_owned()]).collect()).await;
+        self.touch(members.chain(links).collect()).await;
         for batch in 0..if is_large { 11 } else { 0 } {
             self.touch((0..1_000).map(|nth| format!("document:{batch}-{nth}#viewer@user:*")).collect()).await;
         }

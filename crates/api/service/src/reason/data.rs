@@ -102,6 +102,9 @@ reasons! {
         LOCK_ON_GRANTS: FailedPrecondition,
             "A lock targets a userset that the schema computes from `granted`.",
             "Lock a relation, a subject or an object instead.";
+        WOULD_LIFT_LOCK: FailedPrecondition,
+            "Deleting the object, or dropping the container from the schema, could free others from a lock.",
+            "Remove the lock first, or delete the relationships through which it applies. The message names one.";
         SCHEMA_NOT_FOUND: NotFound,
             "The tenant has no schema.",
             "Write one with `schema write`.";
@@ -127,7 +130,7 @@ reasons! {
             "A call to OpenFGA's API lacks a parameter of a condition.",
             "Add it to the context.";
         TYPE_NOT_FOUND: FailedPrecondition,
-            "The schema has no such definition.",
+            "The schema has no such definition. If a strict lookup finds no schema, the metadata `schema` is `missing`.",
             "Correct the type, or add a definition.";
         RELATION_NOT_FOUND: FailedPrecondition,
             "The definition has no such relation.",

@@ -7,10 +7,8 @@ use std::collections::BTreeSet;
 
 use portcullis_eval::Snapshot;
 use portcullis_machine::{Effect, Item};
-use portcullis_model::{
-    Object, PARENT, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which,
-};
-use portcullis_schema::{Definition, Expression, Member, Schema};
+use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which};
+use portcullis_schema::{Definition, Expression, Member, Schema, is_container_link};
 use portcullis_storage::resident::TenantIndex;
 use tokio::time::Instant;
 
@@ -61,7 +59,7 @@ impl Affected {
         let Relationship { resource, relation, subject } = relationship;
         if let Subject::Object(subject) = subject {
             self.add_subject(subject);
-            if !is_followed(schema, relation) {
+            if !is_container_link(schema, relationship) && !is_followed(schema, relation) {
                 return;
             }
         }
@@ -149,7 +147,7 @@ fn is_holder(index: &TenantIndex, object: &Object, relation: &str) -> bool {
     index.grants_of_count(userset) > 0 || index.locks([userset, userset]).next().is_some()
 }
 
-/// Returns whether evaluation may continue at the subjects of a relation with this name.
+/// Returns whether an arrow may continue at the subjects of a relation with this name.
 fn is_followed(schema: Option<&Schema>, relation: &RelationName) -> bool {
     fn follows(expression: &Expression, relation: &RelationName) -> bool {
         match expression {
@@ -162,5 +160,5 @@ fn is_followed(schema: Option<&Schema>, relation: &RelationName) -> bool {
         }
     }
     let mut permissions = schema.into_iter().flat_map(Schema::definitions).flat_map(Definition::permissions);
-    relation.as_str() == PARENT || permissions.any(|permission| follows(&permission.expression, relation))
+    permissions.any(|permission| follows(&permission.expression, relation))
 }

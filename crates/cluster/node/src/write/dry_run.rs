@@ -21,6 +21,9 @@ impl Writes<'_> {
     ) -> Result<Result<Outcome, Refusal>, ViewError> {
         let next = Revision(self.node.reads().source(Freshness::Linearizable, deadline).await?.revision().0 + 1);
         let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
+        if let Err(refusal) = request.check_containers(version) {
+            return Ok(Err(refusal));
+        }
         let reader = self.node.reader.clone();
         let envelope = request.stamp(version, self.node.wall(), [0; 16], [0; 16]);
         let decided = blocking(move || Ok(reader.dry_run(next, &envelope))).await?;

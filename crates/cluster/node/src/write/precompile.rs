@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_consensus::Traffic;
-use portcullis_machine::Command;
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::elevation::precompile_conditions;
-use portcullis_machine::import::Record;
 use portcullis_model::TenantId;
 use portcullis_schema::Shared;
 use portcullis_storage::codec;
@@ -73,15 +71,8 @@ pub(crate) struct Precompiled {
 
 impl Writes<'_> {
     /// Compiles the schema of a write, if it has one. The result must be held until the write has been applied.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command compiles a schema")]
     pub(crate) async fn precompile(self, request: &WriteRequest) -> Result<Option<Precompiled>, Overloaded> {
-        let text = match request.proposal.command() {
-            Command::WriteSchema(schema) => &schema.text,
-            Command::ApplyConfiguration(change) if let Some(schema) = &change.schema => &schema.text,
-            Command::WriteModel(model) => &model.schema.text,
-            Command::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => &schema.text,
-            _ => return Ok(None),
-        };
+        let Some(WriteSchema { text }) = request.schema() else { return Ok(None) };
         // Proposing reports why there is no version.
         let Some(version) = self.node.version_to_propose().ok().flatten() else { return Ok(None) };
         let tenant = &request.tenant;

@@ -236,6 +236,8 @@ impl<'n> Writes<'n> {
         // The leader checks this too, but an older leader could not decode the request.
         if let (Some(_), Some(version)) = (self.node.cluster(), self.node.active_version()) {
             write_request.check_ids(version).map_err(|error| WriteError::Failed(error.to_string()))?;
+            let refused = |refusal| WriteError::Refused { revision: self.node.reader.view().revision, refusal };
+            write_request.check_containers(version).map_err(refused)?;
         }
         let selects = self.node.is_root() && *tenant == TenantId::system() && proposal.command().selects_removals();
         let lost = if selects { self.node.shards().lost()? } else { None };
@@ -429,6 +431,9 @@ impl<'n> Writes<'n> {
                 "it needs version {needed}, and the active version of the cluster is {version}: upgrade every \
                  node"
             ));
+        }
+        if let Err(problem) = write_request.check_containers(version) {
+            return Answer::Failed(problem.to_string());
         }
         if let Err(problem) = write_request.check_ids(version) {
             return Answer::Failed(problem.to_string());

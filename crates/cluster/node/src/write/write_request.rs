@@ -1,11 +1,12 @@
 //! Write requests, before the leader stamps them.
 
 use portcullis_consensus::Ack;
-use portcullis_machine::command::{Adds, DeleteTenant};
+use portcullis_machine::command::{Adds, DeleteTenant, WriteSchema};
+use portcullis_machine::import::Record;
 use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::{
-    Command, Envelope, Idempotency, Operation, Outcome, Precondition, Proposal, Stamp, Target, since,
+    Command, Envelope, Fact, Idempotency, Operation, Outcome, Precondition, Proposal, Refusal, Stamp, Target, since,
 };
 use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId, Verified};
 use portcullis_storage::codec;
@@ -111,6 +112,7 @@ impl WriteRequest {
             Precondition::HoldingsSince(..) => since::HOLDINGS,
             Precondition::TokenGroups(_) => since::ADMISSION,
             Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
+            Precondition::Observed(observed) if matches!(observed.fact, Fact::CustomRoles(_)) => since::CUSTOM_ROLES,
             Precondition::Observed(_) | Precondition::TenantCreatedBy(_) => since::OBSERVED_FACTS,
             Precondition::Exists(_)
             | Precondition::Missing(_)
@@ -124,6 +126,30 @@ impl WriteRequest {
             Verified::ApiKey(_) | Verified::Certificate | Verified::Token => since::CALLERS,
         };
         self.proposal.declaration().since.max(of_metadata).max(of_preconditions).max(of_actor)
+    }
+
+    /// Returns the schema that the write stores, if any.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command compiles a schema")]
+    pub(crate) fn schema(&self) -> Option<&WriteSchema> {
+        match self.proposal.command() {
+            Command::WriteSchema(schema) => Some(schema),
+            Command::ApplyConfiguration(change) => change.schema.as_ref(),
+            Command::WriteModel(model) => Some(&model.schema),
+            Command::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => Some(schema),
+            _ => None,
+        }
+    }
+
+    /// Refuses a schema that declares containers while the cluster may have nodes that ignore them. The state machine cannot do so,
+    /// because those nodes accept the schema.
+    pub(crate) fn check_containers(&self, version: u32) -> Result<(), Refusal> {
+        if version < since::DECLARED_CONTAINERS && self.schema().is_some_and(WriteSchema::names_containers) {
+            return Err(Refusal::SchemaInvalid(format!(
+                "`portcullis_parent` needs cluster version {}, and the active version is {version}: upgrade every node",
+                since::DECLARED_CONTAINERS
+            )));
+        }
+        Ok(())
     }
 
     /// Refuses a write with an escaped ID while the cluster may have nodes that cannot decode it.

@@ -200,7 +200,10 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::EntrySkipped(_)) => Refusal::Shard(portcullis_machine::shard::Refusal::RootOnly),
         Some(Refusal::Shard(_)) => Refusal::OpenFga(portcullis_machine::openfga::Refusal::NoModel),
         Some(Refusal::OpenFga(_)) => Refusal::Configuration(portcullis_machine::configuration::Refusal::Changed),
-        Some(Refusal::Configuration(_)) => return None,
+        Some(Refusal::Configuration(_)) => {
+            Refusal::LockPath { id: lock().id, link: Box::new("doc:d#parent@folder:f".parse().unwrap()) }
+        }
+        Some(Refusal::LockPath { .. }) => return None,
     })
 }
 

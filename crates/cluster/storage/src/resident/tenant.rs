@@ -18,7 +18,7 @@ use portcullis_model::{
     Grant, GrantId, GrantState, Lock, LockId, Object, PermissionName, Qualifier, Relationship, Risk, RiskScore, Role,
     RoleId, RouteTable, Subject, Timestamp, Tuple, TypeName,
 };
-use portcullis_schema::Schema;
+use portcullis_schema::{Schema, may_extend_lock};
 
 use self::sets::{count, insert, items, remove};
 use super::Map;
@@ -199,7 +199,7 @@ impl TenantIndex {
     pub fn takes_away(&self, relationship: &Relationship) -> bool {
         let Relationship { resource, relation, .. } = relationship;
         let schema = self.program.as_ref().map(|program| program.schema());
-        self.locks.iter().any(|lock| lock.widens_by(relation))
+        may_extend_lock(self.schemas(), self.locks.iter().map(AsRef::as_ref), relationship)
             || schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
             || self.models.iter().flat_map(|models| &models.store).any(|store| store.takes_away(relationship))
     }

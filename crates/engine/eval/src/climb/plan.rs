@@ -63,6 +63,8 @@ pub(super) enum Transition<'p> {
     Member(RelationKey),
     /// The objects that have the node's object, with the relation `end`, in a relation.
     Arrow { end: RelationKey, relation: RelationKey },
+    /// The objects that the node's object contains.
+    Children,
     /// The scopes of the node's grants that may give a permission.
     Grant(&'p Permission),
 }
@@ -254,7 +256,7 @@ impl<'p> Plan<'p> {
         self.granted?;
         self.is_exact = false;
         let state = self.add(None, RelationKey::NONE);
-        self.link(state, Transition::Member(RelationKey::PARENT), state);
+        self.link(state, Transition::Children, state);
         for from in self.grantees().into_iter().chain([START]) {
             self.link(from, Transition::Grant(permission), state);
         }

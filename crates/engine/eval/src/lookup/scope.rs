@@ -8,9 +8,8 @@ use std::collections::{HashMap, HashSet};
 use foldhash::fast::FixedState;
 
 use crate::budget::{ATTEMPT_MIN, Budget, Error, GROWTH, Meter};
-use crate::key::RelationKey;
+use crate::containers::{children_of, parents_of};
 use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
-use crate::walk::parents_of;
 
 /// Collects everything that the subject may reach.
 type Reach<'a> = dyn Fn(&mut Meter<'_>) -> Result<Vec<NodeKey>, Error> + 'a;
@@ -22,8 +21,7 @@ pub(super) fn candidates<S: Snapshot>(
     reach: &Reach<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<NodeKey>, Error> {
-    let children =
-        |parent| snapshot.usersets_of(NodeKey::object(parent), RelationKey::PARENT).map(|edge| edge.node.object);
+    let children = |parent| children_of(snapshot, NodeKey::object(parent)).map(|edge| edge.node.object);
     let mut visited = ATTEMPT_MIN.min(budget.visited);
     loop {
         let attempt = Budget { visited, ..*budget };

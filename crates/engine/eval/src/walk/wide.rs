@@ -8,9 +8,10 @@ use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::FixedState;
 
-use super::{Reached, groups_of, parents_of};
+use super::{Reached, groups_of};
 use crate::budget::{ATTEMPT_MIN, Error, GROWTH, Meter};
 use crate::climb::{Choices, Climb, Goal};
+use crate::containers::{children_of, parents_of};
 use crate::key::RelationKey;
 use crate::order::Order;
 use crate::snapshot::{Edge, NodeKey, Snapshot};
@@ -112,10 +113,7 @@ impl Reached {
         if self.walk(resource, meter.costly(), meter, parents, &mut evaluate)? {
             return Ok(());
         }
-        let children = |scope| {
-            let children = snapshot.usersets_of(scope, RelationKey::PARENT);
-            children.map(|edge| Edge { node: NodeKey::object(edge.node.object), ..edge })
-        };
+        let children = |scope| children_of(snapshot, scope);
         self.race(resource.as_slice(), meter, &|node| Box::new(parents(node)), &mut evaluate, &|meter| {
             below(snapshot, order, targets, meter, children)
         })

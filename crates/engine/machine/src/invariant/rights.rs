@@ -8,7 +8,7 @@ use portcullis_model::{
 };
 
 use crate::command::{Context, Stop};
-use crate::membership::{Graph, v9};
+use crate::membership::{Containers, Graph, v9};
 use crate::openfga::Exclusions;
 use crate::{Direction, Effect, Read, Refusal, State, since};
 
@@ -38,7 +38,8 @@ fn additions_reduce_access<S: State>(state: &S, tenant: &TenantId, effects: &[Ef
         return Ok(false);
     }
     let locks = state.locks(tenant)?;
-    if added(tenant, effects).any(|relationship| locks.iter().any(|lock| lock.widens_by(&relationship.relation))) {
+    let containers = Containers::for_locks(state, tenant, &locks)?;
+    if added(tenant, effects).any(|relationship| containers.may_extend(&locks, relationship)) {
         return Ok(true);
     }
     // Without a schema there are no exclusions, caveats or expirations.

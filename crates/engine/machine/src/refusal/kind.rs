@@ -68,6 +68,7 @@ impl Refusal {
             | Self::Deactivated(_)
             | Self::LastAdministratorKey
             | Self::SchemaLocked { .. }
+            | Self::LockPath { .. }
             | Self::LockOnGrants(_)
             | Self::EntrySkipped(_)
             | Self::RoleBuiltIn(_) => RefusalKind::FailedPrecondition,

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Lock, Object, PARENT, Relationship, Subject, TenantId, TupleFilter, TypeName};
+use portcullis_model::{Lock, Object, Relationship, Subject, TenantId, TupleFilter, TypeName};
+use portcullis_schema::{Schema, is_container_link};
 
+use crate::membership::Containers;
 use crate::{Read, State};
 
 /// The relationships that were added to a tenant after the restore point, by resource.
@@ -15,6 +17,8 @@ pub(super) struct Added(BTreeMap<Object, BTreeSet<Relationship>>);
 #[derive(Default)]
 pub(super) struct LockReach {
     added: Added,
+    /// The restored schemas and the later ones.
+    schemas: Vec<Schema>,
     /// The locked groups, and everything that they refer to.
     groups: BTreeSet<Object>,
     objects: BTreeSet<Object>,
@@ -28,8 +32,15 @@ impl Added {
 }
 
 impl LockReach {
-    pub(super) fn new<S: State>(state: &S, tenant: &TenantId, locks: &[Lock], added: Added) -> Read<Self> {
-        let mut reach = Self { added, ..Self::default() };
+    pub(super) fn new<S: State>(
+        state: &S,
+        tenant: &TenantId,
+        locks: &[Lock],
+        added: Added,
+        later: &[Schema],
+    ) -> Read<Self> {
+        let schemas = [Containers::for_locks(state, tenant, locks)?.schemas(), later].concat();
+        let mut reach = Self { added, schemas, ..Self::default() };
         for lock in locks {
             match lock.target.as_subject() {
                 Subject::Userset { object, .. } => reach.add_group(state, tenant, object)?,
@@ -42,15 +53,19 @@ impl LockReach {
 
     /// Returns whether the relationship adds a member to a locked group, or a descendant to a locked object.
     pub(super) fn is_extended_by<S: State>(&self, state: &S, tenant: &TenantId, added: &Relationship) -> Read<bool> {
-        if self.groups.contains(&added.resource) {
+        Ok(self.groups.contains(&added.resource) || self.passes_through(state, tenant, added)?)
+    }
+
+    /// Returns whether a lock may cover others than the relationship's subject through it.
+    pub(super) fn passes_through<S: State>(&self, state: &S, tenant: &TenantId, link: &Relationship) -> Read<bool> {
+        let is_followed = |schema: &Schema| schema.is_followed(&link.resource.object_type, link.relation.as_str());
+        if self.groups.contains(&link.resource) && self.schemas.iter().any(is_followed) {
             return Ok(true);
         }
-        if added.relation.as_str() == PARENT
-            && let Some(parent) = object_of(&added.subject)
-        {
-            return self.covers(state, tenant, parent);
+        match object_of(&link.subject) {
+            Some(parent) if is_container_link(&self.schemas, link) => self.covers(state, tenant, parent),
+            Some(_) | None => Ok(false),
         }
-        Ok(false)
     }
 
     fn add_group<S: State>(&mut self, state: &S, tenant: &TenantId, group: &Object) -> Read<()> {
@@ -77,7 +92,7 @@ impl LockReach {
             }
             if seen.insert(object.clone()) {
                 let relationships = self.relationships_of(state, tenant, object)?;
-                let parents = relationships.iter().filter(|one| one.relation.as_str() == PARENT);
+                let parents = relationships.iter().filter(|one| is_container_link(&self.schemas, one));
                 next.extend(parents.filter_map(|one| object_of(&one.subject)).cloned());
             }
         }

@@ -105,7 +105,7 @@ impl Universe {
         let Some(schema) = configuration.schema.as_ref().and_then(|text| compile(text).ok()) else { return };
         // A relation without usersets and caveats is just its relationships, which no configuration changes.
         let may_change = |member: &Member<'_>| match member {
-            Member::Permission(_) => true,
+            Member::Permission(permission) => permission.name.as_str() != portcullis_schema::CONTAINERS,
             Member::Relation(relation) => {
                 relation.subjects.iter().any(|one| one.caveat.is_some() || matches!(one.kind, SubjectKind::Userset(_)))
             }

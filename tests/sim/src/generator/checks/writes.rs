@@ -1,6 +1,7 @@
 //! The rules of writes: they do what they say, once, and a removal always can.
 
 use anyhow::{Result, ensure};
+use portcullis_machine::Command;
 use portcullis_model::limit;
 use serde_json::Value;
 use tonic::Code;
@@ -9,6 +10,7 @@ use super::{Answered, Applied};
 use crate::generator::call::{Call, list, text};
 use crate::generator::ledger::State;
 use crate::generator::model::SYSTEM;
+use crate::generator::values::{RESOURCES, USERS};
 
 const INVARIANT_BROKEN: &str = "INVARIANT_BROKEN";
 /// How the names of the methods that only remove something begin.
@@ -152,6 +154,24 @@ pub(super) fn removal_is_not_limited(answered: &Answered<'_>) -> Result<()> {
     let is_long =
         call.request.as_object().into_iter().flatten().any(|(_, field)| list(field).len() > limit::UPDATES_MAX);
     ensure!(!(is_limited && !is_long && only_removes(call)), "{reply}");
+    Ok(())
+}
+
+/// A new schema may redefine a locked permission, so it is judged only by the resources that stay locked.
+pub(super) fn side_effect_lifts_no_lock(applied: &Applied<'_>) -> Result<()> {
+    let Applied { change, before, after, .. } = applied;
+    let (removed, users) = match &change.command {
+        Command::OffboardSubject(command) => (command.subject.to_string(), &USERS[..]),
+        Command::DeleteObject(command) => (command.object.to_string(), &USERS[..]),
+        Command::WriteSchema(_) | Command::WriteModel(_) | Command::ApplyConfiguration(_) => (String::new(), &[][..]),
+        _ => return Ok(()),
+    };
+    let parties = users.iter().map(|user| (*user, "")).chain(RESOURCES.map(|resource| ("", resource)));
+    for (subject, resource) in parties.filter(|(subject, resource)| [*subject, *resource].concat() != removed) {
+        let [was, is] =
+            [before, after].map(|state| state.at(change.at.0).is_locked(change.tenant.as_str(), subject, resource));
+        ensure!(is >= was, "{subject}{resource} is no longer locked");
+    }
     Ok(())
 }
 

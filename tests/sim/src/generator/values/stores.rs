@@ -133,13 +133,19 @@ pub(in crate::generator) fn model(store: &str, rng: &mut StdRng) -> Value {
         folder[1].2 = "viewer + parent->view";
         folder.push(("parent", vec!["folder"], "this"));
     }
-    let document = vec![
+    let mut document = vec![
         ("parent", vec!["folder"], "this"),
         ("banned", banned, "this"),
         ("viewer", of_document, pick(rng, &["this", "this", "this + parent->viewer", "this - banned"])),
         ("view", Vec::new(), pick(rng, &["viewer + parent->view", "viewer + parent->view - banned"])),
         ("edit", Vec::new(), pick(rng, &["viewer & parent->view", "view - parent->view"])),
     ];
+    for relations in [&mut folder, &mut document] {
+        relations.push(("space", vec!["folder"], "this"));
+        if rng.random_bool(0.6) {
+            relations.push(("portcullis_parent", Vec::new(), "space"));
+        }
+    }
     if rng.random_bool(0.04) {
         group.remove(1);
     }

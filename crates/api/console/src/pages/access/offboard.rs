@@ -146,8 +146,21 @@ pub(super) async fn offboard(cx: &Context) -> Outcome {
         ));
     }
     let message = format!("Offboarded {subject} in {}, and ended {ended}.", took(began));
+    if let Some(kept) = kept_relationship(cx, subject).await {
+        let message = format!(
+            "{message} Relationships such as {kept} remain, because a lock applies through them: repeat this once the lock has ended."
+        );
+        return Ok(Reply::Redirect(about(cx, subject), Tone::Warn, message));
+    }
     let reply = written(about(cx, subject), &message, done.position.as_ref());
     Ok(if ends_nothing(&done) { coverage::add_to(reply, coverage::read(cx, subject, true).await) } else { reply })
+}
+
+async fn kept_relationship(cx: &Context, subject: &str) -> Option<String> {
+    let filter = Some(v1::RelationshipFilter { subject: subject.to_owned(), ..Default::default() });
+    let message =
+        v1::ReadRelationshipsRequest { tenant: cx.tenant.clone(), filter, page_size: 1, ..Default::default() };
+    Box::pin(cx.service.read_relationships(cx.request(message))).await.ok()?.relationships.pop()
 }
 
 fn ends_nothing(offboarding: &v1::OffboardSubjectResponse) -> bool {

@@ -3,8 +3,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Alias, Entry, Kind, Owner, Put, Refusal, entry, require_scim};
 use crate::command::{Context, Decided, OffboardSubject, Stop};
+use crate::invariant::lock_paths::LockPaths;
 use crate::outcome::Deleted;
-use crate::{Effect, Read, State, Touch, WriteSet};
+use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Offboards a user, or removes a group's members and memberships, up to `max` items at a time.
 ///
@@ -77,7 +78,16 @@ impl Deprovision {
         let reason = Owner::Scim.reason();
         let (outcome, effects) =
             self.offboarding().decide_as(&Context { reason: reason.as_ref(), ..*context }, Owner::Scim)?;
-        Ok((effects, outcome.more))
+        if outcome.more || context.version < since::LOCK_PATHS {
+            return Ok((effects, outcome.more));
+        }
+        // The entry must outlive the relationships that a lock keeps. Everything else ends first, and the next step is refused.
+        let ended = outcome.relationships.len();
+        let stored = context.state.relationships(context.tenant, &self.offboarding().relationships(), ended + 1)?;
+        if effects.is_empty() {
+            LockPaths::through(context, &self.object)?.check(&stored)?;
+        }
+        Ok((effects, stored.len() > ended))
     }
 
     fn offboarding(&self) -> OffboardSubject {
@@ -99,7 +109,11 @@ impl Deprovision {
     }
 
     /// Returns the deletions of the next memberships, and whether more remain.
-    fn dissolve<S: State>(&self, context: &Context<'_, S>, relation: &RelationName) -> Read<(Vec<Effect>, bool)> {
+    fn dissolve<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        relation: &RelationName,
+    ) -> Result<(Vec<Effect>, bool), Stop> {
         let max = usize::try_from(self.max).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
         let [members, parents] = self.memberships(relation);
         let mut found = context.state.relationships(context.tenant, &members, max + 1)?;
@@ -108,6 +122,7 @@ impl Deprovision {
             let parents = context.state.relationships(context.tenant, &parents, max + 2)?;
             found.extend(parents.into_iter().filter(|membership| membership.resource != self.object));
         }
+        LockPaths::through(context, &self.object)?.check(&found)?;
         let more = found.len() > max;
         let delete = |relationship| Effect::DeleteRelationship { tenant: context.tenant.clone(), relationship };
         Ok((found.into_iter().take(max).map(delete).collect(), more))

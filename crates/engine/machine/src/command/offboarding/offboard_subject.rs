@@ -1,6 +1,6 @@
 use portcullis_model::{
     AccessRequest, Deactivation, GrantFilter, GrantId, Object, Relationship, RequestId, RequestState, Review, Subject,
-    SubjectFilter, TenantId, TupleFilter, Verdict, limit,
+    SubjectFilter, TenantId, Tuple, TupleFilter, Verdict, limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -8,9 +8,11 @@ use super::deactivate_subject::deactivate;
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Put, remove_reviews};
 use crate::idp::Owner;
-use crate::{Effect, State, Touch, WriteSet};
+use crate::invariant::lock_paths::LockPaths;
+use crate::{Effect, Read, State, Touch, WriteSet};
 
-/// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships.
+/// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships. It keeps the
+/// relationships through which a lock covers others.
 ///
 /// INVARIANT: the subject is deactivated in every commit that deletes one of its relationships, because a schema may exclude
 /// the subject through that relationship.
@@ -90,7 +92,7 @@ impl OffboardSubject {
         let grants = live.iter().map(|grant| grant.id.clone()).collect();
         effects.extend(revoke(context, live).1);
 
-        let stored = state.relationships(tenant, &self.relationships(), batch.left + 1)?;
+        let stored = self.deletable(context, batch.left + 1)?;
         let relationships = batch.take(stored);
         effects.extend(relationships.iter().map(|relationship| Effect::DeleteRelationship {
             tenant: tenant.clone(),
@@ -101,11 +103,23 @@ impl OffboardSubject {
         Ok((Box::new(offboarded), effects))
     }
 
+    fn deletable<S: State>(&self, context: &Context<'_, S>, max: usize) -> Read<Vec<Relationship>> {
+        let Context { state, tenant, .. } = *context;
+        let paths = LockPaths::through(context, &self.subject)?;
+        if paths.is_empty() {
+            // Only this scan resumes where the previous batch ended.
+            return state.relationships(tenant, &self.relationships(), max);
+        }
+        let is_free = |tuple: &Tuple| paths.lock_on(&tuple.relationship).is_none();
+        let tuples = state.tuples_where(tenant, &self.relationships(), max, &is_free)?;
+        Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
+    }
+
     fn grants(&self) -> GrantFilter {
         GrantFilter { subject: Some(Subject::Object(self.subject.clone())), ..GrantFilter::default() }
     }
 
-    fn relationships(&self) -> TupleFilter {
+    pub(crate) fn relationships(&self) -> TupleFilter {
         let subject = SubjectFilter::from(&Subject::Object(self.subject.clone()));
         TupleFilter { subject: Some(subject), ..TupleFilter::default() }
     }

@@ -6,12 +6,14 @@ use serde::{Deserialize, Serialize};
 use super::replace_subjects::of_resource;
 use super::typed::check_filter;
 use crate::command::{Context, Decided, Stop, revoke};
+use crate::invariant::lock_paths::LockPaths;
 use crate::outcome::DeletedObject;
 use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Atomically deletes the relationships, and revokes the grants, that name an object or one of its usersets on either side.
 ///
-/// Locks, deactivations and risk scores stay, because removing them would add access.
+/// Locks, deactivations and risk scores stay, because removing them would add access. For the same reason, it is refused while a lock
+/// covers others through the object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteObject {
     pub object: Object,
@@ -47,6 +49,7 @@ impl DeleteObject {
             found if found > max => return Err(Refusal::FilterTooWide { max: max as u64 }.into()),
             _ => {}
         }
+        LockPaths::through(context, &self.object)?.check(&relationships)?;
         let counts = DeletedObject { deleted: relationships.len() as u64, revoked: grants.len() as u64 };
         let (_, revoked) = revoke(context, grants.into_values().collect());
         let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };

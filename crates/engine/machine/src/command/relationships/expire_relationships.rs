@@ -4,6 +4,7 @@ use portcullis_model::{Lock, Relationship, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
+use crate::membership::Containers;
 use crate::outcome::Counts;
 use crate::{Effect, State, Touch, WriteSet};
 
@@ -33,15 +34,17 @@ impl ExpireRelationships {
     /// until it has certainly expired, because its expiry grants access.
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
         let mut effects = Vec::new();
-        let mut locks: BTreeMap<&TenantId, Vec<Lock>> = BTreeMap::new();
+        let mut by_tenant: BTreeMap<&TenantId, (Containers, Vec<Lock>)> = BTreeMap::new();
         for DueRelationship { tenant, relationship, expires } in &self.due {
             let Relationship { resource, relation, .. } = relationship;
             let schema = context.state.schema(tenant)?;
-            if !locks.contains_key(tenant) {
-                locks.insert(tenant, context.state.locks(tenant)?);
+            if !by_tenant.contains_key(tenant) {
+                let locks = context.state.locks(tenant)?;
+                by_tenant.insert(tenant, (Containers::for_locks(context.state, tenant, &locks)?, locks));
             }
+            let (containers, locks) = &by_tenant[tenant];
             let takes_away = schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
-                || locks[tenant].iter().any(|lock| lock.widens_by(relation));
+                || containers.may_extend(locks, relationship);
             if takes_away && context.clock.earliest() < *expires {
                 continue;
             }

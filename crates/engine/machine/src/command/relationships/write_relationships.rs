@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{schemaless, typed};
 use crate::command::{Adds, Context, Decided, Stop};
+use crate::membership::Containers;
 use crate::openfga::{Exclusions, older_models};
 use crate::outcome::Counts;
 use crate::{Effect, Refusal, State, Touch, WriteSet, since};
@@ -200,6 +201,7 @@ impl WriteRelationships {
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
         let exclusions = Exclusions::of(state, tenant)?;
         let locks = state.locks(tenant)?;
+        let containers = Containers::for_locks(state, tenant, &locks)?;
         for update in &self.updates {
             let relationship = update.relationship();
             let Relationship { resource, relation, .. } = relationship;
@@ -208,7 +210,7 @@ impl WriteRelationships {
                 let relation = relation.clone();
                 return Err(Refusal::MayTakeAway { object_type, relation }.into());
             }
-            if locks.iter().any(|lock| lock.widens_by(relation)) {
+            if containers.may_extend(&locks, relationship) {
                 return Err(Refusal::MayBeLocked(Box::new(relationship.clone())).into());
             }
         }

@@ -2,11 +2,12 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use portcullis_model::{CaveatName, RelationName, TenantId, Tuple, TupleFilter, TypeName};
-use portcullis_schema::{AllowedSubject, Caveat, Edition, Relation, Schema, Shared, SubjectKind};
+use portcullis_schema::{AllowedSubject, CONTAINERS, Caveat, Edition, Relation, Schema, Shared, SubjectKind};
 use serde::{Deserialize, Serialize};
 
 use super::typed::{check_lock_ignores_grants, check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
+use crate::invariant::lock_paths::check_dropped_containers;
 use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, openfga, since};
 
 /// Maximum number of conflicting relationships listed in a refusal.
@@ -25,6 +26,12 @@ impl WriteSchema {
         let decided = Shared::compile(edition(version), text);
         let stored = if decided.schema().is_ok() { Shared::compile(Edition::LATEST, text) } else { decided.clone() };
         [decided, stored]
+    }
+
+    /// Returns whether the schema uses the name that declares containers, which nodes before cluster version 12 ignore.
+    pub fn names_containers(&self) -> bool {
+        let has_name = |schema: Schema| schema.definitions().any(|definition| definition.member(CONTAINERS).is_some());
+        self.text.contains(CONTAINERS) && Shared::compile(Edition::LATEST, &self.text).schema().is_ok_and(has_name)
     }
 
     #[expect(clippy::unused_self, reason = "every command has this method")]
@@ -58,9 +65,27 @@ impl WriteSchema {
             in_the_way.truncate(NAMED_MAX);
             return Err(Refusal::SchemaInUse { in_the_way, more }.into());
         }
+        if let Some(old) = &old {
+            check_dropped_containers(context, old, &schema)?;
+        }
         let stored = Box::new(StoredSchema { text: self.text.clone(), written: context.revision });
         Ok(((), vec![Effect::PutSchema { tenant: (*tenant).clone(), schema: stored }]))
     }
+}
+
+/// Refuses effects that store a malformed declaration of containers. Imports and restores are exempt, because they may bring back what
+/// an earlier release has stored.
+pub(crate) fn check_declarations<S>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Refusal> {
+    for effect in effects {
+        if let Effect::PutSchema { schema: stored, .. } = effect
+            && context.version >= since::DECLARED_CONTAINERS
+            && stored.text.contains(CONTAINERS)
+            && let Ok(schema) = Shared::compile(Edition::LATEST, &stored.text).schema()
+        {
+            schema.check_containers(&stored.text).map_err(|problems| Refusal::SchemaInvalid(problems.to_string()))?;
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a schema under which a lock on a userset would cover no subject.

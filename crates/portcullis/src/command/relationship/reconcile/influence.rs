@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Object, PARENT, Relationship, Subject, TypeName};
-use portcullis_schema::{Arrow, Definition, Expression, Mode, Schema};
+use portcullis_model::{Object, PARENT, RelationName, Relationship, Subject, TypeName};
+use portcullis_schema::{Arrow, Definition, Expression, Mode, Schema, is_container_link};
 
 /// What adding a relationship may do to a check. Deleting it does the opposite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ pub(super) enum Sign {
 /// The parts of a tenant through which a change reaches other objects and subjects than its own.
 pub(super) struct Links {
     schema: Option<Schema>,
-    /// The relations that an arrow follows.
+    /// The relations that an arrow, a grant or a lock follows.
     followed: BTreeSet<String>,
     /// The linked subjects, by resource and relation.
     subjects: BTreeMap<Object, BTreeMap<String, BTreeSet<Subject>>>,
@@ -43,6 +43,8 @@ impl Links {
     pub(super) fn new(schema: Option<Schema>) -> Self {
         let mut followed = BTreeSet::from([PARENT.to_owned()]);
         if let Some(schema) = &schema {
+            let containers = schema.definitions().flat_map(|one| schema.declared_containers(one.name()));
+            followed.extend(containers.map(ToString::to_string));
             let permissions = schema.definitions().flat_map(Definition::permissions);
             for (leaf, _) in permissions.flat_map(|permission| permission.expression.leaves()) {
                 if let Expression::Arrow(Arrow { steps, .. }) = leaf {
@@ -77,8 +79,11 @@ impl Links {
     }
 
     /// Returns whether the schema or a lock lets a relationship take access away, given the right links.
-    pub(super) fn may_take(&self, Relationship { resource, relation, .. }: &Relationship) -> bool {
-        let extends = |target: &Subject| matches!(target, Subject::Userset { .. }) || relation.as_str() == PARENT;
+    pub(super) fn may_take(&self, relationship: &Relationship) -> bool {
+        let Relationship { resource, relation, .. } = relationship;
+        let extends = |target: &Subject| {
+            matches!(target, Subject::Userset { .. }) || is_container_link(&self.schema, relationship)
+        };
         self.schema.as_ref().is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
             || self.roots.iter().any(|(target, sign)| *sign == Sign::Takes && extends(target))
     }
@@ -109,7 +114,9 @@ impl<'a> Influence<'a> {
         let mut children: BTreeMap<&Object, Vec<&Object>> = BTreeMap::new();
         for (resource, relations) in &links.subjects {
             found.referenced.extend(relations.values().flatten().filter_map(object_of));
-            for parent in links.of(resource, PARENT).filter_map(object_of) {
+            let declared = links.schema.iter().flat_map(|schema| schema.declared_containers(&resource.object_type));
+            let containers = declared.map(RelationName::as_str).chain([PARENT]);
+            for parent in containers.flat_map(|relation| links.of(resource, relation)).filter_map(object_of) {
                 children.entry(parent).or_default().push(resource);
             }
         }
@@ -147,11 +154,12 @@ impl<'a> Influence<'a> {
     }
 
     /// Returns the only sign of a relationship, or `None` if it has both.
-    pub(super) fn sign(&self, Relationship { resource, relation, subject }: &Relationship) -> Option<Sign> {
+    pub(super) fn sign(&self, relationship: &Relationship) -> Option<Sign> {
+        let Relationship { resource, relation, subject } = relationship;
         let name = self.links.relation(resource, relation.as_str());
         let has = |sign| self.signs.contains(&(resource, name, sign));
         // Grants and locks both pass from a parent to its children.
-        let is_parent = relation.as_str() == PARENT;
+        let is_parent = is_container_link(&self.links.schema, relationship);
         let is_locked = is_parent && object_of(subject).is_some_and(|parent| self.locked.contains(parent));
         match (has(Sign::Gives) || is_parent, has(Sign::Takes) || is_locked) {
             (_, false) => Some(Sign::Gives),

@@ -1,0 +1,48 @@
+//! Which of a tenant's relationships extend its locks.
+
+use portcullis_model::{Lock, Relationship, TenantId};
+use portcullis_schema::{Schema, is_container_link, may_extend_lock};
+
+use crate::openfga::older_models;
+use crate::{Read, State, since};
+
+/// The schemas under which a tenant's locks apply: its own, and a store's older models.
+#[derive(Default)]
+pub(crate) struct Containers {
+    /// In an order that differs between nodes.
+    schemas: Vec<Schema>,
+    /// Whether the cluster's version honours the containers that they declare.
+    is_honoured: bool,
+}
+
+impl Containers {
+    /// Reads the schemas, unless there is no lock.
+    pub(crate) fn for_locks<S: State>(state: &S, tenant: &TenantId, locks: &[Lock]) -> Read<Self> {
+        if locks.is_empty() {
+            return Ok(Self::default());
+        }
+        let mut schemas = Vec::from_iter(state.schema(tenant)?);
+        if schemas.iter().any(Schema::is_model) {
+            schemas.extend(older_models(state, tenant)?);
+        }
+        Ok(Self { schemas, is_honoured: state.active_version()? >= since::DECLARED_CONTAINERS })
+    }
+
+    pub(crate) fn schemas(&self) -> &[Schema] {
+        &self.schemas
+    }
+
+    /// Returns whether a relationship places its resource inside its subject.
+    pub(crate) fn is_link(&self, relationship: &Relationship) -> bool {
+        is_container_link(self.honoured(), relationship)
+    }
+
+    /// Returns whether adding a relationship may bring a member or a descendant under one of the locks.
+    pub(crate) fn may_extend(&self, locks: &[Lock], relationship: &Relationship) -> bool {
+        may_extend_lock(self.honoured(), locks, relationship)
+    }
+
+    fn honoured(&self) -> &[Schema] {
+        if self.is_honoured { &self.schemas } else { &[] }
+    }
+}
