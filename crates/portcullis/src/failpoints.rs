@@ -19,6 +19,7 @@ pub(crate) fn points() -> anyhow::Result<Points> {
 
 #[cfg(feature = "planted-faults")]
 mod told {
+    use std::io::Write;
     use std::path::{Path, PathBuf};
     use std::sync::Arc;
 
@@ -30,10 +31,13 @@ mod told {
 
     use super::VARIABLE;
 
+    const HOLD_POLL: std::time::Duration = std::time::Duration::from_millis(10);
+
     struct Plans(Vec<Plan>);
 
     /// A folder in which a file named after a failpoint freezes the node there once, so that a test can target that
-    /// moment. If the file contains `panic`, the task panics there instead.
+    /// moment. If the file contains `panic`, the task panics there instead. If it contains `hold`, the task changes that to `held`,
+    /// and waits until the file is deleted.
     struct Tripwires(PathBuf);
 
     pub(super) fn points(text: &str) -> anyhow::Result<Points> {
@@ -49,9 +53,17 @@ mod told {
     impl Hook for Tripwires {
         fn pass(&self, point: Point) -> HookAction {
             let path = self.0.join(point.name());
-            if let Ok(contents) = std::fs::read(&path)
-                && std::fs::remove_file(&path).is_ok()
-            {
+            let Ok(contents) = std::fs::read(&path) else { return HookAction::Nothing };
+            // This must not create a file that the test has just deleted, nor show an empty one to another task.
+            let mark = || std::fs::File::options().write(true).open(&path).and_then(|mut file| file.write_all(b"held"));
+            if contents == b"hold" && point.kind() == Kind::Waits && mark().is_ok() {
+                return HookAction::Wait(Box::pin(async move {
+                    while path.exists() {
+                        tokio::time::sleep(HOLD_POLL).await;
+                    }
+                }));
+            }
+            if contents != b"held" && std::fs::remove_file(&path).is_ok() {
                 assert!(contents != b"panic", "a tripwire at {point} asks for a panic");
                 // A signal sent to the process instead of this thread could let the thread run on briefly.
                 raise(Signal::SIGSTOP).expect("INVARIANT: a process may stop itself");

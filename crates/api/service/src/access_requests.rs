@@ -203,7 +203,7 @@ async fn review(
     let id: RequestId = wire::field("id", &message.id)?;
     let verdict = wire::verdict(message.verdict)?;
     let shorter_ms = wire::optional_ms("duration", message.duration.as_ref())?;
-    let source = call.source(None).await?;
+    let source = call.source_in(&tenant, None).await?;
     let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
     let AccessRequest { id, beneficiary, role, scope, reviews, entitlement, modified, duration_ms, .. } =
         found.ok_or_else(|| missing(&id))?;

@@ -2,6 +2,7 @@
 
 mod caller;
 mod premises;
+mod tenant_reads;
 
 use std::borrow::Borrow;
 use std::ops::{Deref, Range};
@@ -53,6 +54,8 @@ pub struct CallContext {
     pub(crate) denials: Option<Arc<Denials>>,
     origin: Origin,
     in_force: InForce,
+    /// Whether [`Self::source_in`] returns this node's rows without waiting.
+    pub(crate) reads_locally: bool,
     routed: Routed,
 }
 
@@ -100,6 +103,7 @@ impl<T> Call<T> {
             origin: Origin::of(&request),
             decisions: Log::default(),
             in_force: InForce::InAllShards,
+            reads_locally: false,
             routed: Routed::ToShard,
         };
         Ok(Self { context, message: request.message })
@@ -163,7 +167,18 @@ impl CallContext {
         let decisions = service.decisions.clone();
         let denials = service.denials.clone();
         let (premises, in_force) = (Premises::default(), InForce::InAllShards);
-        Ok(Self { node, admission, deadline, premises, decisions, denials, origin, in_force, routed })
+        Ok(Self {
+            node,
+            admission,
+            deadline,
+            premises,
+            decisions,
+            denials,
+            origin,
+            in_force,
+            reads_locally: false,
+            routed,
+        })
     }
 
     pub(crate) fn context(&self) -> Self {
@@ -191,7 +206,14 @@ impl CallContext {
 
     /// Waits for a read source that satisfies `freshness`, and that the caller may still read.
     pub(crate) async fn fresh_source(&self, freshness: Freshness) -> Result<Source, Error> {
-        let source = self.node.reads().source(freshness, self.deadline).await;
+        self.checked_source(freshness, self.node.reads().source(freshness, self.deadline).await).await
+    }
+
+    async fn checked_source(
+        &self,
+        freshness: Freshness,
+        source: Result<Source, portcullis_node::ViewError>,
+    ) -> Result<Source, Error> {
         self.check_moves(freshness, source.as_ref().ok())?;
         let source = source.map_err(|error| self.record_failure(error::view(&error)))?;
         self.confirm_rights_at(source.revision()).await?;

@@ -94,6 +94,12 @@ impl Service {
         request: Request<v1::RevokeApiKeyRequest>,
     ) -> Result<v1::RevokeApiKeyResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
+        if let Some(early) = call.if_held_up(&TenantId::system()).await? {
+            // The write is refused if the key has got another secret since, so only a missing key needs the latest rows.
+            if Secrets::read(&early, wire::field("id", &message.id)?).await?.is_some() {
+                return early.replanning(|call| revoke(call, &message)).await;
+            }
+        }
         call.replanning(|call| revoke(call, &message)).await
     }
 

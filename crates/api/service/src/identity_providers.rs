@@ -3,7 +3,7 @@
 use portcullis_machine::Fact;
 use portcullis_machine::idp::{ConfigureScim, ConfigureTransmitter, Kind, Refusal, ScimSettings, Transmitter};
 use portcullis_model::{Revision, TenantId};
-use portcullis_node::{Freshness, LatestReader, Right, StoreError, ViewError};
+use portcullis_node::{LatestReader, Right, StoreError, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, CallContext, position};
@@ -106,13 +106,13 @@ pub(crate) async fn read<T: Send + 'static>(
     tenant: &TenantId,
     read: impl FnOnce(&LatestReader, &TenantId) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
+    let source = call.latest_in(tenant).await.map_err(|problem| call.record_failure(error::view(&problem)))?;
     let tenant = tenant.clone();
-    let in_tenant = move |rows: LatestReader| match rows.tenant(&tenant)? {
-        Some(_) => read(&rows, &tenant),
+    let in_tenant = move |rows: &LatestReader| match rows.tenant(&tenant)? {
+        Some(_) => read(rows, &tenant),
         None => Err(error::refused(&portcullis_machine::Refusal::TenantMissing(tenant))),
     };
-    let found = call.node.reads().read_present(Freshness::Linearizable, call.deadline, in_tenant).await;
-    found.map_err(|problem| call.record_failure(error::view(&problem)))?
+    source.read_blocking(in_tenant).await?
 }
 
 pub(crate) fn refused(refusal: Refusal) -> Error {

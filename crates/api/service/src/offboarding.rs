@@ -5,10 +5,12 @@
 //! left, so an interrupted offboarding is completed by repeating it. The call waits for other shards only after its last commit, so
 //! that one which is unreachable keeps no step from being written.
 
+use std::collections::BTreeSet;
+
 use portcullis_machine::command::{OffboardSubject, RevokeByFilter, SetNotBefore};
 use portcullis_machine::{Command, Operation, Outcome, Proposal};
 use portcullis_model::{GrantFilter, Object, Subject, TenantId, limit};
-use portcullis_node::Right;
+use portcullis_node::{Freshness, Right};
 use portcullis_wire::v1::OffboardedKind as Kind;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
@@ -62,8 +64,14 @@ impl Service {
         let later = v1::WriteOptions { idempotency_key: String::new(), preconditions: Vec::new(), ..options.clone() };
         let credentials = if message.keep_credentials { Vec::new() } else { credentials(&call, &subject).await? };
         let credentials_ended = !credentials.is_empty();
+        // The subject is deactivated without waiting. A repetition of the call then finds its other names.
+        let is_held_up = !message.dry_run && call.if_held_up(&tenant).await?.is_some();
         // The other names keep their credentials: those are valid in every tenant, and this tenant's provider chose the names.
-        let others = restrictions::offboarded_with(&call, &tenant, subject.clone()).await?;
+        let others = if is_held_up {
+            BTreeSet::new()
+        } else {
+            restrictions::offboarded_with(&call, &tenant, subject.clone()).await?
+        };
         let names: Vec<&Object> = [&subject].into_iter().chain(&others).collect();
         let in_system: Vec<PlannedWrite> =
             names.iter().filter_map(|name| rights(&call, &tenant, name)).chain(credentials).collect();
@@ -71,24 +79,29 @@ impl Service {
         // Decided first, so that an offboarding that would leave the cluster without an administrator changes nothing.
         let mut plan = Report::default();
         for step in &in_system {
-            plan.add(step, step.dry_run(&later).await?);
+            // Only a refusal has to wait for delayed entries, because the write itself is decided again.
+            if message.dry_run || step.dry_run(Freshness::MinimizeLatency, &later).await.is_err() {
+                plan.add(step, step.dry_run(Freshness::Linearizable, &later).await?);
+            }
         }
         names.iter().try_for_each(|name| refuse_own(&call, name))?;
 
         let max = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
         let batches: Vec<PlannedWrite> =
             names.iter().map(|name| PlannedWrite::batch(&call, &tenant, name, max)).collect();
-        let response = if message.dry_run {
+        let mut response = if message.dry_run {
             check_dry_run(Some(&options))?;
             for batch in &batches {
                 if !plan.response.more {
-                    plan.add(batch, batch.dry_run(&later).await?);
+                    plan.add(batch, batch.dry_run(Freshness::Linearizable, &later).await?);
                 }
             }
             plan.truncated()
         } else {
             execute(&subject, &batches, &in_system, &options, &later).await?
         };
+        response.more |=
+            is_held_up && !restrictions::offboarded_with(&call, &tenant, subject.clone()).await?.is_empty();
         Ok(v1::OffboardSubjectResponse { credentials_ended, tenant: tenant.to_string(), ..response })
     }
 }
@@ -195,10 +208,10 @@ impl PlannedWrite {
         Ok(true)
     }
 
-    async fn dry_run(&self, options: &v1::WriteOptions) -> Result<Outcome, Error> {
+    async fn dry_run(&self, freshness: Freshness, options: &v1::WriteOptions) -> Result<Outcome, Error> {
         let call = &self.call;
         let request = call.write_request(self.tenant.clone(), Some(options), self.proposal.clone()).await?;
-        call.dry_run(request).await
+        call.dry_run_at(freshness, request).await
     }
 
     async fn write(&self, options: &v1::WriteOptions, report: &mut Report) -> Result<(), Error> {

@@ -10,6 +10,7 @@ use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
 
+use crate::auth::custom_roles::RoleChange;
 use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, paging, reason};
 
@@ -17,6 +18,7 @@ impl Service {
     pub async fn create_role(&self, request: Request<v1::CreateRoleRequest>) -> Result<v1::CreateRoleResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
+        let call = RoleChange::write(&call.message.id, call.message.elevated_only).authorize(call, &tenant).await?;
         let id = wire::field("id", &call.message.id)?;
         let permissions = wire::fields("permissions", &call.message.permissions)?;
         let inherits = wire::fields("inherits", &call.message.inherits)?;
@@ -35,7 +37,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let id: RoleId = wire::field("id", &call.message.id)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source_in(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().role(&source, &tenant, &id)?;
         let role = read
             .found
@@ -51,7 +53,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("roles", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source_in(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().roles(&source, &tenant, after.as_deref(), max)?;
         let roles = read.found.items.iter().map(|role| to_message(&call, &source, &tenant, role));
@@ -65,6 +67,7 @@ impl Service {
     pub async fn update_role(&self, request: Request<v1::UpdateRoleRequest>) -> Result<v1::UpdateRoleResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
+        let call = RoleChange::write(&call.message.id, call.message.elevated_only()).authorize(call, &tenant).await?;
         let id = wire::field("id", &call.message.id)?;
         let permissions = wire::fields("permissions", &call.message.permissions)?;
         let inherits = wire::fields("inherits", &call.message.inherits)?;
@@ -91,8 +94,10 @@ impl Service {
     }
 
     pub async fn edit_role(&self, request: Request<v1::EditRoleRequest>) -> Result<v1::EditRoleResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant)?;
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let change = RoleChange::write(&call.message.id, call.message.elevated_only);
+        let (call, message) = change.authorize(call, &tenant).await?.split();
         let step = Box::new(edit(&message)?);
         let written = call.write(tenant.clone(), message.options.as_ref(), step).await?;
         let position = Some(position(&self.node, &written));
@@ -104,6 +109,7 @@ impl Service {
     pub async fn delete_role(&self, request: Request<v1::DeleteRoleRequest>) -> Result<v1::DeleteRoleResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
+        let call = RoleChange::delete(&call.message.id).authorize(call, &tenant).await?;
         let command = DeleteRole { id: wire::field("id", &call.message.id)? };
         let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::DeleteRoleResponse { position: Some(position(&self.node, &written)) })

@@ -24,7 +24,7 @@ impl Service {
     pub async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Result<v1::ReadSchemaResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source_in(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().schema(&source, &tenant)?;
         let schema = read.found.ok_or_else(|| {
             let problem = format!("tenant `{tenant}` has no schema: write one with `schema write`");

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use portcullis_machine::command::RevokeByFilter;
+use portcullis_machine::command::{OffboardSubject, RevokeByFilter};
 use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, Provision, ProvisionWithAliases};
 use portcullis_machine::{Operation, since};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
@@ -145,6 +145,8 @@ impl Session {
         parse: fn(protocol::Kind, &[u8]) -> Result<Edit, protocol::Error>,
         removals: fn(protocol::Kind, &[u8]) -> Option<Removals>,
     ) -> Result<(), Error> {
+        let early = body.clone();
+        self.remove_if_held_up(kind, id, move || removals(kind, &early)).await?;
         let whole = body.clone();
         let Err(error) = self.edit(kind, id, move || parse(kind, &whole)).await else { return Ok(()) };
         if !REFUSALS.contains(&error.details().code) {
@@ -154,6 +156,25 @@ impl Session {
         self.edit(kind, id, move || Ok(Edit::Remove(removals))).await?;
         Err(error
             .with(|details| details.message.push_str("; only the part of the request that ends access was applied")))
+    }
+
+    /// Proposes the part of a request that ends access, if the rest has to wait for a read. The rest reports any problem.
+    async fn remove_if_held_up(
+        &mut self,
+        kind: protocol::Kind,
+        id: &str,
+        removals: impl FnOnce() -> Option<Removals> + Send + 'static,
+    ) -> Result<(), Error> {
+        let Some(call) = self.call.if_held_up(&self.tenant).await? else { return Ok(()) };
+        let mut early = Self { call, tenant: self.tenant.clone() };
+        let id = id.to_owned();
+        let plan = move |directory: &Directory<'_>| {
+            removals().map(|it| directory.plan(stored_kind(kind), &id, Edit::Remove(it))).transpose()
+        };
+        if let Ok(Some(planned)) = early.read(plan).await {
+            drop(early.provision(planned).await);
+        }
+        Ok(())
     }
 
     async fn edit(
@@ -199,6 +220,9 @@ impl Session {
 
     /// The entry goes last, so a client that is interrupted still finds it and repeats the request.
     async fn delete(&mut self, kind: Kind, id: String) -> Result<(), Error> {
+        if kind == Kind::User {
+            self.remove_if_held_up(protocol::Kind::User, &id, || Some(Removals::deactivation())).await?;
+        }
         let entry = self.read(move |directory| directory.require(kind, &id)).await?;
         if kind == Kind::User {
             if self.call.node.process().is_sharded() {
@@ -206,8 +230,14 @@ impl Session {
                 let deactivation = || Ok(Edit::Remove(Removals::deactivation()));
                 self.edit(protocol::Kind::User, entry.id.as_str(), deactivation).await?;
             }
-            self.delete_aliases(&entry).await?;
+            let kept = self.delete_aliases(&entry).await?;
             self.revoke_rights(entry.subject()).await?;
+            if let Some(refusal) = kept {
+                // The entry must stay with its alias, but the user's access must not.
+                let batch = OffboardSubject { subject: entry.object, max: limit::UPDATES_MAX as u64 };
+                while self.write(self.tenant.clone(), batch.clone()).await?.outcome.more {}
+                return Err(refusal);
+            }
             self.call.context().await_child_tenants(&self.tenant).await?;
         } else {
             self.leave_parents_of_other_form(entry.clone()).await?;
@@ -216,8 +246,8 @@ impl Session {
         self.deprovision(Deprovision { id, object, relation, max: limit::UPDATES_MAX as u64 }).await
     }
 
-    /// Deactivates a user under all its names, and offboards those other than its object.
-    async fn delete_aliases(&mut self, user: &Entry) -> Result<(), Error> {
+    /// Deactivates a user under all its names, and offboards those other than its object. Returns the refusal if a lock keeps one.
+    async fn delete_aliases(&mut self, user: &Entry) -> Result<Option<Error>, Error> {
         let id = user.id.clone();
         let found = user.clone();
         let has_aliases = move |directory: &Directory<'_>| {
@@ -225,7 +255,7 @@ impl Session {
             Ok(!rows.scim_aliases(tenant, &found.id)?.is_empty() || !other_names(rows, tenant, &found)?.is_empty())
         };
         if !self.call.supports(since::SCIM_ALIASES) || !self.read(has_aliases).await? {
-            return Ok(());
+            return Ok(None);
         }
         self.edit(protocol::Kind::User, id.as_str(), || Ok(Edit::Remove(Removals::deactivation()))).await?;
         // Such a name cannot be offboarded, because its grants may be the other user's.
@@ -233,25 +263,33 @@ impl Session {
         for name in self.read(move |directory| directory.claimed_by_others(&user)).await? {
             restrictions::deactivate(&self.call, &self.tenant, name, Owner::DeletedUser).await?;
         }
+        let mut kept = Vec::new();
+        let mut refusal = None;
         loop {
             let owner = id.clone();
+            let skipped = kept.clone();
             let next = move |directory: &Directory<'_>| {
                 let Directory { rows, tenant, .. } = directory;
-                let Some(alias) = rows.scim_aliases(tenant, &owner)?.pop() else { return Ok(None) };
+                let aliases = rows.scim_aliases(tenant, &owner)?;
+                let Some(alias) = aliases.into_iter().rfind(|alias| !skipped.contains(alias)) else { return Ok(None) };
                 Ok(Some((rows.deactivation(tenant, &alias)?.is_some(), alias)))
             };
-            let Some((is_deactivated, alias)) = self.read(next).await? else { return Ok(()) };
+            let Some((is_deactivated, alias)) = self.read(next).await? else { return Ok(refusal) };
             if is_deactivated {
                 self.revoke_rights(Subject::Object(alias.clone())).await?;
             }
             let max = if is_deactivated { limit::UPDATES_MAX as u64 } else { 0 };
-            // The alias or the user has changed meanwhile. The client must not conclude that the user is gone.
-            self.deprovision(Deprovision { id: id.clone(), object: alias, relation: None, max }).await.map_err(
-                |error| {
-                    let has_changed = is_outdated(&error) || error.details().code == Code::NotFound;
-                    if has_changed { error.with(|details| details.code = Code::Unavailable) } else { error }
-                },
-            )?;
+            match self.deprovision(Deprovision { id: id.clone(), object: alias.clone(), relation: None, max }).await {
+                Err(error) if error.details().reason.as_deref() == Some("WOULD_LIFT_LOCK") => {
+                    kept.push(alias);
+                    refusal = Some(error);
+                }
+                // The alias or the user has changed meanwhile. The client must not conclude that the user is gone.
+                Err(error) if is_outdated(&error) || error.details().code == Code::NotFound => {
+                    return Err(error.with(|details| details.code = Code::Unavailable));
+                }
+                done => done?,
+            }
         }
     }
 

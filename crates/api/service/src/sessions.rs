@@ -54,7 +54,8 @@ impl Service {
     ) -> Result<SessionUser, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        if call.node.auth().not_before(Some(&call.admission), &self.slot(session)?) >= Some(session.mark()) {
+        let signed_out = call.node.auth().not_before(&self.slot(session)?, call.deadline).await;
+        if signed_out.map_err(|problem| call.record_failure(error::decide(&problem)))? >= Some(session.mark()) {
             return Err(error::unauthenticated("it was signed out".to_owned()));
         }
         let checked = call.node.auth().check_session(&call.admission, &tenant, session.began, call.deadline).await;
@@ -87,7 +88,7 @@ impl Service {
         };
         let subject = self.slot(session)?;
         // A copy of the cookie must not be able to fill the log.
-        if call.node.auth().not_before(None, &subject) >= Some(session.mark()) {
+        if call.node.auth().published_not_before(&subject) >= Some(session.mark()) {
             return Ok(());
         }
         // The user's name must not leave the shard of its tenant.

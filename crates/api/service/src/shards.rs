@@ -227,7 +227,7 @@ impl CallContext {
             return Ok(true);
         }
         self.node.shards().catch_up(self.deadline).await?;
-        let source = self.source(None).await?;
+        let source = self.source_in(&TenantId::system(), None).await?;
         Ok(!self.node.reads().grants(&source, &TenantId::system(), (filter, true), None, 1)?.found.items.is_empty())
     }
 
@@ -328,7 +328,7 @@ impl CallContext {
 
     /// Fails for a key that the shard does not accept, because blocking a mistyped id would stop nobody.
     async fn require_key(&self, key: KeyId) -> Result<(), Error> {
-        let source = self.source(None).await?;
+        let source = self.source_in(&TenantId::system(), None).await?;
         let live = (&GrantFilter::default(), true);
         let grants = self.node.reads().grants(&source, &TenantId::system(), live, None, usize::MAX)?.found.items;
         let prefix = format!("{}.", api_key::object_of_id(key));

@@ -54,7 +54,7 @@ impl Service {
         let has_certificate = request.connection.as_ref().is_some_and(|connection| connection.certificate.is_some());
         let is_anonymous =
             self.callers.are_authenticated() && !has_certificate && !request.headers.contains_key(AUTHORIZATION);
-        let (mut call, message) = if is_anonymous {
+        let (call, message) = if is_anonymous {
             let deadline = crate::call::deadline(&request);
             self.route(crate::Home::Tenant(&request.message.tenant), &request.headers, false, deadline).await?;
             Call::unauthenticated(&self.node, request, default_caller())?.split()
@@ -62,9 +62,23 @@ impl Service {
             Call::new(self, request).await?.split()
         };
         let tenant = wire::tenant(&message.tenant)?;
-        let transmitter = find(&call, &tenant, message.transmitter, is_anonymous).await?;
-        let receiver = self.receivers.of(&tenant, &transmitter)?;
-        let event = receiver.verify(message.token, self.node.wall()).await?;
+        if let Some(early) = call.if_held_up(&tenant).await? {
+            // The second pass completes the event, and reports any problem. It does not repeat what this one has written.
+            drop(Box::pin(self.receive(early, &tenant, &message, is_anonymous)).await);
+        }
+        Box::pin(self.receive(call, &tenant, &message, is_anonymous)).await
+    }
+
+    async fn receive(
+        &self,
+        mut call: CallContext,
+        tenant: &TenantId,
+        message: &SignalRequest,
+        is_anonymous: bool,
+    ) -> Result<(), Error> {
+        let transmitter = find(&call, tenant, message.transmitter.clone(), is_anonymous).await?;
+        let receiver = self.receivers.of(tenant, &transmitter)?;
+        let event = receiver.verify(message.token.clone(), self.node.wall()).await?;
         // Fetching keys may have used up the deadline.
         call.deadline = call.deadline.max(Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS));
         if !call.admission.is_proven() {
@@ -110,9 +124,10 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
         identifiers = subject::of_issuers(identifiers, issuers)?;
     }
     let with_aliases = call.supports(since::SCIM_ALIASES);
+    let is_early = call.reads_locally;
     let (subjects, pending) = read(&call, &tenant, move |rows, tenant| {
         let subjects = mapping.subjects(&identifiers, rows, tenant)?;
-        let pending = pending(rows, tenant, &subjects, &hash, reaction, with_aliases)?;
+        let pending = pending(rows, tenant, &subjects, &hash, reaction, with_aliases, is_early)?;
         Ok((subjects, pending))
     })
     .await?;
@@ -159,6 +174,7 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
 /// Returns the subjects to which an event has yet to be applied.
 ///
 /// The last subject records the event's own hash, so a delivery that was interrupted resumes, and a complete one is never repeated.
+/// An early pass may have read outdated names. It therefore has hashes of its own, and lowers no score.
 fn pending(
     rows: &LatestReader,
     tenant: &TenantId,
@@ -166,12 +182,14 @@ fn pending(
     event_hasher: &Sha256,
     reaction: Reaction,
     with_aliases: bool,
+    is_early: bool,
 ) -> Result<Vec<Pending>, Error> {
     let event: [u8; 32] = event_hasher.clone().finalize().into();
     let mut pending = Vec::new();
     if rows.is_received(tenant, &event)? {
         return Ok(pending);
     }
+    let is_ambiguous = *is_ambiguous || is_early;
     // An unknown score satisfies no condition, so a low first one would give access to a user whom the event may not be about.
     let risk = reaction.risk.filter(|score| !is_ambiguous || u32::from(*score) > rules::LOW_SCORE);
     let reaction = Reaction { risk, ..reaction };
@@ -185,18 +203,19 @@ fn pending(
         // The other names get copies of the lock and the deactivation, which are lifted with them.
         let reaction =
             if names.contains(subject) { reaction } else { Reaction { lock: None, deactivates: false, ..reaction } };
-        let hash: [u8; 32] = if all.last() == Some(subject) {
-            event
-        } else {
-            // This becomes the id of a lock. Its salt is the event's id, which is not stored, unlike the event's hash.
-            event_hasher.clone().chain_update([0]).chain_update(subject.to_string()).finalize().into()
-        };
+        // This becomes the id of a lock. Its salt is the event's id, which is not stored, unlike the event's hash.
+        let [own, early]: [[u8; 32]; 2] = [0_u8, 1]
+            .map(|pass| event_hasher.clone().chain_update([pass]).chain_update(subject.to_string()).finalize().into());
+        let hash = if all.last() == Some(subject) { event } else { own };
+        let is_restricted = rows.is_received(tenant, &early)?;
+        let reaction = if is_restricted { Reaction { risk: reaction.risk, ..Reaction::default() } } else { reaction };
         // An event that may be about another user must not lower this one's score.
-        let has_floor = *is_ambiguous && reaction.risk.is_some();
+        let has_floor = is_ambiguous && reaction.risk.is_some();
         let floor = if has_floor { rows.risk(tenant, subject)?.map(|risk| risk.score) } else { None };
         let risk = reaction.risk.filter(|score| floor.is_none_or(|floor| *score > floor));
         if !rows.is_received(tenant, &hash)? {
             let fact = has_floor.then(|| Fact::Risk(subject.clone(), floor));
+            let hash = if is_early { early } else { hash };
             pending.push(Pending { subject: subject.clone(), hash, reaction: Reaction { risk, ..reaction }, fact });
         }
     }

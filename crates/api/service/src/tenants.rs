@@ -30,7 +30,11 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let (max, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
-        let source = call.source_of_now(message.consistency.as_ref()).await?;
+        // `--all-tenants` begins with this call, so it must not wait for a tenant's long command.
+        let source = match message.consistency.as_ref().filter(|consistency| consistency.mode.is_some()) {
+            None => call.source_in(&TenantId::system(), None).await?,
+            consistency => call.source_of_now(consistency).await?,
+        };
         let read = call.node.reads().tenants(&source, after.as_deref(), max)?;
         Ok(v1::ListTenantsResponse {
             tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),

@@ -200,6 +200,18 @@ faults! {
     KeyLockIgnored,
     /// Scans step over every deleted row that RocksDB has not compacted.
     ScanTombstones,
+    /// A write overtakes other tenants' entries once it is committed, although it is not visible yet.
+    DelayedBeforeVisible,
+    /// A node without a lease overtakes other tenants' entries before it has those up to its read index.
+    DelayedBeforeReceived,
+    /// A tenant overtakes the entries that change `system` too.
+    OvertakesSystem,
+    /// The entries that a tenant overtakes do not advance its time.
+    OvertakesStamps,
+    /// An authorization is dated by the newest committed entry, although it did not take that entry into account.
+    AuthorizationPostdated,
+    /// A pending not-before time is ignored until it is applied.
+    PendingNotBeforeIgnored,
 }
 
 /// The enabled mutants. Empty outside of test builds.

@@ -6,6 +6,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// The tenant whose commands pass [`Point::StateSlowTenantCommand`].
+pub const SLOW_TENANT: &str = "slow";
+
 /// The actions that a failpoint supports besides a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -99,6 +102,10 @@ points! {
     // The state.
     /// An entry is visible and about to be applied.
     Waits StateEntryBeforeApply = "state.entry.before-apply",
+    /// The same, for the command of one tenant other than `system`. Waiting here simulates a long command.
+    Waits StateTenantCommand = "state.tenant-command",
+    /// The same, only for the tenant `slow`, so that a test can choose the command while other tenants write.
+    Waits StateSlowTenantCommand = "state.slow-tenant-command",
     /// An entry is applied in memory.
     Waits StateEntryApplied = "state.entry.applied",
     /// A state batch is about to be written.

@@ -27,6 +27,7 @@ use crate::candidacy::Candidacy;
 use crate::clock::{Clock, WallAsElapsed};
 use crate::confirm::Confirmer;
 use crate::convert::{self, log_id, position, vote, wire_vote};
+use crate::delay::Reached;
 use crate::error::{AnswerError, CallError, ReadError};
 use crate::followers::Followers;
 use crate::hold_off::ElectionHoldOff;
@@ -35,6 +36,7 @@ use crate::log_sizes::LogSizes;
 use crate::log_store::{self, LogStore, leased};
 use crate::membership::{self, MembershipError};
 use crate::network::Network;
+use crate::overtake::Overtaker;
 use crate::peer::{ReadIndexAnswer, Request, Response, Transfer, TransferAnswer};
 use crate::read_index::{self, ReadIndex};
 use crate::routes::Routes;
@@ -113,6 +115,7 @@ pub struct Group {
     pub(crate) routes: Arc<Routes>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) speculator: Arc<Speculator>,
+    pub(crate) overtaker: Arc<Overtaker>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
     pub(crate) retained_bytes_max: AtomicU64,
@@ -143,6 +146,7 @@ impl Group {
                 origin(options.me, &log, &store, faults).map_err(|error| StartError::Unreadable(error.to_string()))?;
             let leases = Leases::new(origin, Arc::clone(&clock), Arc::clone(&transport), points);
             let speculator = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
+            let overtaker = Arc::new(Overtaker::new(Arc::clone(&leases), store.reader()));
             let receiver = Receiver::new(store.inbox(), Arc::clone(&leases));
             let machine = StateMachine::new(store, published, Arc::clone(&leases))?;
             let tables = log.tables();
@@ -181,6 +185,7 @@ impl Group {
                 routes,
                 leases,
                 speculator,
+                overtaker,
                 followers,
                 log_sizes,
                 retained_bytes_max: retention::RETAINED_BYTES_MAX.into(),
@@ -192,16 +197,16 @@ impl Group {
         Runtime::scope(seed, started).boxed()
     }
 
-    /// Waits until this node has published all writes acknowledged anywhere before the call. Retries until `deadline`.
-    pub fn wait_fresh(&self, deadline: Instant) -> BoxFuture<'_, Result<(), ReadError>> {
+    /// Waits until all writes acknowledged anywhere before the call are published on this node, or delayed. Retries until `deadline`.
+    pub fn wait_fresh(&self, deadline: Instant) -> BoxFuture<'_, Result<Reached, ReadError>> {
         async move {
             let mut fresh = u64::MAX;
             loop {
                 // Every read index obtained since the call is fresh enough, so keep the lowest.
                 fresh = fresh.min(self.fresh_index(deadline).await?);
                 let ask_again = (Instant::now() + ASK_AGAIN_AFTER).min(deadline);
-                match self.wait_published(fresh, ask_again).await {
-                    Err(ReadError::DeadlineExceeded(_)) if ask_again < deadline => {}
+                match self.wait_reached(fresh, ask_again).await {
+                    Err(ReadError::NotReached { .. }) if ask_again < deadline => {}
                     ended => return ended,
                 }
             }

@@ -35,6 +35,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
 use crate::contact::Contact;
+use crate::delay::Applying;
 use crate::transport::Transport;
 use crate::types::{Acked, Peer};
 use crate::verdict::Verdict;
@@ -46,7 +47,7 @@ pub(crate) use direct::Listing;
 pub(crate) use message::Direct;
 pub(crate) use message::LeaseMessage;
 pub use message::Ticket;
-use pending::Pending;
+pub(crate) use pending::Pending;
 use published::PublishedReadState;
 pub use published::{ReadWatermark, View};
 pub use status::{LeaseCounts, LeaseStatus, Unsettled};
@@ -65,6 +66,7 @@ pub(crate) struct Leases {
     pub(crate) points: Points,
     pub(crate) contact: Contact,
     pub(crate) verdict: Verdict,
+    pub(crate) applying: Applying,
     core: Mutex<Core>,
     shown: PublishedReadState,
     /// The highest index that this node knows to be visible.
@@ -215,6 +217,7 @@ impl Leases {
             points,
             contact: Contact::new(),
             verdict: Verdict::default(),
+            applying: Applying::default(),
             core: Mutex::new(core),
             visible,
             stopped,
@@ -249,6 +252,13 @@ impl Leases {
     /// Returns the newest visible state, for reads that need no lease.
     pub(crate) fn newest(&self) -> Arc<View> {
         self.shown.newest()
+    }
+
+    /// Returns the last entry of this node's log that is known to be committed. A View that is loaded afterwards has it.
+    pub(crate) fn committed_index(&self) -> u64 {
+        let core = self.core();
+        // openraft may report a commit before it hands over the entries.
+        if core.holder.log().at(core.committed.index) == Some(core.committed) { core.committed.index } else { 0 }
     }
 
     /// Returns the log entries from `first` to `last`, each with its command if it has one. Returns `None` if any of

@@ -13,7 +13,8 @@ use openraft::raft::ClientWriteResult;
 use portcullis_fault::Point;
 use portcullis_lease::{Fault, Position};
 use portcullis_machine::Envelope;
-use portcullis_model::NodeId;
+use portcullis_machine::command::{Adds, Command, Scope};
+use portcullis_model::{NodeId, Verified};
 use portcullis_storage::codec;
 use tokio::sync::SetOnce;
 
@@ -22,6 +23,7 @@ use crate::group::Group;
 use crate::leases::{Awaited, Listing, Ticket};
 use crate::log_store::{leased, stored_id};
 use crate::peer::WireVote;
+use crate::snapshot::spawn_blocking;
 use crate::types::{Ack, Acked, LogId, Peer, Proposal, Proposed, Reply, Types};
 
 /// The delay between listing the sessions and appending the entry, in the mutant that reverses that order.
@@ -30,6 +32,9 @@ const APPENDED_LATE: Duration = Duration::from_secs(3);
 /// A larger reply is returned only in the leader's response, because as a one-way message it would delay the lease
 /// messages after it.
 const LISTED_REPLY_BYTES_MAX: usize = 8 * 1_024;
+
+/// A larger addition is part of a bulk load, which gains nothing by overtaking.
+const OVERTAKING_BYTES_MAX: usize = 16 * 1_024;
 
 /// Lease holders, as pairs of node and incarnation.
 type Sessions = BTreeSet<(u64, u64)>;
@@ -61,10 +66,12 @@ impl Group {
             if self.leases.verdict.is_giving_way() {
                 return Err(ProposeError::NotLeader { leader: None });
             }
-            let appended = forwarder.map(|_| Arc::new(SetOnce::new()));
-            let proposal = Proposal { command: Bytes::from(codec::encode(envelope)), appended: appended.clone() };
+            let command = Bytes::from(codec::encode(envelope));
+            let may_overtake = may_overtake(envelope, command.len());
+            let appended = Arc::new(SetOnce::new());
+            let proposal = Proposal { command, appended: Some(Arc::clone(&appended)) };
             let tells_repeated = self.leases.faults().has(Fault::OutcomeBeforeVisible);
-            let (progress, committed, done) = if ack == Ack::Quorum || forwarder.is_some() || tells_repeated {
+            let (progress, committed, mut done) = if ack == Ack::Quorum || forwarder.is_some() || tells_repeated {
                 let (progress, committed, done) = ProgressResponder::new();
                 (progress, Some(committed), done)
             } else {
@@ -82,38 +89,58 @@ impl Group {
                 return Err(ProposeError::Stopped);
             }
             self.leases.points.wait(Point::WriteProposed).await;
-            let Some(committed) = committed else { return decided(done.await) };
-            let (committed, is_notified) = self
-                .notify_meanwhile(committed, forwarder.map(|forwarder| (forwarder, sessions.clone())), appended)
-                .await;
-            // A failed proposal is never reported as committed, only through `done`.
-            if let Some(id) = committed
-                && done.is_empty()
-            {
-                let entry = leased(stored_id(&id));
-                let is_notified_now =
-                    |reply: &Reply| ack == Ack::Quorum || tells_repeated && reply.revision.0 < entry.index;
+            let at_commit = async {
+                let listed = forwarder.map(|forwarder| (forwarder, sessions.clone()));
+                let (committed, is_notified) = self.notify_meanwhile(committed?, listed, &appended).await;
+                // A failed proposal is never reported as committed, only through `done`.
+                let entry = leased(stored_id(&committed?));
+                let is_notified_now = |reply: &Reply| ack == Ack::Quorum || reply.revision.0 < entry.index;
                 if (ack == Ack::Quorum || tells_repeated)
-                    && let Some(reply) = self.speculator.foresee(entry).filter(is_notified_now)
+                    && let Some(reply) = self.foresee(entry).await.filter(is_notified_now)
                 {
                     self.leases.points.pass(Point::ForesightBeforeAnswer);
-                    let speculator = Arc::clone(&self.speculator);
-                    tokio::spawn(async move { speculator.forget(decided(done.await).is_ok()) });
-                    return Ok(Proposed { reply, acked: Acked::Quorum });
+                    return Some(Proposed { reply, acked: Acked::Quorum });
                 }
                 if let Some((to, ticket)) = forwarder
                     && (is_notified || self.notify(to, ticket, entry, sessions).await)
                 {
                     self.leases.send_committed(to, ticket);
                 }
-            }
-            let decided = decided(done.await);
-            if forwarder.is_some() {
-                self.speculator.forget(decided.is_ok());
-            }
-            decided
+                None
+            };
+            let overtaking = async {
+                self.leases.applying.may_be_slow().await;
+                Box::pin(self.overtaking_answer(&envelope.tenant, *appended.wait().await)).await
+            };
+            let is_speculated = ack == Ack::Quorum || forwarder.is_some() || tells_repeated;
+            let early = tokio::select! {
+                biased;
+                done = &mut done => {
+                    let decided = decided(done);
+                    if is_speculated {
+                        self.speculator.forget(decided.is_ok());
+                    }
+                    return decided;
+                }
+                Some(early) = at_commit => early,
+                early = overtaking, if may_overtake => early,
+            };
+            let speculator = is_speculated.then(|| Arc::clone(&self.speculator));
+            let overtaker = Arc::clone(&self.overtaker);
+            let answered = early.reply.clone();
+            tokio::spawn(async move {
+                let applied = decided(done.await).inspect(|applied| overtaker.verify(&answered, &applied.reply));
+                speculator.inspect(|speculator| speculator.forget(applied.is_ok()));
+            });
+            Ok(early)
         }
         .boxed()
+    }
+
+    /// The speculator repeats the entries of all tenants. That may take long, and the write must be able to overtake them meanwhile.
+    async fn foresee(&self, entry: Position) -> Option<Reply> {
+        let mut turn = self.speculator.turn().await;
+        spawn_blocking(move || turn.foresee(entry)).await.flatten()
     }
 
     /// Waits until a proposal is committed or has failed. Meanwhile, sends the forwarder its listing once the entry is
@@ -122,9 +149,9 @@ impl Group {
         &self,
         committed: impl Future<Output = Result<LogId, impl Sized>>,
         forwarder: Option<((NodeId, Ticket), Option<Sessions>)>,
-        appended: Option<Arc<SetOnce<Position>>>,
+        appended: &SetOnce<Position>,
     ) -> (Option<LogId>, bool) {
-        let Some((((to, ticket), sessions), appended)) = forwarder.zip(appended) else {
+        let Some(((to, ticket), sessions)) = forwarder else {
             return (committed.await.ok(), false);
         };
         let notify = async {
@@ -153,7 +180,7 @@ impl Group {
         });
         let Ok(Some(voters)) = voters.await else { return false };
         let is_small = |reply: &Reply| codec::encode(reply).len() <= LISTED_REPLY_BYTES_MAX;
-        let Some(reply) = self.speculator.foresee(entry).filter(is_small) else { return false };
+        let Some(reply) = self.foresee(entry).await.filter(is_small) else { return false };
         self.leases.send_listing(to, ticket, Listing { entry, voters, sessions, reply })
     }
 
@@ -164,6 +191,22 @@ impl Group {
         let is_far = leader.region.as_ref().is_some_and(|region| *region != own);
         is_far.then(|| self.leases.await_direct(ticket))
     }
+}
+
+/// Returns whether a write may be answered before it is applied. The node's own tasks, and the commands that manage the cluster, read
+/// their results from the replica. So do restrictions, to learn whether SCIM is enabled. A schema must stay precompiled until it is
+/// applied.
+fn may_overtake(Envelope { actor, command, .. }: &Envelope, bytes: usize) -> bool {
+    let declaration = command.declaration();
+    let is_bulk = matches!(
+        command,
+        Command::WriteSchema(_) | Command::WriteModel(_) | Command::ApplyConfiguration(_) | Command::ImportRecords(_)
+    ) || (declaration.adds == Adds::Only && bytes > OVERTAKING_BYTES_MAX);
+    let enables_scim = matches!(command, Command::Idp(step) if matches!(**step, portcullis_machine::idp::IdpCommand::ConfigureScim(_)));
+    actor.verified != Verified::Internal
+        && !enables_scim
+        && matches!(declaration.scope, Scope::Tenant | Scope::Rights)
+        && !is_bulk
 }
 
 fn decided<E>(done: Result<ClientWriteResult<Types>, E>) -> Result<Proposed, ProposeError> {

@@ -39,3 +39,16 @@ pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
         tokio::task::block_in_place(work)
     }
 }
+
+/// Runs blocking work on another thread, so that the calling task can wait for something else too. The simulation has only one
+/// thread. Returns `None` if the runtime is stopping.
+pub async fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Some(work());
+    }
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(done) => Some(done),
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_)) => None,
+    }
+}

@@ -8,15 +8,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use portcullis_fault::Point;
 use portcullis_lease::Position;
 use portcullis_storage::state::{ApplyError, Reader, SpeculativeState};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::leases::Leases;
-use crate::snapshot::block_in_place;
-use crate::state_machine::with_envelope;
+use crate::state_machine::envelope;
 use crate::types::Reply;
 
 /// The maximum number of attempts when the replica overtakes the speculation.
@@ -31,7 +31,13 @@ const RETAINED_MAX: usize = 4_096;
 pub(crate) struct Speculator {
     leases: Arc<Leases>,
     reader: Reader,
-    speculation: Mutex<Option<Speculation>>,
+    speculation: Arc<Mutex<Option<Speculation>>>,
+}
+
+/// Exclusive use of the speculator.
+pub(crate) struct Turn {
+    speculator: Arc<Speculator>,
+    kept: OwnedMutexGuard<Option<Speculation>>,
 }
 
 /// The speculative results, in log order.
@@ -43,23 +49,18 @@ struct Speculation {
     retained: usize,
 }
 
-impl Speculator {
-    pub(crate) fn new(leases: Arc<Leases>, reader: Reader) -> Self {
-        Self { leases, reader, speculation: Mutex::default() }
-    }
-
+impl Turn {
     /// Returns the outcome that a not yet visible entry will have if it commits. Returns `None` if the entry is already
     /// visible or nearly so, if too many entries precede it, if it was truncated, or if the state cannot be read. The
     /// regular apply then reports the outcome.
-    pub(crate) fn foresee(&self, entry: Position) -> Option<Reply> {
-        self.leases.points.pass(Point::ForesightBeforeDecide);
-        let mut kept = self.lock();
+    pub(crate) fn foresee(&mut self, entry: Position) -> Option<Reply> {
+        self.speculator.leases.points.pass(Point::ForesightBeforeDecide);
         for _ in 0..TRIES {
             // A failure leaves the speculative state unusable, so it is put back only on success.
-            match self.go_on(kept.take(), entry) {
+            match self.speculator.go_on(self.kept.take(), entry) {
                 Ok(Some(speculation)) => {
                     let reply = speculation.replies.get(&entry.index).cloned();
-                    *kept = Some(speculation);
+                    *self.kept = Some(speculation);
                     return reply;
                 }
                 // The replica applied an entry before the speculation reached it, or a speculated entry was truncated.
@@ -72,17 +73,25 @@ impl Speculator {
         }
         None
     }
+}
 
-    /// Drops the speculative state if the replica has caught up with it, or if a write failed.
-    pub(crate) fn forget(&self, is_valid: bool) {
-        let mut kept = self.lock();
-        *kept = kept.take().filter(|speculation| is_valid && speculation.speculative.is_ahead().unwrap_or(false));
+impl Speculator {
+    pub(crate) fn new(leases: Arc<Leases>, reader: Reader) -> Self {
+        Self { leases, reader, speculation: Arc::default() }
     }
 
-    /// The lock's holder may be applying a long command, and the other tasks of this thread must not wait for that.
-    fn lock(&self) -> MutexGuard<'_, Option<Speculation>> {
-        let locked = self.speculation.try_lock().ok().or_else(|| block_in_place(|| self.speculation.lock().ok()));
-        locked.expect("INVARIANT: nothing panics while holding the speculation lock")
+    pub(crate) async fn turn(self: &Arc<Self>) -> Turn {
+        Turn { kept: Arc::clone(&self.speculation).lock_owned().await, speculator: Arc::clone(self) }
+    }
+
+    /// Drops the speculative state if the replica has caught up with it, or if a write failed. The caller does not wait, because the
+    /// speculator may be applying a long command.
+    pub(crate) fn forget(self: &Arc<Self>, is_valid: bool) {
+        let speculator = Arc::clone(self);
+        tokio::spawn(async move {
+            let mut kept = speculator.speculation.lock().await;
+            *kept = kept.take().filter(|speculation| is_valid && speculation.speculative.is_ahead().unwrap_or(false));
+        });
     }
 
     fn go_on(&self, kept: Option<Speculation>, entry: Position) -> io::Result<Option<Speculation>> {
@@ -104,7 +113,7 @@ impl Speculator {
                 speculation.speculative.skip(index);
                 continue;
             };
-            let decided = with_envelope(&command, |envelope| speculation.speculative.decide(index, envelope))?;
+            let decided = speculation.speculative.decide(index, envelope(&command)?);
             let Some(applied) = decided.map_err(|error: ApplyError| io::Error::other(error))? else { return Ok(None) };
             speculation.replies.insert(index, Reply { revision: applied.revision, result: applied.result });
             speculation.retained += 1;

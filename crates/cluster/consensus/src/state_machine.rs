@@ -17,7 +17,7 @@ use futures::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use portcullis_fault::Point;
+use portcullis_fault::{Point, Points};
 use portcullis_lease::Fault as Broken;
 use portcullis_machine::command::{Update, WriteTuples};
 use portcullis_machine::{Command, Effect, Envelope, Fault, Precondition, Target, VERSION_SUPPORTED};
@@ -26,7 +26,7 @@ use portcullis_storage::state::{Reader, Received, Snapshot, Store};
 use tokio::sync::watch;
 
 use crate::convert;
-use crate::leases::{Configured, Leases};
+use crate::leases::{Configured, Leases, Pending};
 use crate::log_store::{leased, loaded_id, stored_id};
 use crate::snapshot::block_in_place;
 use crate::snapshot_data::{self, SnapshotData};
@@ -41,6 +41,9 @@ const LONG_BYTES: usize = 2_048;
 
 /// A command of this size takes milliseconds to apply.
 const BLOCKING_BYTES: usize = 32 * 1_024;
+
+/// A change with this many effects takes milliseconds to write. It is published by itself, so that the time counts as its own.
+const LARGE_EFFECTS: usize = 256;
 
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
@@ -58,6 +61,8 @@ pub(crate) struct StateMachine {
     leases: Arc<Leases>,
     /// Whether the members or the lease configuration have changed since the leases were last notified.
     configured: bool,
+    /// Whether the last applied change is large, and not published yet.
+    is_large: bool,
 }
 
 impl StateMachine {
@@ -70,7 +75,16 @@ impl StateMachine {
             Some(bytes) => snapshot_data::stored_membership(bytes)?,
             None => StoredMembership::default(),
         };
-        Ok(Self { store, membership, current: None, unapplied: VecDeque::new(), published, leases, configured: false })
+        Ok(Self {
+            store,
+            membership,
+            current: None,
+            unapplied: VecDeque::new(),
+            published,
+            leases,
+            configured: false,
+            is_large: false,
+        })
     }
 
     fn apply_one(&mut self, entry: Entry) -> io::Result<Option<Proposed>> {
@@ -81,6 +95,7 @@ impl StateMachine {
                 let applied = with_envelope(&proposal.command, |envelope| self.store.apply(id, envelope))?;
                 let applied = applied.map_err(io::Error::other)?;
                 self.configured |= applied.change.effects.iter().any(configures);
+                self.is_large = applied.change.effects.len() >= LARGE_EFFECTS;
                 let reply = Reply { revision: applied.revision, result: applied.result };
                 Ok(Some(Proposed { reply, acked: Acked::Everywhere { after_commit: None } }))
             }
@@ -177,12 +192,22 @@ impl StateMachine {
             if is_long(&entry) {
                 self.show(replies)?;
             }
+            self.leases.applying.set(Some(index));
             self.leases.points.wait(Point::StateEntryBeforeApply).await;
+            if Points::HAS_HOOKS && self.leases.newest().entry(index).is_some_and(Pending::is_of_one_tenant) {
+                self.leases.points.wait(Point::StateTenantCommand).await;
+                if self.leases.newest().entry(index).is_some_and(|entry| entry.is_of(portcullis_fault::SLOW_TENANT)) {
+                    self.leases.points.wait(Point::StateSlowTenantCommand).await;
+                }
+            }
             let proposed = self.apply_one(entry)?;
             self.leases.points.wait(Point::StateEntryApplied).await;
             replies.extend(responder.map(|responder| Answered { index, responder, proposed }));
             if freezes_early {
                 self.freeze_if_stalled(index).await?;
+            }
+            if std::mem::take(&mut self.is_large) {
+                block_in_place(|| self.show(replies))?;
             }
         }
         Ok(upto)
@@ -202,6 +227,7 @@ impl StateMachine {
         self.leases.took_since_commit(proposed.map(|(index, proposed)| (index, &mut proposed.acked)));
         self.leases.applied(Arc::clone(&reader.view()), configured);
         self.published.send_replace(applied.index);
+        self.leases.applying.set(None);
         self.leases.points.pass(Point::StateBeforeAnswers);
         answer(replies);
         Ok(())
@@ -252,7 +278,7 @@ fn is_long(entry: &Entry) -> bool {
 
 /// Decodes a command for `apply`. If that may take long, this thread's other tasks move to another one, so that heartbeats and lease
 /// renewals continue.
-pub(crate) fn with_envelope<T>(command: &[u8], apply: impl FnOnce(Envelope) -> T) -> io::Result<T> {
+fn with_envelope<T>(command: &[u8], apply: impl FnOnce(Envelope) -> T) -> io::Result<T> {
     let envelope = envelope(command)?;
     let is_quick = command.len() < BLOCKING_BYTES
         && names_its_rows(&envelope.command)

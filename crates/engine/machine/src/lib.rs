@@ -22,6 +22,7 @@ mod effect;
 mod envelope;
 pub mod erasure;
 mod expansion;
+mod extent;
 mod invariant;
 pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
@@ -45,8 +46,10 @@ pub use effect::description::{Description, Direction, Item, Stored};
 pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use expansion::{Holdings, expansion};
+pub use extent::{EntryFilter, Extent, Preamble, Selected};
 pub use invariant::Invariant;
 pub use invariant::administrators::{key_object, key_of_secret};
+pub use invariant::custom_roles::is_custom_role;
 pub use invariant::escaped_ids::escaped_id;
 pub use invariant::observed::{Fact, Observed};
 pub use invariant::precondition::{Precondition, Target};

@@ -62,6 +62,8 @@ pub enum Touch {
     Risk(TenantId, Object),
     /// A subject's deactivation: every check of that subject. Inverted, like a lock.
     Deactivation(TenantId, Object),
+    /// A caller's not-before time, in `system`: its tokens, certificates and sessions.
+    NotBefore(TenantId, Object),
     /// Every grant under a strict entitlement.
     StrictGrants(TenantId),
     /// The route rules: every decision for a gateway.
@@ -100,6 +102,7 @@ impl Touch {
             | Self::UsersetGrants(tenant, _)
             | Self::Lock(tenant, _)
             | Self::Risk(tenant, _)
+            | Self::NotBefore(tenant, _)
             | Self::Deactivation(tenant, _)
             | Self::WholeLock { tenant, .. } => tenant,
         }
@@ -125,6 +128,7 @@ impl Touch {
             | Self::Lock(..)
             | Self::WholeLock { .. }
             | Self::Risk(..)
+            | Self::NotBefore(..)
             | Self::Deactivation(..)
             | Self::Routes(_) => StrictHolders::None,
         }
@@ -156,6 +160,7 @@ impl Touch {
             | Self::Deactivation(..)
             | Self::Routes(_)
             | Self::Risk(..)
+            | Self::NotBefore(..)
             | Self::WholeLock { .. } => false,
         }
     }
@@ -178,6 +183,12 @@ impl Touch {
 
     fn covers_risk(&self, owner: &TenantId, of: &Object) -> bool {
         self.covers_tenant(owner) || matches!(self, Self::Risk(tenant, subject) if tenant == owner && subject == of)
+    }
+
+    fn covers_not_before(&self, of: &Object) -> bool {
+        let system = TenantId::system();
+        self.covers_tenant(&system)
+            || matches!(self, Self::NotBefore(tenant, subject) if *tenant == system && subject == of)
     }
 
     fn covers_deactivation(&self, owner: &TenantId, of: &Object) -> bool {
@@ -266,7 +277,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
             let covers = |touch: &Touch| matches!(touch, Touch::Routes(of) | Touch::Tenant(of) if of == tenant);
             adds.any(covers) && removes.any(covers)
         }
-        Effect::PutNotBefore { .. } => removes.any(|touch| touch.covers_tenant(&TenantId::system())),
+        Effect::PutNotBefore { subject, .. } => removes.any(|touch| touch.covers_not_before(subject)),
         Effect::PutRisk { tenant, risk } => changes_risk(tenant, &risk.subject, adds, removes),
         Effect::DeleteRisk { tenant, subject } => changes_risk(tenant, subject, adds, removes),
         Effect::EraseSubject { .. }

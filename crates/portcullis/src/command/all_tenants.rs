@@ -1,22 +1,25 @@
 //! `--all-tenants`, which repeats a write in each tenant.
 //!
-//! The shards are visited at the same time, so that one which is down does not delay a revocation in the others.
+//! The shards are visited at the same time, so that one which is down does not delay a revocation in the others. Neither does
+//! a tenant with a long command.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use futures::FutureExt;
 use futures::future::{join, join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use portcullis_client::{Client, Error, Kind, v1};
 
 use super::all_shards;
 
 /// The tenant that holds the rights of callers.
 pub(super) const SYSTEM: &str = "system";
-/// How long the other tenants wait for the write in `system`, which itself waits for every shard.
+/// How long the other tenants wait for the write in one. That in `system` waits for every shard.
 const HEAD_START: Duration = Duration::from_secs(1);
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where a write failed.
 #[must_use]
@@ -106,7 +109,9 @@ async fn list(client: &Client) -> Result<BTreeMap<Option<String>, Vec<String>>, 
         }
         request.page_token = page.next_page_token;
     }
-    let mut shards = all_shards::locate(client, &tenants).await?;
+    // This waits for delayed changes to `system`, and only makes the command faster while a shard is down.
+    let located = tokio::time::timeout(LOCATE_TIMEOUT, all_shards::locate(client, &tenants)).await;
+    let mut shards = located.unwrap_or_else(|_| Ok(BTreeMap::new()))?;
     let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for tenant in tenants {
         by_shard.entry(shards.remove(&tenant)).or_default().push(tenant);
@@ -120,20 +125,34 @@ async fn write_in_turn(
     is_sharded: bool,
     write: &impl AsyncFn(&str) -> Result<(), Error>,
 ) -> Vec<String> {
-    let mut failed = Vec::new();
-    for (position, tenant) in tenants.iter().enumerate() {
+    let answers = Cell::new(0_usize);
+    let is_down = Cell::new(false);
+    let attempt = async |tenant: &str| {
+        let answers_before = answers.get();
         // A tenant may have been deleted since it was listed.
         let Some(error) = write(tenant).await.err().filter(|error| error.reason() != "TENANT_NOT_FOUND") else {
-            continue;
+            answers.set(answers.get() + 1);
+            return None;
         };
-        let is_down = is_sharded && error.kind() == Kind::Unavailable && error.reason() != "SHARD_UNCONFIRMED";
+        let is_unavailable = error.kind() == Kind::Unavailable && error.reason() != "SHARD_UNCONFIRMED";
+        is_down.set(is_sharded && is_unavailable && answers.get() == answers_before);
         report(tenant, error);
-        if is_down {
-            // Each further tenant would cost a whole timeout.
-            return [&failed, &tenants[position..]].concat();
+        Some(tenant.to_owned())
+    };
+    let mut failed = Vec::new();
+    let mut running = FuturesUnordered::new();
+    for tenant in tenants {
+        if is_down.get() {
+            failed.push(tenant.clone());
+            continue;
         }
-        failed.push(tenant.clone());
+        running.push(attempt(tenant));
+        if let Ok(Some(Some(tenant))) = tokio::time::timeout(HEAD_START, running.next()).await {
+            failed.push(tenant);
+        }
     }
+    failed.extend(running.collect::<Vec<_>>().await.into_iter().flatten());
+    failed.sort();
     failed
 }
 

@@ -76,7 +76,7 @@ async fn check_replica(node: &Node, stopping: &watch::Receiver<bool>) -> Result<
     node.shards().require_serving(None).map_err(Unready::Shard)?;
     // The proof waits for every pending write, which a dead lease holder stalls. Checks wait only for writes that affect them.
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
-    match node.prove_fresh(Instant::now() + timeout).await {
+    match node.reach_fresh(Instant::now() + timeout).await {
         Err(error) if !node.holds_lease() => Err(Unready::Unproven(error)),
         Ok(_) if !node.holds_lease() && !node.monitor().is_reached() => Err(Unready::Unreached),
         Ok(_) | Err(_) => Ok(()),

@@ -30,7 +30,11 @@ pub(crate) const LOCKED: (&str, &str) =
 impl CallContext {
     /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.
     pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Error> {
-        let source = self.source(None).await?;
+        let source = match concern {
+            Concern::Access(_) => self.source_in(tenant, None).await?,
+            // Memberships are evaluated on the published state.
+            Concern::Entitlement(_) => self.source(None).await?,
+        };
         // Tested first, so that a party's write does not depend on a right that it does not need.
         let concerns = self.node.reads().concerns(&source, tenant, concern, self.admission.actor.person());
         if matches!(concerns, Ok(true)) || self.has(&[Right::Read], tenant).await? {
@@ -43,7 +47,8 @@ impl CallContext {
     pub(crate) async fn may_see(&self, tenant: &TenantId, id: &GrantId) -> bool {
         let is_party =
             |source| self.node.reads().concerns(&source, tenant, Concern::Access(id), self.admission.actor.person());
-        self.may_read(tenant).await || self.source(None).await.is_ok_and(|source| matches!(is_party(source), Ok(true)))
+        self.may_read(tenant).await
+            || self.source_in(tenant, None).await.is_ok_and(|source| matches!(is_party(source), Ok(true)))
     }
 
     /// Returns `error`, or, if the caller cannot read the tenant, an error that does not reveal what exists.

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use portcullis_machine::{Fact, Observed, Outcome, Precondition, Refusal, Target, since};
 use portcullis_model::{Revision, RoleId, Subject, TenantId};
-use portcullis_node::{Admission, Right, RightsError, WriteError, WriteRequest, Written};
+use portcullis_node::{Admission, Freshness, Right, RightsError, WriteError, WriteRequest, Written};
 use tokio::time::Instant;
 
 use super::CallContext;
@@ -134,11 +134,19 @@ impl CallContext {
     }
 
     /// Returns what a write would answer now, and changes nothing.
-    pub(crate) async fn dry_run(&self, mut write_request: WriteRequest) -> Result<Outcome, Error> {
+    pub(crate) async fn dry_run(&self, write_request: WriteRequest) -> Result<Outcome, Error> {
+        self.dry_run_at(Freshness::Linearizable, write_request).await
+    }
+
+    pub(crate) async fn dry_run_at(
+        &self,
+        freshness: Freshness,
+        mut write_request: WriteRequest,
+    ) -> Result<Outcome, Error> {
         let admitted = self.node.writes().admit(&mut write_request, self.admission.token_groups(), self.deadline).await;
         admitted.map_err(|problem| self.record_failure(error::write(&problem)))?;
         self.clone().preconditions().await.map_err(|problem| self.record_failure(error::write(&problem)))?;
-        let decided = self.node.writes().dry_run(write_request, self.deadline).await;
+        let decided = self.node.writes().dry_run(write_request, freshness, self.deadline).await;
         decided.map_err(|problem| self.record_failure(error::view(&problem)))?.map_err(|refusal| {
             error::refused(&refusal).with(|details| details.cause = Some(error::Cause::Refused(refusal)))
         })
@@ -154,19 +162,29 @@ impl CallContext {
             self.node.auth().check_blocks(&self.admission, &write_request, self.deadline).await?;
         }
         let mut attempts = 0;
+        let mut last_change = None;
         loop {
             let mut write_request = write_request.clone();
             write_request.preconditions.extend(self.preconditions().await?);
+            self.wait_for_named_tenants(&write_request).await?;
             let writes = self.node.writes();
             let written = match writes.admit(&mut write_request, self.admission.token_groups(), self.deadline).await {
                 Ok(()) => writes.write_until(write_request, self.in_force, self.deadline).await,
                 Err(refused) => Err(refused),
             };
-            let Err(WriteError::Refused { refusal: Refusal::RightsChanged(_), revision }) = written else {
+            let Err(WriteError::Refused { refusal: Refusal::RightsChanged(changed), revision }) = written else {
                 return written;
             };
             attempts += 1;
-            let again = self.reauthorize(revision).await;
+            // The refusal may have overtaken `apply`. Only rights can be tested again before the change is applied.
+            let must_apply = last_change.replace(changed) == Some(changed) || gives;
+            let again = async {
+                if must_apply {
+                    self.node.reads().source(Freshness::AtLeast(self.token(revision)), self.deadline).await?;
+                }
+                self.reauthorize(revision).await
+            };
+            let again = again.await;
             let is_over = Instant::now() >= self.deadline || (gives && attempts == ESCALATION_CHECKS_MAX);
             match again {
                 Ok(()) | Err(WriteError::Failed(_) | WriteError::Unproven(_)) if is_over => {
@@ -177,7 +195,7 @@ impl CallContext {
         }
     }
 
-    /// Tests all rights that the call relies on again, on a state that includes `revision`.
+    /// Tests all rights that the call relies on again, once `revision` is published or delayed.
     pub(super) async fn reauthorize(&mut self, revision: Revision) -> Result<(), WriteError> {
         self.admission = self.node.auth().readmit_after(&self.admission, revision, self.deadline).await?;
         let mut premises = self.premises.all();
@@ -215,14 +233,18 @@ impl CallContext {
                         Err(problem) => preconditions.extend(self.spare_administrators(tenant, target, problem).await?),
                     }
                 }
-                Premise::Observed(observed) if self.node.reads().is_true(&observed)? => {
+                Premise::Observed(observed) => {
+                    if !self.is_true(&observed).await? {
+                        return Err(WriteError::RightsChanging);
+                    }
                     preconditions.extend(self.unchanged(observed));
                 }
-                Premise::Observed(_) => return Err(WriteError::RightsChanging),
             }
         }
         for admission in &admissions {
-            for precondition in admission.precondition().into_iter().chain(self.node.auth().unsuspended(admission)) {
+            for precondition in
+                self.node.auth().rights_unchanged(admission).into_iter().chain(self.node.auth().unsuspended(admission))
+            {
                 if !preconditions.contains(&precondition) {
                     preconditions.push(precondition);
                 }
@@ -241,12 +263,25 @@ impl CallContext {
         if !problem.is_denial() {
             return Err(problem.into());
         }
-        self.node.prove_fresh(self.deadline).await?;
+        if self.supports(since::OBSERVED_FACTS) {
+            self.node.reach_fresh(self.deadline).await?;
+        } else {
+            self.node.prove_fresh(self.deadline).await?;
+        }
         let observed = Observed { tenant, fact: Fact::NoAdministrator(target.clone()) };
-        if self.node.reads().is_true(&observed)? {
+        if self.is_true(&observed).await? {
             return Ok(self.unchanged(observed));
         }
         Err(WriteError::RightLost(format!("restricting `{target}` would suspend an administrator, and {problem}")))
+    }
+
+    /// Tests a fact on the published state. The state machine tests it again, so only a failure has to wait for delayed entries.
+    async fn is_true(&self, observed: &Observed) -> Result<bool, WriteError> {
+        if self.node.reads().is_true(observed)? {
+            return Ok(true);
+        }
+        self.node.prove_fresh(self.deadline).await?;
+        Ok(self.node.reads().is_true(observed)?)
     }
 
     /// Returns the precondition for a fact. An older cluster can test only that a grant is missing. It detects a revocation by the

@@ -147,7 +147,7 @@ pub(super) async fn may_revoke_by_filter(call: CallContext, tenant: &TenantId) -
 
 /// Returns a grant, and the revision that was read.
 async fn find(call: &CallContext, tenant: &TenantId, id: &str) -> Result<(Option<Grant>, Revision), Error> {
-    let source = call.source(None).await?;
+    let source = call.source_in(tenant, None).await?;
     let Ok(id) = id.parse::<GrantId>() else { return Ok((None, source.revision())) };
     Ok((call.node.reads().grant(&source, tenant, &id)?.found, source.revision()))
 }

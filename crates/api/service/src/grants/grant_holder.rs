@@ -64,7 +64,7 @@ async fn step(
         Change::End(_) => &[Right::Revoke],
         Change::Extend(_) => &[Right::Grant, Right::Escalate],
     };
-    let source = call.source(None).await?;
+    let source = call.source_in(tenant, None).await?;
     let found = call.node.reads().grant(&source, tenant, &grant)?.found;
     // A holder's write must not depend on a right that it does not need.
     let is_holder = found.as_ref().is_some_and(|found| found.subject == *call.admission.actor.person());
@@ -95,7 +95,10 @@ async fn changed(
 ) -> Result<Changed, Error> {
     let position = Some(position(&call.node, &written));
     // The write was applied, so a failure to read more about it must not fail the call.
-    let source = call.source_after(written.revision).await.ok();
+    let source = match written.outcome {
+        GrantOrRequest::Grant(_) => call.source_in_after(tenant, written.revision).await.ok(),
+        GrantOrRequest::Request(_) => call.source_after(written.revision).await.ok(),
+    };
     let (grant, request) = match written.outcome {
         GrantOrRequest::Grant(grant) => (Some(*grant), None),
         GrantOrRequest::Request(request) => {

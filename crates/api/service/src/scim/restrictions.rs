@@ -254,9 +254,8 @@ async fn read_local<T: Default + Send + 'static>(
         return Ok(T::default());
     }
     let tenant = tenant.clone();
-    let found =
-        call.node.reads().read_present(Freshness::MinimizeLatency, call.deadline, move |rows| find(&rows, &tenant));
-    found.await.map_err(|problem| call.record_failure(error::view(&problem)))?
+    let source = call.node.reads().source(Freshness::MinimizeLatency, call.deadline).await?;
+    source.read_blocking(move |rows| find(rows, &tenant)).await?
 }
 
 /// Returns the call with time for one more step, because a user may have many names.

@@ -183,6 +183,12 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::MoveCancelledAfterFence
         | Fault::NoAdmission
         | Fault::KeyLockIgnored
+        | Fault::DelayedBeforeVisible
+        | Fault::DelayedBeforeReceived
+        | Fault::OvertakesSystem
+        | Fault::OvertakesStamps
+        | Fault::AuthorizationPostdated
+        | Fault::PendingNotBeforeIgnored
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use portcullis_lease::{AssumedBounds, Position};
-use portcullis_machine::{Command, Envelope, Head, VERSION_SUPPORTED, WriteSet};
+use portcullis_machine::{Command, Envelope, Extent, Head, Preamble, VERSION_SUPPORTED, WriteSet};
 use portcullis_model::TenantId;
 use portcullis_storage::codec;
 
@@ -12,13 +12,14 @@ use portcullis_storage::codec;
 static NOTHING: WriteSet = WriteSet { may_add: Vec::new(), may_remove: Vec::new() };
 
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(crate) struct Pending {
     position: Position,
     content: Content,
     /// The only tenant that the entry can change; `None` if it may change several.
     only: OnceLock<Option<TenantId>>,
     /// The declared write set. Decoded lazily, so that writes do not pay for it when there are no concurrent reads.
     write_set: OnceLock<Option<WriteSet>>,
+    extent: OnceLock<Option<Extent>>,
 }
 
 #[derive(Debug)]
@@ -38,15 +39,21 @@ pub(super) fn is_move_step(command: &Bytes) -> bool {
 impl Pending {
     pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
         let content = command.map_or(Content::Nothing, Content::Command);
-        Arc::new(Self { position, content, only: OnceLock::new(), write_set: OnceLock::new() })
+        Arc::new(Self { position, content, only: OnceLock::new(), write_set: OnceLock::new(), extent: OnceLock::new() })
     }
 
     /// Creates a placeholder for all entries up to `position`.
     pub(super) fn unknown(position: Position) -> Arc<Self> {
-        Arc::new(Self { position, content: Content::Unknown, only: OnceLock::new(), write_set: OnceLock::new() })
+        Arc::new(Self {
+            position,
+            content: Content::Unknown,
+            only: OnceLock::new(),
+            write_set: OnceLock::new(),
+            extent: OnceLock::new(),
+        })
     }
 
-    pub(super) fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         self.position
     }
 
@@ -54,7 +61,7 @@ impl Pending {
         !matches!(self.content, Content::Unknown)
     }
 
-    pub(super) fn command(&self) -> Option<Bytes> {
+    pub(crate) fn command(&self) -> Option<Bytes> {
         match &self.content {
             Content::Nothing | Content::Unknown => None,
             Content::Command(bytes) => Some(bytes.clone()),
@@ -70,6 +77,27 @@ impl Pending {
             return Some(&NOTHING);
         }
         self.write_set.get_or_init(|| self.read()).as_ref()
+    }
+
+    /// Returns what the entry's command may read and change; `None` if it has none, or is a barrier.
+    pub(crate) fn extent(&self) -> Option<&Extent> {
+        let Content::Command(bytes) = &self.content else { return None };
+        let decode = || {
+            if self.is_of_one_tenant() {
+                Extent::of_preamble(&codec::decode_first::<Preamble>(bytes).ok()?)
+            } else {
+                Extent::of(&envelope(bytes)?)
+            }
+        };
+        self.extent.get_or_init(decode).as_ref()
+    }
+
+    pub(crate) fn is_of_one_tenant(&self) -> bool {
+        self.only.get_or_init(|| self.only_tenant()).is_some()
+    }
+
+    pub(crate) fn is_of(&self, tenant: &str) -> bool {
+        self.only.get_or_init(|| self.only_tenant()).as_ref().is_some_and(|only| only.as_str() == tenant)
     }
 
     fn only_tenant(&self) -> Option<TenantId> {

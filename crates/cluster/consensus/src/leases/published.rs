@@ -37,6 +37,13 @@ impl View {
         self.mark.registered.index.saturating_sub(self.mark.base)
     }
 
+    /// Returns an entry, if it is still here and its contents are known.
+    pub(crate) fn entry(&self, index: u64) -> Option<&Pending> {
+        let offset = index.checked_sub(self.entries.front()?.position().index)?;
+        let entry = self.entries.get(usize::try_from(offset).ok()?)?;
+        (entry.position().index == index && entry.is_known()).then_some(entry)
+    }
+
     /// Returns the read watermark of a result computed from this View with its pending-write overlay.
     pub fn counted(&self) -> ReadWatermark {
         ReadWatermark::Registered(self.mark.registered)

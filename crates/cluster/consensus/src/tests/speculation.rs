@@ -24,8 +24,8 @@ fn tenant(id: &str) -> Command {
     Command::CreateTenant(CreateTenant { id: id.parse().unwrap() })
 }
 
-#[test]
-fn truncated_entries_do_not_affect_the_outcome_of_their_replacements() {
+#[tokio::test]
+async fn truncated_entries_do_not_affect_the_outcome_of_their_replacements() {
     let folder = tempfile::tempdir().unwrap();
     let (log, store) = open(folder.path(), 1);
     let leases = Leases::new(
@@ -34,8 +34,8 @@ fn truncated_entries_do_not_affect_the_outcome_of_their_replacements() {
         Arc::new(Nowhere),
         portcullis_fault::Points::default(),
     );
-    let speculator = Speculator::new(Arc::clone(&leases), store.reader());
-    let succeeds = |epoch, index| speculator.foresee(Position::new(epoch, index)).map(|reply| reply.result.is_ok());
+    let mut turn = Arc::new(Speculator::new(Arc::clone(&leases), store.reader())).turn().await;
+    let mut succeeds = |epoch, index| turn.foresee(Position::new(epoch, index)).map(|reply| reply.result.is_ok());
 
     leases.appended(&[entry(1, 1, initialise()), entry(1, 2, tenant("a")), entry(1, 3, tenant("a"))], None);
     assert_eq!((succeeds(1, 2), succeeds(1, 3)), (Some(true), Some(false)), "the tenant exists then");

@@ -49,7 +49,7 @@ async fn read_while_answers_stall(cluster: &Cluster) -> (Result<(), ReadError>, 
     // The read begins here, after the newer write was acknowledged.
     let read = tokio::spawn({
         let old = Arc::clone(&old);
-        async move { old.wait_fresh(soon()).await }
+        async move { old.wait_fresh(soon()).await.map(drop) }
     });
     // The read has reached the leader once that has sent more than one further heartbeat.
     let sent = wires.heartbeats(1, 2);

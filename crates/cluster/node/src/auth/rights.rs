@@ -104,7 +104,7 @@ pub struct CachedAdmission {
 #[derive(Clone, Debug)]
 pub enum Holding {
     /// It does. A write that relies on this requires that no access in the tenant has been lost since. In `system`,
-    /// [`Admission::precondition`] covers that.
+    /// [`Auth::rights_unchanged`] covers that.
     All(Option<Precondition>),
     /// It does not.
     Less,
@@ -138,11 +138,6 @@ impl Admission {
         }
         let counted = served.counted?;
         Some(CachedAdmission { actor: self.actor.clone(), request: Arc::clone(request), counted, until: *until })
-    }
-
-    /// Returns the precondition for the caller's writes: no caller has lost a right since this one was authorized.
-    pub fn precondition(&self) -> Option<Precondition> {
-        self.decided.as_ref().map(|decided| Precondition::RightsSince(decided.served.view.revision))
     }
 
     /// Returns the revision that authorized the caller; `None` on a listener without authentication.
@@ -198,6 +193,14 @@ impl<'n> Auth<'n> {
     pub fn admit(self, request: Request, deadline: Instant) -> BoxFuture<'n, Result<Admission, RightsError>> {
         // Boxed for the same reason as `write`.
         self.authorize(request, deadline).boxed()
+    }
+
+    /// Returns the precondition for a caller's writes: no caller has lost a right since this one was authorized.
+    pub fn rights_unchanged(self, admission: &Admission) -> Option<Precondition> {
+        let Served { view, counted, overtaken, .. } = &admission.decided.as_ref()?.served;
+        let through =
+            counted.or(*overtaken).map(|counted| self.node.group.authorized_through(view.revision.0, counted));
+        Some(Precondition::RightsSince(through.map_or(view.revision, Revision)))
     }
 
     /// Reuses a cached authorization. Returns `None` if it must be re-evaluated because it may have been revoked or has
@@ -261,14 +264,14 @@ impl<'n> Auth<'n> {
         }
     }
 
-    /// Re-authorizes the same request on a state that includes `revision`.
+    /// Re-authorizes the same request once `revision` is published or delayed.
     pub async fn readmit_after(
         self,
         admission: &Admission,
         revision: Revision,
         deadline: Instant,
     ) -> Result<Admission, WriteError> {
-        let reached = self.node.group.unless_cut_off(self.node.group.wait_published(revision.0, deadline)).await;
+        let reached = self.node.group.unless_cut_off(self.node.group.wait_reached(revision.0, deadline)).await;
         reached.map_err(crate::ViewError::from)?;
         Ok(self.admit_again(admission, deadline).await?)
     }
@@ -412,7 +415,10 @@ impl<'n> Auth<'n> {
         let budget = Budget::new(&is_late);
         let until = Cell::new(NEVER);
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
-            if read_context.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
+            if read_context
+                .not_before(self.node, subject)?
+                .is_some_and(|time| issued.is_none_or(|issued| issued < time))
+            {
                 return Ok((Finding::Outdated(subject.clone()), NEVER));
             }
             if expires.is_some_and(|expires| clock.latest() >= expires) {

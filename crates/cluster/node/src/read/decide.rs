@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use portcullis_consensus::{ReadWatermark, View};
+use portcullis_consensus::{Reached, ReadWatermark, View};
 use portcullis_eval::{Bounds, Snapshot};
 use portcullis_lease::Fault;
 use portcullis_model::{Clock, Object, TenantId, Timestamp};
@@ -91,9 +91,13 @@ impl<'a> ReadContext<'a> {
         self.then.unwrap_or_else(|| node.wall())
     }
 
-    /// Returns the subject's not-before time. Credentials issued earlier are invalid.
-    pub(crate) fn not_before(&self, subject: &Object) -> Option<Timestamp> {
-        self.state.resident.not_before(subject)
+    /// Returns the subject's not-before time, in a context of `system`. Credentials issued earlier are invalid.
+    pub(crate) fn not_before(&self, node: &Node, subject: &Object) -> Result<Option<Timestamp>, CheckError> {
+        let is_pending = self.tenant(&TenantId::system())?.1.is_some_and(|overlay| overlay.touches_not_before(subject));
+        if is_pending && !node.process.faults.has(Fault::PendingNotBeforeIgnored) {
+            return Err(CheckError::Undecided);
+        }
+        Ok(self.state.resident.not_before(subject))
     }
 
     /// Returns whether a subject is deactivated in the tenant of this context. Unlike a check, this does not depend on pending
@@ -107,6 +111,15 @@ impl<'a> ReadContext<'a> {
             }
             None => stored,
         }
+    }
+
+    /// Returns whether pending writes, such as a schema, prevent evaluation in the tenant, but no lock can cover the object anyway.
+    pub(crate) fn is_beyond_locks(&self, tenant: &TenantId, object: &Object) -> bool {
+        let pending = self.pending_overlay.as_ref().filter(|pending| !pending.is_everything());
+        let overlay = pending.and_then(|pending| pending.in_tenant()).filter(|overlay| overlay.is_unknown());
+        overlay.is_some_and(|overlay| {
+            self.state.tenant(tenant).is_some_and(|stored| !overlay.may_lock(stored.index(), object))
+        })
     }
 
     pub(crate) fn fails_closed(&self) -> bool {
@@ -166,13 +179,27 @@ impl Checks<'_> {
         let fail_closed = freshness == Freshness::FailClosed;
         // Every wait is boxed: this future is moved several times for each check, and most checks never wait.
         if !matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
+            if let Freshness::AtLeast(token) = freshness
+                && token.revision > self.node.visible()
+                && let Some(index) = Box::pin(self.node.delayed_token(token, tenant, deadline)).await?
+                && let Some(decided) = self.overtaking(index, ServedBy::Nothing, tenant, false, &evaluate_on)?
+            {
+                return Ok(decided);
+            }
             let served = Box::pin(self.node.view(freshness, tenant, deadline)).await?;
             let evaluated = evaluate_on(&ReadContext::served(&served))?;
             return Ok((evaluated.value, served));
         }
         loop {
             let Ok((began, view)) = self.node.group.begin_read() else {
-                let served = Box::pin(self.node.view_without_lease(deadline)).await?;
+                let reached = Box::pin(self.node.reach_read_index(deadline)).await?;
+                if let Reached::Delayed(index) = reached
+                    && let Some(decided) =
+                        self.overtaking(index, ServedBy::Leader, tenant, fail_closed, &evaluate_on)?
+                {
+                    return Ok(decided);
+                }
+                let served = Box::pin(self.node.view_of_read_index(reached, deadline)).await?;
                 let evaluated = evaluate_on(&ReadContext::certain(&served.view, fail_closed))?;
                 return Ok((evaluated.value, served));
             };
@@ -219,6 +246,22 @@ impl Checks<'_> {
             if Instant::now() >= deadline {
                 return Err(CheckError::Undecided.into());
             }
+        }
+    }
+
+    /// Decides without waiting for the delayed entries up to `index`. Returns `None` if they could change the decision.
+    fn overtaking<T>(
+        self,
+        index: u64,
+        by: ServedBy,
+        tenant: &TenantId,
+        fail_closed: bool,
+        evaluate_on: &impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
+    ) -> Result<Option<(T, Served)>, CheckError> {
+        let view = self.node.group.newest();
+        match evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed)) {
+            Err(CheckError::Undecided) => Ok(None),
+            evaluated => Ok(Some((evaluated?.value, Served::overtaking(&view, index, by)))),
         }
     }
 

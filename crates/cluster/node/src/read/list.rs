@@ -37,6 +37,12 @@ pub struct Listed<T> {
     pub revision: Revision,
 }
 
+impl From<LatestReader> for Source {
+    fn from(present: LatestReader) -> Self {
+        Self { revision: present.revision(), time: None, rows: Rows::Present(present).into() }
+    }
+}
+
 impl Source {
     pub fn revision(&self) -> Revision {
         self.revision
@@ -51,6 +57,14 @@ impl Source {
     pub fn read_latest<T>(&self, read: impl FnOnce(&LatestReader) -> Result<T, StoreError>) -> Result<T, ViewError> {
         let Rows::Present(rows) = &*self.rows else { unreachable!("INVARIANT: the source is of the latest state") };
         read(rows).map_err(|error| HistoryError::from(error).into())
+    }
+
+    /// Like [`Self::read_latest`], on a thread that may block.
+    pub async fn read_blocking<T: Send + 'static>(
+        self,
+        read: impl FnOnce(&LatestReader) -> T + Send + 'static,
+    ) -> Result<T, ViewError> {
+        crate::read::past::blocking(move || Ok(self.read_latest(|rows| Ok(read(rows))))).await?
     }
 
     pub(crate) fn listed<T>(&self, found: T) -> Listed<T> {
@@ -94,8 +108,7 @@ impl<'n> Reads<'n> {
             }
             Freshness::MinimizeLatency => {}
         }
-        let present = self.node.reader.present().map_err(|error| ViewError::failed(&error))?;
-        Ok(Source { revision: present.revision(), time: None, rows: Rows::Present(present).into() })
+        Ok(self.node.reader.present().map_err(|error| ViewError::failed(&error))?.into())
     }
 
     async fn source_of_past(self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
@@ -243,7 +256,10 @@ impl<'n> Reads<'n> {
         max: usize,
     ) -> Result<Listed<Page<Tuple>>, ViewError> {
         // Without the index the read is slower, and has the same result.
-        let index = || self.node.reader.view_at(tenant, source.revision).ok()??.resident.tenant(tenant).cloned();
+        let index = || {
+            let view = self.node.reader.view_at(tenant, source.revision.min(self.node.visible())).ok()??;
+            view.resident.tenant(tenant).filter(|_| view.revision == source.revision).cloned()
+        };
         source.read(
             |past| past.relationships_with(tenant, filter, &index, after, max),
             |present| present.relationships_with(tenant, filter, &index, after, max),

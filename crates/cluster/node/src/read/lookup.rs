@@ -219,7 +219,15 @@ impl Checks<'_> {
         };
         let view = Arc::clone(&prepared.view);
         let then = Some(Clock { reading, error_ms: 0 });
-        let served = Served { view, token: token.revision, by: ServedBy::Nothing, counted: None, then, age: None };
+        let served = Served {
+            view,
+            token: token.revision,
+            by: ServedBy::Nothing,
+            counted: None,
+            overtaken: None,
+            then,
+            age: None,
+        };
         Ok(self.begin_lookup(prepared, served, deadline))
     }
 
@@ -322,21 +330,31 @@ impl Checks<'_> {
             return self.node.view(freshness, tenant, deadline).await;
         }
         loop {
-            let Ok((began, _)) = self.node.group.begin_read() else {
-                return Ok(self.node.view_without_lease(deadline).await?);
+            let group = &self.node.group;
+            let untouched = || {
+                let view = group.newest();
+                (!view.may_touch(view.counted_without_overlay(), tenant, &|_, _| true)).then_some(view)
             };
-            let waited = self
-                .node
-                .group
-                .unless_cut_off(self.node.group.wait_registered(&began, deadline))
-                .await
-                .map_err(ViewError::from)?;
+            let Ok((began, _)) = group.begin_read() else {
+                let reached = self.node.reach_read_index(deadline).await?;
+                if let portcullis_consensus::Reached::Delayed(index) = reached
+                    && let Some(view) = untouched()
+                {
+                    return Ok(Served::overtaking(&view, index, ServedBy::Leader));
+                }
+                return Ok(self.node.view_of_read_index(reached, deadline).await?);
+            };
+            let overtaking = async {
+                group.until_delayed(began.registered().index).await;
+                untouched()
+            };
+            let waited = tokio::select! {
+                biased;
+                waited = group.unless_cut_off(group.wait_registered(&began, deadline)) => waited.map_err(ViewError::from)?,
+                Some(view) = overtaking => Some(view),
+            };
             if let Some(view) = waited {
-                let counted = Some(view.counted_without_overlay());
-                let token = portcullis_model::Revision(began.token(view.mark()).max(view.mark().registered.index));
-                let by = ServedBy::Lease;
-                let view = Arc::clone(&view.state);
-                return Ok(Served { view, token, by, counted, then: None, age: None });
+                return Ok(Served::by_lease(&began, &view, ServedBy::Lease, view.counted_without_overlay()));
             }
         }
     }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use portcullis_eval::Budget;
 use portcullis_model::{Clock, Revision, TenantId, Timestamp, Token};
 use portcullis_storage::state::{ErasureCount, HistoricalReader, HistoryError, Stored, View};
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -117,7 +116,7 @@ impl Node {
             None => self.rebuild_view(past, revision, tenant, deadline).await?,
         };
         let then = Some(Clock { reading: time.unwrap_or(stamp), error_ms: 0 });
-        Ok(Served { view, token: revision, by: ServedBy::Nothing, counted: None, then, age: None })
+        Ok(Served { view, token: revision, by: ServedBy::Nothing, counted: None, overtaken: None, then, age: None })
     }
 
     /// Like [`Self::past`], for a read of a tenant, which must have been in this shard then.
@@ -172,17 +171,7 @@ impl Node {
 pub(crate) async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
 ) -> Result<T, ViewError> {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return Ok(read()?);
-    }
-    match tokio::task::spawn_blocking(read).await {
-        Ok(read) => Ok(read?),
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // The node is stopping.
-            Err(_) => Err(ViewError::Stopping),
-        },
-    }
+    Ok(portcullis_consensus::spawn_blocking(read).await.ok_or(ViewError::Stopping)??)
 }
 
 #[cfg(test)]

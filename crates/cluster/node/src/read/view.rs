@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_consensus::clock::Reading;
-use portcullis_consensus::{ReadError, ReadWatermark, View as Shown};
+use portcullis_consensus::{Reached, ReadError, ReadWatermark, View as Shown};
 use portcullis_eval::{Program, Snapshot};
 use portcullis_lease::read::Began;
 use portcullis_model::{Clock, GroupId, Revision, TenantId, Timestamp, Token};
@@ -49,6 +49,8 @@ pub struct Served {
     pub by: ServedBy,
     /// The read watermark, if the read was served under the lease.
     pub(crate) counted: Option<ReadWatermark>,
+    /// The pending entries that a read without a lease took into account, because they were delayed.
+    pub(crate) overtaken: Option<ReadWatermark>,
     /// The evaluation time, for a historical read.
     pub(crate) then: Option<Clock>,
     /// The time since the replica was last known to be up to date. Set only for reads that accept any age.
@@ -61,7 +63,29 @@ impl Served {
         // The result may depend on entries that are in this node's log and not visible yet.
         let mark = view.mark();
         let token = Revision(began.token(mark).max(mark.registered.index));
-        Self { view: Arc::clone(&view.state), token, age: None, by, counted: Some(counted), then: None }
+        Self {
+            view: Arc::clone(&view.state),
+            token,
+            age: None,
+            by,
+            counted: Some(counted),
+            overtaken: None,
+            then: None,
+        }
+    }
+
+    /// Describes a read that needs no lease, of a view in which the entries up to `index` are delayed.
+    pub(crate) fn overtaking(view: &Shown, index: u64, by: ServedBy) -> Self {
+        let token = Revision(index.max(view.mark().base));
+        Self {
+            view: Arc::clone(&view.state),
+            token,
+            age: None,
+            by,
+            counted: None,
+            overtaken: Some(view.counted()),
+            then: None,
+        }
     }
 
     /// Returns the evaluation time of a historical read.
@@ -249,6 +273,24 @@ impl Node {
         }
     }
 
+    /// Waits until every write that was acknowledged anywhere before the call is published on this node, or delayed.
+    pub async fn reach_fresh(&self, deadline: Instant) -> Result<Reached, ViewError> {
+        loop {
+            let Ok((began, _)) = self.group.begin_read() else { return self.reach_read_index(deadline).await };
+            let requested_at = self.process.clock.read();
+            let index = began.registered().index;
+            let published = tokio::select! {
+                biased;
+                published = self.group.unless_cut_off(self.group.wait_registered(&began, deadline)) => published?,
+                () = self.group.until_delayed(index) => return Ok(Reached::Delayed(index)),
+            };
+            if published.is_some() {
+                self.was_fresh(requested_at);
+                return Ok(Reached::Published);
+            }
+        }
+    }
+
     /// Returns whether this node can serve a linearizable check from its lease now.
     pub fn holds_lease(&self) -> bool {
         self.group.begin_read().is_ok()
@@ -279,11 +321,42 @@ impl Node {
 
     /// Returns a version proven fresh by a read index from the leader, for a node without a lease.
     pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
+        self.view_of_read_index(self.reach_read_index(deadline).await?, deadline).await
+    }
+
+    pub(crate) async fn reach_read_index(&self, deadline: Instant) -> Result<Reached, ViewError> {
         let requested_at = self.process.clock.read();
-        let fresh = self.group.unless_cut_off(self.group.wait_fresh(deadline)).await;
-        fresh.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
-        self.was_fresh(requested_at);
+        let reached = self.group.unless_cut_off(self.group.wait_fresh(deadline)).await;
+        let reached = reached.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
+        // The age is that of the published state, which lacks delayed entries.
+        if reached == Reached::Published {
+            self.was_fresh(requested_at);
+        }
+        Ok(reached)
+    }
+
+    pub(crate) async fn view_of_read_index(&self, reached: Reached, deadline: Instant) -> Result<Served, ViewError> {
+        if let Reached::Delayed(index) = reached {
+            self.group.wait_published(index, deadline).await?;
+        }
         Ok(self.newest(ServedBy::Leader))
+    }
+
+    /// Returns the index of a token whose entry is delayed, if a read of the tenant may be at least as fresh as that token.
+    pub(crate) async fn delayed_token(
+        &self,
+        token: Token,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<Option<u64>, ViewError> {
+        if token.group != self.group_id {
+            return Ok(None);
+        }
+        let reached = self.group.unless_cut_off(self.group.wait_reached(token.revision.0, deadline)).await?;
+        let Reached::Delayed(index) = reached else { return Ok(None) };
+        self.history().check_not_lost(token.revision)?;
+        self.shards().require_not_lost(tenant, token)?;
+        Ok(Some(index))
     }
 
     /// Returns a tenant's schema as published on this node, if any. It may be older than an acknowledged schema write.
@@ -299,7 +372,7 @@ impl Node {
 
     fn newest(&self, by: ServedBy) -> Served {
         let view = Arc::clone(&self.reader.view());
-        Served { token: view.revision, view, by, counted: None, then: None, age: None }
+        Served { token: view.revision, view, by, counted: None, overtaken: None, then: None, age: None }
     }
 
     /// Records when the replica was known to be up to date. Proofs may finish out of order, so an older one never

@@ -123,7 +123,8 @@ impl<'n> Shards<'n> {
         async move {
             let root = self.root()?;
             if !root.is_outside() {
-                root.prove_fresh(deadline).await.map_err(|error| root.shards().unreachable(ROOT_GROUP, &error))?;
+                let fresh = root.reads().prove_system_fresh(deadline).await;
+                fresh.map_err(|error| root.shards().unreachable(ROOT_GROUP, &error))?;
                 return root.shards().read_directory_within(deadline).await;
             }
             let known = root.process.directory().revision;

@@ -231,7 +231,10 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         }
         Request::Write(request, in_force) => return shards.write_for_shard(*request, in_force, deadline).await,
         Request::Head => {
-            node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
+            node.reads()
+                .prove_system_fresh(deadline)
+                .await
+                .map_err(|error| shards.unreachable(node.group_id, &error))?;
             let head = node.reader.shard_head().map_err(|error| ShardError::failed(&error))?;
             return Ok(Reply::Head(head.unwrap_or_default()));
         }
@@ -251,7 +254,10 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::RemoveMember(id) => shards.dismiss_member(id, deadline).await?,
         Request::Health => return Ok(Reply::Health(shards.own_health().await)),
         Request::AwaitAll => {
-            node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
+            node.reads()
+                .prove_system_fresh(deadline)
+                .await
+                .map_err(|error| shards.unreachable(node.group_id, &error))?;
             let lost = shards.lost()?;
             shards.await_copies(node.visible(), None, deadline).await?;
             lost.map_or(Ok(()), |lost| Err(ShardError::Unconfirmed(lost)))?;

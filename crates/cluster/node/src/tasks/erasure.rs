@@ -140,7 +140,7 @@ impl History<'_> {
                 let is_first = !erasing.erases
                     && found.next.is_none()
                     && self.resumes_erasures()
-                    && (forgets_not_before || self.node.auth().not_before(None, &subject).is_none());
+                    && (forgets_not_before || self.node.auth().published_not_before(&subject).is_none());
                 let opening =
                     is_first.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
                 let step = erasing.then(subject, found);

@@ -136,9 +136,9 @@ pub enum Alarm {
         /// The number of ended or suspended grants that stay in a target.
         overdue: u64,
     },
-    /// The state machine refused a command because of a defect.
+    /// A command was refused, or answered early with a wrong outcome, because of a defect.
     #[error(
-        "INVARIANT_BROKEN: the command at revision {revision} was refused because of a defect in Portcullis: see the node's \
+        "INVARIANT_BROKEN: the command at revision {revision} was refused or answered wrongly because of a defect in Portcullis: see the node's \
          log, and report it"
     )]
     InvariantBroken { revision: Revision },

@@ -100,22 +100,45 @@ async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
     };
     let wait = defer_short_grants(node, &mut due.ends, latest);
     let send = |command| try_propose(node, clock, command).boxed();
-    failing.propose(due.ends, |due| send(Command::ExpireGrants(ExpireGrants { due }))).await;
-    due.relationships.retain(|due| !waits(node, due, clock));
-    failing.propose(due.relationships, |due| send(Command::ExpireRelationships(ExpireRelationships { due }))).await;
     failing
-        .propose(due.requests, |due| send(Command::Elevate(Elevation::ExpireRequests(ExpireRequests { due }))))
+        .propose(by_tenant(due.ends, |due| &due.tenant), |due| send(Command::ExpireGrants(ExpireGrants { due })))
+        .await;
+    due.relationships.retain(|due| !waits(node, due, clock));
+    failing
+        .propose(by_tenant(due.relationships, |due| &due.tenant), |due| {
+            send(Command::ExpireRelationships(ExpireRelationships { due }))
+        })
+        .await;
+    failing
+        .propose(by_tenant(due.requests, |due| &due.tenant), |due| {
+            send(Command::Elevate(Elevation::ExpireRequests(ExpireRequests { due })))
+        })
         .await;
     failing.leave_out(&mut due.access_reviews);
     for review in due.access_reviews.into_iter().take(REVIEWS_MAX) {
-        failing.propose(vec![&review], |_| send(Command::Elevate(Elevation::CompleteReview(review.clone())))).await;
+        failing
+            .propose(vec![vec![&review]], |_| send(Command::Elevate(Elevation::CompleteReview(review.clone()))))
+            .await;
     }
     if !node.is_root() {
         leave_out_copied(node, &mut due.starts, clock);
     }
-    failing.propose(due.starts, |due| send(Command::StartGrants(StartGrants { due }))).await;
-    failing.propose(due.locks, |due| send(Command::ExpireLocks(ExpireLocks { due }))).await;
+    failing
+        .propose(by_tenant(due.starts, |due| &due.tenant), |due| send(Command::StartGrants(StartGrants { due })))
+        .await;
+    failing
+        .propose(by_tenant(due.locks, |due| &due.tenant), |due| send(Command::ExpireLocks(ExpireLocks { due })))
+        .await;
     wait
+}
+
+/// Splits items by their tenant. A command that mixed tenants would make each of them wait for the slow commands of the others.
+pub(crate) fn by_tenant<T>(items: impl IntoIterator<Item = T>, tenant: impl Fn(&T) -> &TenantId) -> Vec<Vec<T>> {
+    let mut batches = std::collections::BTreeMap::<TenantId, Vec<T>>::new();
+    for item in items {
+        batches.entry(tenant(&item).clone()).or_default().push(item);
+    }
+    batches.into_values().collect()
 }
 
 /// Only the root starts the grants of `system`, because it may have revoked one that this copy still holds. While the root is

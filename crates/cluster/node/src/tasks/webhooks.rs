@@ -20,7 +20,7 @@ use crate::facets::Events;
 use crate::read::list::{Listed, Source};
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
-use crate::tasks::scheduler::propose;
+use crate::tasks::scheduler::{by_tenant, propose};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookStatus {
@@ -142,8 +142,12 @@ impl Events<'_> {
     /// Records webhook delivery progress and returns whether that succeeded. Idempotent.
     pub async fn note_deliveries(self, mut webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
         webhooks.retain(|(tenant, _), _| !self.node.reader.view().resident.is_held(tenant));
-        propose(&self.node.shared(), self.node.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks }))
-            .await
+        let node = self.node.shared();
+        let notes = by_tenant(webhooks, |((tenant, _), _)| tenant).into_iter().map(|webhooks| {
+            let webhooks = webhooks.into_iter().collect();
+            propose(&node, node.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks }))
+        });
+        !futures::future::join_all(notes).await.contains(&false)
     }
 
     /// Returns a webhook and its status. Reads the latest state for a historical `source`.

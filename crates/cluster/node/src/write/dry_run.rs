@@ -17,9 +17,10 @@ impl Writes<'_> {
     pub async fn dry_run(
         self,
         request: WriteRequest,
+        freshness: Freshness,
         deadline: Instant,
     ) -> Result<Result<Outcome, Refusal>, ViewError> {
-        let next = Revision(self.node.reads().source(Freshness::Linearizable, deadline).await?.revision().0 + 1);
+        let next = Revision(self.node.reads().source(freshness, deadline).await?.revision().0 + 1);
         let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
         if let Err(refusal) = request.check_containers(version) {
             return Ok(Err(refusal));

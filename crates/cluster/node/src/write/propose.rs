@@ -449,10 +449,16 @@ impl<'n> Writes<'n> {
         match proposed {
             Ok(proposed) => {
                 match proposed.acked {
-                    Acked::Everywhere { .. } => permit.visible(),
+                    Acked::Everywhere { .. } => {
+                        permit.visible();
+                        // A write that has overtaken others still has to be applied, so it keeps its place in the queue.
+                        if queue_permit.is_some() && self.node.visible() < proposed.reply.revision {
+                            hold_until_applied(&self.node.group, proposed.reply.revision.0, queue_permit, None);
+                        }
+                    }
                     // The write delays later ones until it is visible, even though it is acknowledged earlier.
                     Acked::Quorum => {
-                        hold_until_visible(&self.node.group, proposed.reply.revision.0, queue_permit, permit);
+                        hold_until_applied(&self.node.group, proposed.reply.revision.0, queue_permit, Some(permit));
                     }
                 }
                 Answer::Wrote(proposed)
@@ -514,16 +520,23 @@ impl Drop for Proposing<'_> {
         if let Some(permit) = self.permit.take()
             && tokio::runtime::Handle::try_current().is_ok()
         {
-            hold_until_visible(self.group, self.group.status().last_log.unwrap_or(0), None, permit);
+            hold_until_applied(self.group, self.group.status().last_log.unwrap_or(0), None, Some(permit));
         }
     }
 }
 
-fn hold_until_visible(group: &Arc<Group>, index: u64, queue_permit: Option<fair_queue::Permit>, permit: Permit) {
+fn hold_until_applied(
+    group: &Arc<Group>,
+    index: u64,
+    queue_permit: Option<fair_queue::Permit>,
+    permit: Option<Permit>,
+) {
     let group = Arc::clone(group);
     tokio::spawn(async move {
         // An error means a timeout, or that the node is stopping.
-        if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok() {
+        if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok()
+            && let Some(permit) = permit
+        {
             permit.visible();
         }
         drop(queue_permit);

@@ -57,6 +57,8 @@ pub struct TenantOverlay {
     risks: BTreeSet<Object>,
     /// The subjects that may be deactivated or reactivated.
     deactivations: BTreeSet<Object>,
+    /// The callers whose not-before time may change.
+    not_before: BTreeSet<Object>,
     removed: Removed,
     pub(crate) added: Added,
     contextual: Contextual,
@@ -256,6 +258,10 @@ impl TenantOverlay {
         self.routes
     }
 
+    pub fn touches_not_before(&self, subject: &Object) -> bool {
+        self.not_before.contains(subject)
+    }
+
     pub fn touches_roles(&self) -> bool {
         !self.roles.is_empty()
     }
@@ -267,6 +273,19 @@ impl TenantOverlay {
         } else {
             stored
         }
+    }
+
+    /// Returns whether a stored or pending lock could cover an object, under any schema.
+    pub fn may_lock(&self, index: &TenantIndex, object: &Object) -> bool {
+        let pending = || self.added.objects.offsets.get(object.to_string().as_str()).copied();
+        let key = index.object(object).or_else(|| pending().map(|offset| ObjectKey(index.objects_end() + offset)));
+        let has_lock = |[first, last]: [NodeKey; 2]| {
+            index.locks([first, last]).next().is_some()
+                || self.added.locks.iter().any(|lock| (first..=last).contains(&lock.target))
+        };
+        self.affects_whole_tenant
+            || has_lock(NodeKey::USERSETS)
+            || key.is_some_and(|key| has_lock([NodeKey::object(key); 2]))
     }
 
     fn may_remove(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
@@ -311,6 +330,7 @@ impl TenantOverlay {
             Touch::Relationships(_, filter) => self.removed.relationships.push(filter.clone()),
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),
+            Touch::NotBefore(_, subject) => drop(self.not_before.insert(subject.clone())),
             // A lock removes access by being added.
             Touch::WholeLock { target, .. } => {
                 let handle = LockHandle(index.locks_end() + number(self.added.locks.len()));
@@ -338,6 +358,7 @@ impl TenantOverlay {
             | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),
+            Touch::NotBefore(_, subject) => drop(self.not_before.insert(subject.clone())),
             // A lock adds access by being removed.
             Touch::Lock(_, id) | Touch::WholeLock { id, .. } => self.removed.locks.extend(index.lock_handle(id)),
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),

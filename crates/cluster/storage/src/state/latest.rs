@@ -13,8 +13,9 @@ use super::cursor::{Cursor, Seekable, resume_after};
 use super::db_snapshot::DbSnapshot;
 use super::id_list::first_of_union;
 use super::keys::{Key, Keys, texts};
+use super::pending::{Known, Pending, merged};
 use super::reader::Reader;
-use super::reads::StoreError;
+use super::reads::{StoreError, decode};
 use super::source::{Page, Source, TableReader, first_page};
 use super::table::Global;
 use super::tables::cluster::APPLIED;
@@ -28,6 +29,8 @@ pub type LatestReader = TableReader<Latest>;
 #[derive(Debug)]
 pub struct Latest {
     snapshot: DbSnapshot,
+    /// The rows of entries that were applied [speculatively](super::SpeculativeState), up to `revision`.
+    ahead: Option<Box<Pending>>,
     revision: Revision,
 }
 
@@ -37,11 +40,22 @@ impl Reader {
         let reads = self.reads();
         let snapshot = DbSnapshot::now(Arc::clone(&reads.db), reads.keys);
         let applied: Option<(u64, u64)> = snapshot.read(&APPLIED.key(reads.keys, Global, ()))?;
-        Ok(TableReader { rows: Latest { snapshot, revision: Revision(applied.map_or(0, |(_, index)| index)) } })
+        Ok(TableReader {
+            rows: Latest { snapshot, ahead: None, revision: Revision(applied.map_or(0, |(_, index)| index)) },
+        })
     }
 }
 
 impl LatestReader {
+    /// Adds the rows that the entries up to `revision` change, unless the snapshot includes them.
+    pub(super) fn ahead_to(mut self, revision: Revision, rows: &Pending) -> Self {
+        if self.rows.revision < revision {
+            self.rows.revision = revision;
+            self.rows.ahead = Some(Box::new(rows.clone()));
+        }
+        self
+    }
+
     /// The last entry that the rows include.
     pub fn revision(&self) -> Revision {
         self.rows.revision
@@ -86,7 +100,11 @@ impl LatestReader {
 impl Latest {
     /// Returns a row as it is stored.
     pub(super) fn raw(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.snapshot.get(key)?.map(|row| row.to_vec()))
+        match self.ahead.as_ref().map(|ahead| ahead.get(key)) {
+            Some(Known::Row(row)) => Ok(Some(row.to_vec())),
+            Some(Known::Absent) => Ok(None),
+            Some(Known::Unknown) | None => Ok(self.snapshot.get(key)?.map(|row| row.to_vec())),
+        }
     }
 }
 
@@ -98,6 +116,9 @@ impl Source for Latest {
     }
 
     fn read<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, StoreError> {
+        if self.ahead.is_some() {
+            return self.raw(key)?.map(|row| decode(key.as_bytes(), &row)).transpose();
+        }
         self.snapshot.read(key)
     }
 
@@ -112,7 +133,9 @@ impl Source for Latest {
         max: usize,
         item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
-        first_page(self.snapshot.rows_from(prefix, &prefix.first_after(after)), prefix, max, item)
+        let first = prefix.first_after(after);
+        let stored = self.snapshot.rows_from(prefix, &first);
+        first_page(merged(self.ahead.as_deref(), stored, &first, &prefix.end_of_prefix()), prefix, max, item)
     }
 }
 
@@ -122,7 +145,11 @@ impl Seekable for Latest {
     }
 
     fn cursor(&self, prefix: &Key, end: Option<&[u8]>) -> Cursor<'_> {
-        Cursor::stored(self.snapshot.range(prefix.clone(), end))
+        let stored = self.snapshot.range(prefix.clone(), end);
+        match &self.ahead {
+            Some(ahead) => Cursor::with_pending(stored, ahead, end),
+            None => Cursor::stored(stored),
+        }
     }
 
     fn row(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {

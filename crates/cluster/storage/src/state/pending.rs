@@ -27,7 +27,7 @@ pub(super) enum Known<T> {
     Unknown,
 }
 
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Pending {
     /// `None` marks a deletion.
     rows: BTreeMap<Key, Option<Vec<u8>>>,

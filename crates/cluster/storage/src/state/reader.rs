@@ -281,9 +281,15 @@ impl Reader {
         observed.holds(&**self.reads())
     }
 
-    /// Returns the revision and time of the last command that this process refused for breaking an invariant.
+    /// Returns the revision and time of the last command that broke an invariant in this process.
     pub fn broken_invariant(&self) -> Option<(Revision, Timestamp)> {
         **self.shared.broken_invariant.load()
+    }
+
+    /// Records that a published command has broken an invariant outside the state machine.
+    pub fn note_broken_invariant(&self, revision: Revision) {
+        let at = self.reads().last_stamp().unwrap_or(Timestamp::MAX);
+        self.shared.broken_invariant.store(Arc::new(Some((revision, at))));
     }
 
     pub fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {

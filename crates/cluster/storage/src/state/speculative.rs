@@ -1,24 +1,25 @@
 //! Speculative apply: computes the outcome of entries that may not be applied yet.
 //!
 //! The outcome of a committed entry depends only on the entries before it, whether or not it is visible. `SpeculativeState`
-//! applies entries to a private overlay on top of the replica's rows, and never exposes that overlay.
+//! applies entries to a private overlay on top of the replica's rows. Reads may see the overlay only if its entries are visible.
 //!
 //! INVARIANT: the overlay holds every row that the entries up to `at` change. Any other row is therefore unchanged in
 //! the replica, even while the replica applies these same entries, but not once it applies later ones.
 
 use std::sync::Arc;
 
-use portcullis_machine::{Applied, Envelope};
-use portcullis_model::Revision;
+use portcullis_machine::{Applied, Envelope, Refusal, State};
+use portcullis_model::{Revision, TenantId, Timestamp, limit};
 
 use super::batch::Batch;
+use super::latest::LatestReader;
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
 use super::source::Source;
 use super::store::ApplyError;
 use super::sum::Sum;
 use super::table::Global;
-use super::tables::cluster::APPLIED;
+use super::tables::cluster::{APPLIED, STAMP};
 
 /// The speculative state after some entries.
 pub struct SpeculativeState {
@@ -57,6 +58,50 @@ impl SpeculativeState {
     pub fn decide(&mut self, index: u64, envelope: Envelope) -> Result<Option<Applied>, ApplyError> {
         assert_eq!(index, self.at + 1, "INVARIANT: entries are decided in order");
         let applied = portcullis_machine::apply(&self.reads, Revision(index), envelope)?;
+        self.record(index, applied)
+    }
+
+    /// Like [`Self::decide`], after entries may have been [skipped](Self::skip_stamped). Also returns `None`, and stays before the
+    /// entry, if that has more than `effects_max` effects or may depend on a skipped one.
+    pub fn decide_within(
+        &mut self,
+        index: u64,
+        envelope: Envelope,
+        effects_max: usize,
+    ) -> Result<Option<Applied>, ApplyError> {
+        assert_eq!(index, self.at + 1, "INVARIANT: entries are decided in order");
+        let applied = portcullis_machine::apply(&self.reads, Revision(index), envelope)?;
+        let change = &applied.change;
+        // The leader's own commands run in `system`, so a skipped one may have evicted this idempotency record to make room.
+        let may_be_evicted = (change.repeats.is_some()
+            || matches!(change.result, Err(Refusal::IdempotencyKeyReused(_))))
+            && change.tenant == TenantId::system()
+            && !self
+                .reads
+                .idempotency_record_count(&change.tenant)
+                .is_ok_and(|count| count < limit::IDEMPOTENCY_KEYS_MAX);
+        if may_be_evicted || change.effects.len().max(1) > effects_max {
+            return Ok(None);
+        }
+        self.record(index, applied)
+    }
+
+    /// Skips an entry of another tenant, whose rows must not be read from then on. The entry still advances the log's time.
+    pub fn skip_stamped(&mut self, index: u64, stamp: Timestamp) -> Result<(), StoreError> {
+        self.skip(index);
+        if self.reads.get(&STAMP, Global, ())?.unwrap_or_default() < stamp.0 {
+            Batch::new(&mut self.reads, Revision(index), Sum::default()).set(&STAMP, &stamp.0)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a snapshot that includes the entries up to [`Self::at`].
+    pub fn rows(&self) -> Result<LatestReader, StoreError> {
+        let ahead = self.reads.ahead.as_ref().expect("INVARIANT: the speculation owns its rows");
+        Ok(self.reader.present()?.ahead_to(Revision(self.at), &ahead.pending))
+    }
+
+    fn record(&mut self, index: u64, applied: Applied) -> Result<Option<Applied>, ApplyError> {
         let mut batch = Batch::new(&mut self.reads, Revision(index), Sum::default());
         batch.change(&applied.change)?;
         batch.finish();

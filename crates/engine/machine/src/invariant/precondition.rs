@@ -85,6 +85,21 @@ impl Precondition {
         }
     }
 
+    /// Returns the tenant that it names, which need not be that of its command.
+    pub fn tenant(&self) -> Option<&TenantId> {
+        match self {
+            Self::HoldingsSince(tenant, _) | Self::NotSuspended(NotSuspended { tenant, .. }) => Some(tenant),
+            Self::Observed(observed) => Some(&observed.tenant),
+            Self::Exists(_)
+            | Self::Missing(_)
+            | Self::At(..)
+            | Self::OnlyAdds
+            | Self::RightsSince(_)
+            | Self::TenantCreatedBy(_)
+            | Self::TokenGroups(_) => None,
+        }
+    }
+
     pub(crate) fn check<S: State>(&self, context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
         let Context { state, tenant, .. } = *context;
         let (target, expected) = match self {

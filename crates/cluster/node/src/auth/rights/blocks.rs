@@ -19,7 +19,7 @@ use super::{Admission, RightsError};
 use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::list::Source;
-use crate::read::view::{Freshness, ViewError};
+use crate::read::view::ViewError;
 use crate::shards::{Location, Suspect};
 use crate::write::propose::WriteError;
 use crate::write::write_request::WriteRequest;
@@ -64,7 +64,7 @@ impl<'n> Auth<'n> {
                             .await
                             .is_ok());
                 if !is_exempt {
-                    let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
+                    let source = self.node.reads().tenant_rows(&system, deadline).await?.into();
                     let shards = self.affected_shards(&source, &over, command)?;
                     let asked = shards.into_iter().map(|of| self.ask_about(holder.0, admission, write, of, deadline));
                     try_join_all(asked).await?;
@@ -103,7 +103,7 @@ impl<'n> Auth<'n> {
             _ => None,
         };
         let Some(id) = changed else { return Ok(None) };
-        let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
+        let source = self.node.reads().tenant_rows(&system, deadline).await?.into();
         Ok(self.node.reads().grant(&source, &system, id)?.found.and_then(|it| of_another(&it.subject, &it.scope)))
     }
 

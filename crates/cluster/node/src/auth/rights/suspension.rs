@@ -96,12 +96,17 @@ impl<'n> Auth<'n> {
         subjects.into_iter().map(condition).collect()
     }
 
-    /// Returns a not-before time, from the state that admitted a caller. Without one, it is from the latest state of this node.
-    pub fn not_before(self, admission: Option<&Admission>, subject: &Object) -> Option<Timestamp> {
-        match admission.and_then(|admission| admission.decided.as_ref()) {
-            Some(decided) => ReadContext::served(&decided.served).not_before(subject),
-            None => self.node.reader.view().resident.not_before(subject),
-        }
+    /// Returns a not-before time, with the freshness of a check.
+    pub async fn not_before(self, subject: &Object, deadline: Instant) -> Result<Option<Timestamp>, DecideError> {
+        let evaluate = |read_context: &ReadContext<'_>| {
+            Ok(Evaluated { value: read_context.not_before(self.node, subject)?, allows: true })
+        };
+        Ok(self.node.checks().decide(Freshness::Linearizable, &TenantId::system(), deadline, evaluate).await?.0)
+    }
+
+    /// Returns a not-before time as published on this node.
+    pub fn published_not_before(self, subject: &Object) -> Option<Timestamp> {
+        self.node.reader.view().resident.not_before(subject)
     }
 
     /// Fails if a console session that began at `began` has ended although its credential is valid: the user has a later
@@ -117,7 +122,7 @@ impl<'n> Auth<'n> {
             let (Some(decided), Subject::Object(subject)) = (&admission.decided, &admission.actor.caller) else {
                 return Ok(());
             };
-            if ReadContext::served(&decided.served).not_before(subject).is_some_and(|time| began < time) {
+            if self.not_before(subject, deadline).await?.is_some_and(|time| began < time) {
                 return Err(RightsError::Outdated(subject.clone()));
             }
             let holder = Holder {
@@ -196,7 +201,6 @@ impl<'n> Auth<'n> {
         deadline: Instant,
     ) -> Result<bool, RightsError> {
         let who = (holder.subject, holder.groups);
-        let system = TenantId::system();
         if self.node.is_root() && !served.view.resident.owns(tenant) {
             let placed = self.node.shards().placement(tenant).map_err(DecideError::from)?;
             let transit = served.view.resident.transit(tenant).filter(|transit| transit.stage.is_held());
@@ -211,6 +215,15 @@ impl<'n> Auth<'n> {
                 return self.check_in_shard(holder, tenant, location, deadline).await.map(|()| true);
             }
         }
+        // The cluster's administrators must not wait for a pending schema to find out about a lock that cannot suspend them.
+        let is_undecided = holder.is_lockable && {
+            let view = self.node.group.newest();
+            let read_context = ReadContext::with_pending(&view, tenant, false);
+            matches!(read_context.tenant(tenant), Err(CheckError::Undecided))
+        };
+        if is_undecided && self.holds_over_system(holder, deadline).await? {
+            return Ok(true);
+        }
         if !self.is_deactivated(holder, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
                 return Ok(false);
@@ -221,9 +234,17 @@ impl<'n> Auth<'n> {
                 return Ok(true);
             }
         }
+        if !self.holds_over_system(holder, deadline).await? {
+            return Err(RightsError::Suspended(holder.subject.clone(), tenant.clone()));
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the holder has all the rights that it needs on `tenant:system`.
+    async fn holds_over_system(self, holder: &Holder<'_>, deadline: Instant) -> Result<bool, RightsError> {
         for right in holder.needs {
-            if !self.holds_right(who, *right, &system, None, deadline).await? {
-                return Err(RightsError::Suspended(holder.subject.clone(), tenant.clone()));
+            if !self.holds_right((holder.subject, holder.groups), *right, &TenantId::system(), None, deadline).await? {
+                return Ok(false);
             }
         }
         Ok(true)
@@ -243,12 +264,8 @@ impl<'n> Auth<'n> {
     {
         Box::pin(async move {
             let Holder { subject, groups, needs, is_lockable, key } = *holder;
-            let mut is_exempt = true;
-            for right in needs {
-                is_exempt &= self.holds_right((subject, groups), *right, &TenantId::system(), None, deadline).await?;
-            }
             // The cluster's administrators must not depend on the shard.
-            if is_exempt {
+            if self.holds_over_system(holder, deadline).await? {
                 return Ok(());
             }
             let suspect = Suspect {
@@ -301,7 +318,8 @@ impl<'n> Auth<'n> {
     async fn is_suspended_here(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
         let Suspect { tenant, subject, groups, needs, is_lockable, key, location: _ } = suspect;
         // A blocked caller could otherwise give its rights over the tenant to another.
-        let source = self.node.reads().source(Freshness::Linearizable, deadline).await.map_err(DecideError::from)?;
+        let source =
+            self.node.reads().tenant_rows(&TenantId::system(), deadline).await.map_err(DecideError::from)?.into();
         let blocks = self.node.shards().copy_status(&source).map_err(DecideError::from)?.blocks;
         let is_needed = |right: &Right| needs.iter().any(|name| name == right.as_str());
         let needs: Vec<Right> = Right::ALL.iter().copied().filter(is_needed).collect();
@@ -313,7 +331,8 @@ impl<'n> Auth<'n> {
         if needs.is_empty() {
             return Ok(false);
         }
-        let served = self.node.prove_fresh(deadline).await.map_err(DecideError::from)?;
+        let nothing = |_: &ReadContext<'_>| Ok(Evaluated { value: (), allows: false });
+        let ((), served) = self.node.checks().decide(Freshness::Linearizable, tenant, deadline, nothing).await?;
         match self.check_holder(&holder, tenant, &served, deadline).await {
             Err(RightsError::Suspended(..)) => Ok(true),
             checked => checked.map(|_| false),
@@ -327,7 +346,7 @@ impl<'n> Auth<'n> {
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<bool, DecideError> {
-        let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
+        let source = self.node.reads().tenant_rows(tenant, deadline).await?.into();
         let locks = self.node.reads().locks(&source, tenant, None, usize::MAX)?.found.items;
         Ok(locks.iter().any(|lock| holder.is_named(lock.target.as_subject()))
             || self.node.reads().deactivation(&source, tenant, holder.subject)?.found.is_some())
@@ -341,7 +360,7 @@ impl<'n> Auth<'n> {
         deadline: Instant,
     ) -> Result<bool, DecideError> {
         // Without a lease, the version is fresh for all tenants, and another read would cost a round trip to the leader.
-        if served.counted.is_none() {
+        if served.counted.is_none() && served.overtaken.is_none() {
             return Ok(holder.deactivated(&ReadContext::served(served), tenant).upper);
         }
         let evaluate = |read_context: &ReadContext<'_>| {
@@ -377,9 +396,14 @@ impl<'n> Auth<'n> {
         self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
-        Holder { subject, groups, key, .. }: &Holder<'_>,
+        holder: &Holder<'_>,
         is_late: &dyn Fn() -> bool,
     ) -> Result<Bounds, CheckError> {
+        let Holder { subject, groups, key, .. } = holder;
+        let is_beyond_locks = |object: &Object| read_context.is_beyond_locks(tenant, object);
+        if is_beyond_locks(subject) && key.is_none_or(|id| is_beyond_locks(&key_object(id))) {
+            return Ok(holder.deactivated(read_context, tenant));
+        }
         let (stored, overlay) = read_context.tenant(tenant)?;
         let extended =
             contextual::overlay((stored, overlay), &Contextual::memberships(subject, groups.iter().cloned()))?;

@@ -250,7 +250,7 @@ pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &Depende
         Touch::Grant(_, id) => !is_removed || dependencies.has_grant(id),
         Touch::Grants(_, filter) => filter.scope.as_ref().is_none_or(|scope| dependencies.holds(scope)),
         Touch::Risk(_, subject) | Touch::Deactivation(_, subject) => dependencies.is_about(subject),
-        Touch::Routes(_) => false,
+        Touch::Routes(_) | Touch::NotBefore(..) => false,
         Touch::Tenant(_)
         | Touch::Role(..)
         | Touch::Relationships(..)

@@ -387,7 +387,7 @@ impl Checks<'_> {
             let token = view.revision;
             let by = ServedBy::Nothing;
             let view = Arc::clone(view);
-            let served = Served { view, token, by, counted: None, then: Some(now), age: None };
+            let served = Served { view, token, by, counted: None, overtaken: None, then: Some(now), age: None };
             let mut lookup = self.lookup_on(served, now, Request::new(tenant, sought), deadline).await?;
             lookup.mark_failures();
             while let Some((found, _)) = self.found(&mut lookup).await? {

@@ -38,24 +38,28 @@ impl Failing {
         }
     }
 
-    /// Proposes the items as one batch, and halves a refused batch until the items that cause it are found.
+    /// Proposes the batches concurrently, and halves a refused batch until the items that cause it are found.
     pub(super) async fn propose<T: Clone + Serialize, F: Future<Output = Proposal>>(
         &mut self,
-        mut items: Vec<T>,
+        mut batches: Vec<Vec<T>>,
         propose: impl Fn(Vec<T>) -> F,
     ) {
-        self.leave_out(&mut items);
-        let mut batches = vec![items];
-        while let Some(mut batch) = batches.pop().filter(|batch| !batch.is_empty()) {
-            match propose(batch.clone()).await {
-                Proposal::Applied => {}
-                Proposal::Interrupted => return,
-                Proposal::Refused if batch.len() == 1 => {
-                    self.0.insert(codec::encode(&batch[0]), Instant::now() + RETRY_AFTER);
-                }
-                Proposal::Refused => {
-                    let second = batch.split_off(batch.len() / 2);
-                    batches.extend([second, batch]);
+        batches.retain_mut(|batch| {
+            self.leave_out(batch);
+            !batch.is_empty()
+        });
+        while !batches.is_empty() {
+            let results = futures::future::join_all(batches.iter().cloned().map(&propose).collect::<Vec<_>>()).await;
+            for (mut batch, result) in std::mem::take(&mut batches).into_iter().zip(results) {
+                match result {
+                    Proposal::Applied | Proposal::Interrupted => {}
+                    Proposal::Refused if batch.len() == 1 => {
+                        self.0.insert(codec::encode(&batch[0]), Instant::now() + RETRY_AFTER);
+                    }
+                    Proposal::Refused => {
+                        let second = batch.split_off(batch.len() / 2);
+                        batches.extend([batch, second]);
+                    }
                 }
             }
         }
@@ -81,12 +85,13 @@ mod tests {
             ready(Proposal::Applied)
         };
         let mut failing = Failing::default();
-        failing.propose((0..1_000).collect(), propose).await;
+        failing.propose(vec![(0..1_000).collect()], propose).await;
+        applied.borrow_mut().sort_unstable();
         assert_eq!(applied.take(), (0..1_000).filter(|item| *item != 700).collect::<Vec<_>>());
         assert!(proposals.take() <= 21);
 
         assert_eq!(failing.count(), 1);
-        failing.propose(vec![700, 1_000], propose).await;
+        failing.propose(vec![vec![700], vec![1_000]], propose).await;
         assert_eq!((applied.take(), proposals.take()), (vec![1_000], 1));
 
         tokio::time::advance(RETRY_AFTER).await;

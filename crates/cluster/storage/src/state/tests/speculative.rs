@@ -1,9 +1,12 @@
 //! Tests that speculative apply matches the real apply.
 
+use portcullis_machine::{Applied, EntryFilter, Extent, Precondition, Selected, VERSION_SUPPORTED};
+use portcullis_model::{GrantFilter, TupleFilter};
+
 use super::commands::*;
 use super::*;
 use crate::rng::{self, TestRng};
-use crate::state::SpeculativeState;
+use crate::state::{LatestReader, SpeculativeState};
 
 const SEEDS: u64 = 4;
 const COMMANDS: u64 = 400;
@@ -57,6 +60,85 @@ fn speculative_outcomes_match_while_the_replica_catches_up() {
     }
     assert!(refused > 100, "only {refused} were refused");
     assert!(kept > 100, "speculation continued over an advancing replica only {kept} times");
+}
+
+/// Set `OVERTAKING_SEED` to run other sequences.
+#[test]
+fn a_tenant_gets_the_same_outcomes_and_rows_without_the_entries_of_others() {
+    let (mut compared, mut skipped) = (0, 0);
+    for seed in rng::seeds("OVERTAKING_SEED", 2 * SEEDS) {
+        println!("replay with OVERTAKING_SEED={seed}");
+        let mut commands = Commands::new(seed);
+        let folder = folder();
+        let mut store = open(folder.path());
+        store.apply(at(1), initialise()).unwrap();
+        store.publish().unwrap();
+        let mut next = 2;
+        while next < COMMANDS {
+            let due = store.reader().due(commands.now, commands.now.plus_ms(ERROR_MS), ALL).unwrap();
+            let mut entries = Vec::new();
+            let barrier = loop {
+                let mut envelope = Envelope { version: VERSION_SUPPORTED, ..commands.next(&due) };
+                if commands.rng.below(10) == 0 {
+                    let other = tenant(commands.rng.one_of(&TENANTS));
+                    envelope.preconditions.push(Precondition::HoldingsSince(other, Revision(next)));
+                }
+                if Extent::of(&envelope).is_none() {
+                    break envelope;
+                }
+                entries.push(envelope);
+            };
+            let predicted = TENANTS.map(|name| overtake(&store, &tenant(name), &entries));
+            let applied: Vec<_> =
+                (next..).zip(entries).map(|(index, entry)| store.apply(at(index), entry).unwrap()).collect();
+            store.publish().unwrap();
+            let present = store.reader().present().unwrap();
+            for (name, (outcomes, rows)) in TENANTS.into_iter().zip(predicted) {
+                for name in [name, "system"] {
+                    assert_eq!(contents(&rows, name), contents(&present, name), "{name} after entry {next}");
+                }
+                skipped += outcomes.iter().filter(|outcome| outcome.is_none()).count();
+                for (early, real) in outcomes.into_iter().zip(&applied).filter_map(|(early, real)| Some((early?, real)))
+                {
+                    assert_eq!(
+                        (early.revision, &early.result, early.change.at),
+                        (real.revision, &real.result, real.change.at)
+                    );
+                    compared += 1;
+                }
+            }
+            next += applied.len() as u64;
+            store.apply(at(next), barrier).unwrap();
+            store.publish().unwrap();
+            next += 1;
+        }
+    }
+    assert!(compared > 2_000 && skipped > 2_000, "{compared} outcomes were compared, and {skipped} entries skipped");
+}
+
+/// Returns the outcomes of the entries that a tenant depends on, and the rows after them.
+fn overtake(store: &Store, tenant: &TenantId, entries: &[Envelope]) -> (Vec<Option<Applied>>, LatestReader) {
+    let mut filter = EntryFilter::new(tenant);
+    'again: loop {
+        let mut state = SpeculativeState::begin(&store.reader()).unwrap();
+        let mut outcomes = Vec::new();
+        for (index, entry) in (state.at() + 1..).zip(entries) {
+            let extent = Extent::of(entry).unwrap();
+            outcomes.push(match filter.select(&extent) {
+                Selected::Restart => continue 'again,
+                Selected::Skip => state.skip_stamped(index, extent.stamp).map(|()| None).unwrap(),
+                Selected::Apply => Some(state.decide_within(index, entry.clone(), usize::MAX).unwrap().unwrap()),
+            });
+        }
+        return (outcomes, state.rows().unwrap());
+    }
+}
+
+fn contents(rows: &LatestReader, name: &str) -> String {
+    let tenant = &tenant(name);
+    let grants = rows.grants(tenant, &GrantFilter::default(), true, None, ALL).unwrap();
+    let relationships = rows.relationships(tenant, &TupleFilter::default(), None, ALL).unwrap();
+    format!("{:?} {grants:?} {relationships:?} {:?}", rows.revision(), rows.locks(tenant, None, ALL).unwrap())
 }
 
 #[test]

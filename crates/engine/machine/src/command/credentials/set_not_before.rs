@@ -14,11 +14,8 @@ pub struct SetNotBefore {
 }
 
 impl SetNotBefore {
-    /// Covers the whole tenant, so every concurrent caller waits until the command is visible, whatever the source of
-    /// its rights.
-    #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Tenant(tenant.clone())] }
+        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::NotBefore(tenant.clone(), self.subject.clone())] }
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

@@ -271,7 +271,7 @@ impl Row {
             }
             Self::Deactivation(subject, Some(_)) => may_remove.push(Touch::Deactivation(system(), subject.clone())),
             Self::Deactivation(subject, None) => may_add.push(Touch::Deactivation(system(), subject.clone())),
-            Self::NotBefore(..) => may_remove.push(Touch::Tenant(system())),
+            Self::NotBefore(subject, _) => may_remove.push(Touch::NotBefore(system(), subject.clone())),
         }
     }
 

@@ -1,0 +1,131 @@
+//! Notices when a visible entry is *delayed*: nothing but the work of `apply` keeps it from being published.
+//!
+//! A call that waits for such an entry may look for a way around the entries of other tenants. That repeats work, so it is not tried
+//! while `apply` keeps up.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_lease::Fault;
+use tokio::time::Instant;
+
+use crate::error::ReadError;
+use crate::group::Group;
+use crate::leases::{Pending, ReadWatermark};
+
+/// An entry that has been in `apply` for this long delays the others.
+pub(crate) const SLOW: Duration = Duration::from_millis(10);
+/// So does a backlog of quick entries, after this time.
+const BACKLOG: Duration = Duration::from_millis(80);
+/// How often a follower looks for the commit of a visible entry, which arrives in another message.
+const COMMIT_POLL: Duration = Duration::from_millis(1);
+
+/// The last entry that `apply` has begun and not yet published, and when it began.
+#[derive(Default)]
+pub(crate) struct Applying(Mutex<Option<(u64, Instant)>>);
+
+/// How a wait for the log ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reached {
+    Published,
+    /// The entries up to this index are visible, and committed in this node's log.
+    Delayed(u64),
+}
+
+impl Applying {
+    pub(crate) fn set(&self, index: Option<u64>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = index.map(|index| (index, Instant::now()));
+    }
+
+    pub(crate) fn index(&self) -> Option<u64> {
+        self.get().map(|(index, _)| index)
+    }
+
+    /// Returns the least time after which an entry can turn out to be slow.
+    fn until_slow(&self) -> Duration {
+        self.get().map_or(SLOW, |(_, since)| SLOW.saturating_sub(since.elapsed()))
+    }
+
+    /// Waits for that time. Most waits end sooner, and are spared the cost of following every declaration.
+    pub(crate) async fn may_be_slow(&self) {
+        let wait = self.until_slow();
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    fn get(&self) -> Option<(u64, Instant)> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Group {
+    /// Waits until an entry is published or delayed.
+    pub async fn wait_reached(&self, index: u64, deadline: Instant) -> Result<Reached, ReadError> {
+        tokio::select! {
+            biased;
+            published = self.wait_published(index, deadline) => published.map(|()| Reached::Published),
+            () = async { self.until_delayed(index).await } => Ok(Reached::Delayed(index)),
+        }
+    }
+
+    /// Returns the last revision for which an authorization holds that was evaluated on the state `base`, with the pending entries up
+    /// to `counted`. Dating it by `base` would refuse every write behind a revoked key, for as long as that revocation is delayed.
+    pub fn authorized_through(&self, base: u64, counted: ReadWatermark) -> u64 {
+        if self.leases.faults().has(Fault::AuthorizationPostdated) {
+            return base.max(self.leases.committed_index());
+        }
+        let last = match counted {
+            ReadWatermark::Registered(last) if last.index > base => last,
+            ReadWatermark::Registered(_) | ReadWatermark::Applied(_) => return base,
+        };
+        // Another leader may have replaced the entries that were counted, or may still replace those that are not committed.
+        let committed = self.leases.committed_index();
+        let view = self.newest();
+        if view.entry(last.index).is_none_or(|entry| entry.position() != last) {
+            return base;
+        }
+        // A barrier, such as the first shard, can invalidate an authorization in ways that its write set does not show.
+        let is_covered =
+            |entry: &Pending| entry.is_of_one_tenant() || entry.command().is_none() || entry.extent().is_some();
+        (base + 1..=last.index.min(committed))
+            .take_while(|index| view.entry(*index).is_some_and(is_covered))
+            .last()
+            .unwrap_or(base)
+    }
+
+    /// Returns the last entry up to a delayed `index` that is published already, or may change `system` or the cluster.
+    pub fn last_change_of_system(&self, index: u64) -> u64 {
+        let view = self.newest();
+        let leaves_system = |entry: &Pending| entry.extent().is_some_and(|extent| !extent.changes_system());
+        let base = view.mark().base;
+        (base + 1..=index).rev().find(|index| !view.entry(*index).is_some_and(leaves_system)).unwrap_or(base.min(index))
+    }
+
+    /// Waits until an entry is delayed. It must run beside a wait for the entry's publication.
+    pub fn until_delayed(&self, index: u64) -> BoxFuture<'_, ()> {
+        async move {
+            let applying = &self.leases.applying;
+            applying.may_be_slow().await;
+            let faults = self.leases.faults();
+            if faults.has(Fault::DelayedBeforeReceived) {
+                return;
+            }
+            if !faults.has(Fault::DelayedBeforeVisible) && self.leases.until_visible(index).await.is_none() {
+                return std::future::pending().await;
+            }
+            let visible_at = Instant::now();
+            loop {
+                let wait = applying.until_slow().min(BACKLOG.saturating_sub(visible_at.elapsed()));
+                // Until the commit arrives, this log may lack the entry, or have another leader's in its place.
+                if wait.is_zero() && self.leases.committed_index() >= index {
+                    return;
+                }
+                tokio::time::sleep(wait.max(COMMIT_POLL)).await;
+            }
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,208 @@
+//! Lets a tenant's writes and reads overtake the slow entries of other tenants.
+//!
+//! Entries are applied in order. While one of them takes long, this module applies the [entries that a tenant depends on](EntryFilter)
+//! to a private overlay. That gives the outcomes of the tenant's writes, and its rows. The replica applies the same entries later.
+//!
+//! INVARIANT: only visible entries are applied here, so an answer proves what one from `apply` would: every node that can answer a
+//! check takes the entry into account. Unlike the [speculator](crate::speculate), it never meets a truncation.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_lease::{Fault, Position};
+use portcullis_machine::{EntryFilter, Extent, Selected};
+use portcullis_model::TenantId;
+use portcullis_storage::state::{LatestReader, Reader, SpeculativeState};
+
+use crate::delay::SLOW;
+use crate::group::Group;
+use crate::leases::{Leases, Pending};
+use crate::snapshot::spawn_blocking;
+use crate::state_machine::envelope;
+use crate::types::{Acked, Proposed, Reply};
+
+/// The maximum number of effects in one overlay, which bounds its memory and the work that is done twice.
+const EFFECTS_MAX: usize = 10_000;
+/// How often one attempt begins again, because the replica has caught up or a further tenant must be included.
+const RESTARTS_MAX: usize = 16;
+
+/// Each tenant has its own lock, so that the cost of its commands falls on no other.
+type Slot = Arc<tokio::sync::Mutex<Option<Overlay>>>;
+
+pub(crate) struct Overtaker {
+    leases: Arc<Leases>,
+    reader: Reader,
+    slots: Mutex<BTreeMap<TenantId, Slot>>,
+}
+
+struct Overlay {
+    state: SpeculativeState,
+    filter: EntryFilter,
+    replies: BTreeMap<Position, Reply>,
+    effects_left: usize,
+    /// Whether the next entry cannot be applied here. Finding that out again could take long.
+    is_stuck: bool,
+}
+
+impl Group {
+    /// Waits until a write is delayed, and its outcome can be computed. It must run beside the wait for `apply`.
+    pub(crate) async fn overtaking_answer(&self, tenant: &TenantId, entry: Position) -> Proposed {
+        loop {
+            self.until_delayed(entry.index).await;
+            let reply = self.overtake(tenant, entry.index, move |overlay| overlay.replies.get(&entry).cloned());
+            if let Some(reply) = reply.await {
+                let mut acked = Acked::Everywhere { after_commit: None };
+                self.leases.took_since_commit([(entry.index, &mut acked)].into_iter());
+                return Proposed { reply, acked };
+            }
+            tokio::time::sleep(SLOW).await;
+        }
+    }
+
+    /// Returns rows that include the entries up to a [delayed](crate::Reached::Delayed) index, unless the tenant depends on the entry
+    /// that causes the delay. Only the rows of that tenant and of `system` may be read.
+    pub fn overtaking_rows<'a>(&'a self, tenant: &'a TenantId, index: u64) -> BoxFuture<'a, Option<LatestReader>> {
+        self.overtake(tenant, index, |overlay| overlay.state.rows().ok()).boxed()
+    }
+
+    async fn overtake<T: Send + 'static>(
+        &self,
+        tenant: &TenantId,
+        index: u64,
+        read: impl FnOnce(&Overlay) -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        if !self.overtaker.may_skip_current(&EntryFilter::new(tenant)) {
+            return None;
+        }
+        let mut kept = self.slot(tenant, index).lock_owned().await;
+        let overtaker = Arc::clone(&self.overtaker);
+        let tenant = tenant.clone();
+        let work = move || {
+            // A failure leaves the overlay unusable, so it is put back only on success.
+            let advanced = overtaker.advance(kept.take(), &tenant, index);
+            let overlay = advanced.inspect_err(|error| tracing::debug!(%error, index, "cannot overtake")).ok()?;
+            let overlay = kept.insert(overlay);
+            if overlay.state.at() >= index { read(overlay) } else { None }
+        };
+        spawn_blocking(work).await.flatten()
+    }
+
+    /// Returns a tenant's slot. It is freed once the entry for which it was made is published.
+    fn slot(&self, tenant: &TenantId, index: u64) -> Slot {
+        let create = || {
+            let overtaker = Arc::clone(&self.overtaker);
+            let mut published = self.published();
+            let tenant = tenant.clone();
+            tokio::spawn(async move {
+                drop(published.wait_for(|published| *published >= index).await);
+                overtaker.slots().remove(&tenant);
+            });
+            Slot::default()
+        };
+        Arc::clone(self.overtaker.slots().entry(tenant.clone()).or_insert_with(create))
+    }
+}
+
+impl Overtaker {
+    pub(crate) fn new(leases: Arc<Leases>, reader: Reader) -> Self {
+        Self { leases, reader, slots: Mutex::default() }
+    }
+
+    /// Raises the invariant alarm if a writer was given another outcome than `apply` has found since.
+    pub(crate) fn verify(&self, answered: &Reply, applied: &Reply) {
+        // A retry may get less diagnostic text from one state than from another.
+        let is_same = match (&answered.result, &applied.result) {
+            (Err(one), Err(other)) => one.reason() == other.reason(),
+            (one, other) => one == other,
+        };
+        if !is_same || answered.revision != applied.revision {
+            // The outcomes may contain names, which an erasure could not remove from the log.
+            let [answered_as, applied_as] = [answered, applied]
+                .map(|reply| reply.result.as_ref().map_or_else(portcullis_machine::Refusal::reason, |_| "OK"));
+            tracing::error!(
+                revision = applied.revision.0,
+                answered_as,
+                applied_as,
+                "a write was answered early with a wrong outcome"
+            );
+            self.reader.note_broken_invariant(applied.revision);
+        }
+    }
+
+    /// Repeating the entry that `apply` is working on could not be faster than waiting for it.
+    fn may_skip_current(&self, filter: &EntryFilter) -> bool {
+        let view = self.leases.newest();
+        let current = self.leases.applying.index().and_then(|index| view.entry(index));
+        current.is_none_or(|entry| entry.command().is_none() || entry.extent().is_some_and(|it| filter.may_skip(it)))
+    }
+
+    /// Brings an overlay as close to `index` as it can get.
+    fn advance(&self, kept: Option<Overlay>, tenant: &TenantId, index: u64) -> io::Result<Overlay> {
+        let view = self.leases.newest();
+        let mut overlay = match kept.filter(|kept| kept.state.is_ahead().unwrap_or(false)) {
+            Some(kept) => kept,
+            None => self.begin(EntryFilter::new(tenant))?,
+        };
+        let mut restarts = 0;
+        while overlay.state.at() < index && !overlay.is_stuck && restarts < RESTARTS_MAX {
+            let Some(entry) = view.entry(overlay.state.at() + 1) else { break };
+            if !self.step(&mut overlay, entry)? {
+                restarts += 1;
+                overlay = self.begin(overlay.filter)?;
+                if !self.may_skip_current(&overlay.filter) {
+                    break;
+                }
+            }
+        }
+        Ok(overlay)
+    }
+
+    fn begin(&self, filter: EntryFilter) -> io::Result<Overlay> {
+        let state = SpeculativeState::begin(&self.reader).map_err(io::Error::other)?;
+        Ok(Overlay { state, filter, replies: BTreeMap::new(), effects_left: EFFECTS_MAX, is_stuck: false })
+    }
+
+    /// Skips or applies the next entry. Returns `false` if the overlay must begin again.
+    fn step(&self, overlay: &mut Overlay, entry: &Pending) -> io::Result<bool> {
+        let position = entry.position();
+        let Some(command) = entry.command() else {
+            overlay.state.skip(position.index);
+            return Ok(true);
+        };
+        let Some(extent) = entry.extent() else {
+            overlay.is_stuck = true;
+            return Ok(true);
+        };
+        match self.select(&mut overlay.filter, extent) {
+            Selected::Restart => return Ok(false),
+            Selected::Skip if self.leases.faults().has(Fault::OvertakesStamps) => overlay.state.skip(position.index),
+            Selected::Skip => overlay.state.skip_stamped(position.index, extent.stamp).map_err(io::Error::other)?,
+            Selected::Apply => {
+                let decided = overlay.state.decide_within(position.index, envelope(&command)?, overlay.effects_left);
+                match decided.map_err(io::Error::other)? {
+                    Some(applied) => {
+                        overlay.effects_left -= applied.change.effects.len().max(1);
+                        overlay.replies.insert(position, Reply { revision: applied.revision, result: applied.result });
+                    }
+                    None if overlay.state.at() < position.index => overlay.is_stuck = true,
+                    None => return Ok(false),
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn select(&self, filter: &mut EntryFilter, extent: &Extent) -> Selected {
+        if self.leases.faults().has(Fault::OvertakesSystem) && extent.changes_system() {
+            return Selected::Skip;
+        }
+        filter.select(extent)
+    }
+
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<TenantId, Slot>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
