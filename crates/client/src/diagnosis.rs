@@ -2,6 +2,7 @@
 //! fix the problem.
 
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use rustls::{CertificateError, Error};
@@ -36,15 +37,34 @@ pub(crate) enum ConnectionProblem {
 
 /// The problem with the latest connection to a node, if any.
 #[derive(Debug, Default)]
-pub(crate) struct LastProblem(Mutex<Option<ConnectionProblem>>);
+pub(crate) struct LastProblem {
+    problem: Mutex<Option<ConnectionProblem>>,
+    /// The number of plaintext connections ever opened, except those that the node answered with a TLS alert.
+    usable: AtomicUsize,
+}
 
 impl LastProblem {
     pub(crate) fn note(&self, trouble: Option<ConnectionProblem>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        *self.problem.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    }
+
+    pub(crate) fn opened_plaintext(&self) {
+        self.usable.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(crate) fn refused_plaintext(&self) {
+        self.note(Some(ConnectionProblem::WantsTls));
+        self.usable.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    /// Returns whether the node has refused every connection for lack of TLS, so that it cannot have read any request. The latest
+    /// connection alone does not show that, because the node may have applied a write and then restarted with TLS.
+    pub(crate) fn has_refused_all(&self) -> bool {
+        self.usable.load(Ordering::SeqCst) == 0 && self.newest() == Some(ConnectionProblem::WantsTls)
     }
 
     pub(crate) fn newest(&self) -> Option<ConnectionProblem> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.problem.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

@@ -50,11 +50,14 @@ pub(crate) type Sender<'a> = dyn Fn(Channel, Request<()>) -> BoxFuture<'a, Resul
 
 /// How a call is attempted.
 #[derive(Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub(crate) struct Policy {
     pub(crate) is_retryable: fn(&Status) -> bool,
     /// The deadline to send, for a response stream that outlasts its attempt.
     pub(crate) lasting: Option<Duration>,
     pub(crate) is_hedged: bool,
+    /// Whether each request carries its node's [`LastProblem`](crate::diagnosis::LastProblem) as an extension.
+    pub(crate) is_write: bool,
     pub(crate) is_removal: bool,
     /// Whether an attempt that may have been applied can be followed by another.
     pub(crate) is_repeatable: bool,
@@ -62,7 +65,7 @@ pub(crate) struct Policy {
 
 impl Policy {
     pub(crate) const UNARY: Self =
-        Self { is_retryable, lasting: None, is_hedged: false, is_removal: false, is_repeatable: true };
+        Self { is_retryable, lasting: None, is_hedged: false, is_write: false, is_removal: false, is_repeatable: true };
 }
 
 /// Limits hedges to a share of the decisions, so that they cannot double the load on a cluster that is slow everywhere.
@@ -93,7 +96,7 @@ impl Client {
             let mut attempts = FuturesUnordered::new();
             loop {
                 if let Some(attempt) = call.start_if_due() {
-                    attempts.push(self.attempt(attempt, send, policy.lasting));
+                    attempts.push(self.attempt(attempt, send, policy));
                 }
                 let ended = match call.next {
                     Some(at) if attempts.is_empty() => {
@@ -118,10 +121,14 @@ impl Client {
         &'a self,
         attempt: Attempt,
         send: &'a Sender<'a>,
-        lasting: Option<Duration>,
+        policy: Policy,
     ) -> BoxFuture<'a, (Attempt, Result<MetadataMap, Status>)> {
         let share = attempt.share;
-        let response = send(attempt.node.channel.clone(), self.request((), lasting.unwrap_or(share)));
+        let mut request = self.request((), policy.lasting.unwrap_or(share));
+        if policy.is_write {
+            request.extensions_mut().insert(Arc::clone(&attempt.node.troubles));
+        }
+        let response = send(attempt.node.channel.clone(), request);
         Box::pin(async move {
             let result = match timeout(share, response).await {
                 Ok(result) => result,

@@ -37,7 +37,7 @@ pub(crate) struct Node {
     pub(crate) channel: Channel,
     pub(crate) forwarded: Forwarded,
     connector: Option<Connector>,
-    troubles: Arc<LastProblem>,
+    pub(crate) troubles: Arc<LastProblem>,
     record: Mutex<Record>,
 }
 

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::diagnosis::{ConnectionProblem, LastProblem};
+use crate::diagnosis::LastProblem;
 
 /// The first bytes of a TLS alert: the record type and the major version used by all TLS 1.3 records. No HTTP/2 frame
 /// starts this way, because it would exceed the initial maximum frame size.
@@ -24,7 +24,11 @@ pub(crate) fn channel(endpoint: &Endpoint, address: Option<SocketAddr>, troubles
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
         let troubles = Arc::clone(&troubles);
-        async move { connect(&uri, address).await.map(|stream| TokioIo::new(Plain { stream, troubles, is_new: true })) }
+        async move {
+            let stream = connect(&uri, address).await?;
+            troubles.opened_plaintext();
+            Ok::<_, io::Error>(TokioIo::new(Plain { stream, troubles, is_new: true }))
+        }
     }))
 }
 
@@ -46,6 +50,16 @@ struct Plain {
     is_new: bool,
 }
 
+impl Plain {
+    /// A node closes the connection after its alert, which a failed write would leave unread. The read reports the end instead.
+    fn written(&self, result: io::Result<usize>, bytes: usize) -> io::Result<usize> {
+        match result.as_ref().map_err(io::Error::kind) {
+            Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) if self.is_new => Ok(bytes),
+            Ok(_) | Err(_) => result,
+        }
+    }
+}
+
 impl AsyncRead for Plain {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -55,8 +69,11 @@ impl AsyncRead for Plain {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         if std::mem::take(&mut self.is_new) {
-            let wants_tls = buffer.filled()[before..].starts_with(&ALERT);
-            self.troubles.note(wants_tls.then_some(ConnectionProblem::WantsTls));
+            if buffer.filled()[before..].starts_with(&ALERT) {
+                self.troubles.refused_plaintext();
+            } else {
+                self.troubles.note(None);
+            }
         }
         Poll::Ready(Ok(()))
     }
@@ -64,7 +81,7 @@ impl AsyncRead for Plain {
 
 impl AsyncWrite for Plain {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        Pin::new(&mut self.stream).poll_write(context, bytes).map(|result| self.written(result, bytes.len()))
     }
 
     fn poll_write_vectored(
@@ -72,7 +89,8 @@ impl AsyncWrite for Plain {
         context: &mut Context<'_>,
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, buffers)
+        let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
+        Pin::new(&mut self.stream).poll_write_vectored(context, buffers).map(|result| self.written(result, bytes))
     }
 
     fn is_write_vectored(&self) -> bool {

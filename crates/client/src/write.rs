@@ -1,13 +1,15 @@
 //! Writes. Once any attempt may have been applied, a later attempt that changed nothing does not make the write a failure.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use portcullis_wire::v1::WriteRelationshipsRequest;
 use portcullis_wire::v1::relationship_update::Operation;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{ConnectError, Request, Response, Status};
 
 use crate::client::Client;
+use crate::diagnosis::{ConnectionProblem, LastProblem};
 use crate::error::{Error, Kind, is_connect_error};
 use crate::failover::Policy;
 use crate::rpc::Retry;
@@ -61,14 +63,19 @@ impl Client {
         // An attempt is counted when it starts, so that one abandoned at its deadline stays counted.
         let uncertain = &AtomicUsize::new(0);
         let method = &method;
-        let counted = |channel, request| async move {
+        let counted = |channel, mut request: Request<M>| async move {
             uncertain.fetch_add(1, Ordering::Relaxed);
-            let result = method(channel, request).await;
+            let troubles = request.extensions_mut().remove::<Arc<LastProblem>>();
+            let mut result = method(channel, request).await;
+            if result.is_err() && troubles.is_some_and(|troubles| troubles.has_refused_all()) {
+                result = Err(Status::from_error(Box::new(ConnectError(Box::new(ConnectionProblem::WantsTls)))));
+            }
             if result.as_ref().is_err_and(changed_nothing) {
                 uncertain.fetch_sub(1, Ordering::Relaxed);
             }
             result
         };
+        let policy = Policy { is_write: true, ..policy };
         let result = self.call_with(&message, &counted, policy).await.map(|(_, response)| response);
         result.map_err(|error| {
             if uncertain.load(Ordering::Relaxed) > 0 { after_uncertain_attempt(error, policy) } else { error }

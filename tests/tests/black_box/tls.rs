@@ -234,6 +234,11 @@ async fn a_tls_node_serves_nothing_in_plaintext() -> anyhow::Result<()> {
     let flags = ["--endpoint", &address, "--timeout", "2s", "cluster", "status"];
     let plain = run_in(&[], &flags).await?;
     plain.assert_refused(&["the node speaks TLS only", "`--ca-file FILE`"]);
+    for write in [["key", "create", "service:web"], ["tenant", "create", "acme"]] {
+        let ran = run_in(&[], &[&flags[..4], &write[..]].concat()).await?;
+        ran.assert_refused(&["the node speaks TLS only"]);
+        assert!(!ran.stderr.contains("outcome is unknown"), "{ran:?}");
+    }
     let status = run_in(&[("PORTCULLIS_CA_FILE", &authorities)], &flags).await?.done();
     assert!(status.contains("LEADER"), "{status}");
     let stranger = authority_of_somebody_else()?;
