@@ -108,6 +108,8 @@ async fn health_stays_readable_without_a_majority_but_not_with_an_api_key() -> a
     assert_eq!(status.await?["voters"], serde_json::json!([1, 2]));
     let status: Value = serde_json::from_str(&local("status -o json").await?.done())?;
     assert!(status["node"] == 1 && status["unreadyReason"].is_string(), "{status}");
+    let table = local("status").await?.done();
+    assert!(table.contains("shards.root.term") && !table.contains('{'), "{table}");
     for metrics in [get(&cluster, "/metrics", Some(TOKEN)).await?.1, local("metrics").await?.done()] {
         assert!(metrics.contains("process_open_fds ") && !metrics.contains("tenant=\""), "{metrics}");
         assert!(!metrics.contains("portcullis_handshakes_failed_total"), "a probe is not a failure: {metrics}");
@@ -149,8 +151,10 @@ fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::
     let (code, help) = (sources(&root.join("crates"))?, read("crates/runtime/server/src/metric_help.txt")?);
     let is_metric = |text: &&str| {
         let is_name = text.bytes().all(|byte| byte == b'_' || byte.is_ascii_lowercase());
-        // The bare prefix begins the names of the broker's database roles.
-        is_name && *text != "portcullis_" && (text.starts_with("portcullis_") || text.starts_with("process_"))
+        // The bare prefix begins the names of the broker's database roles, and the other name belongs to schemas.
+        is_name
+            && !["portcullis_", "portcullis_parent"].contains(text)
+            && (text.starts_with("portcullis_") || text.starts_with("process_"))
     };
     let described: BTreeSet<&str> = help.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(code.split('"').filter(is_metric).collect::<BTreeSet<_>>(), described, "update metric_help.txt");

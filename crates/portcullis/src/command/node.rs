@@ -34,7 +34,12 @@ pub(crate) async fn run(output: Output, command: &Command) -> anyhow::Result<()>
             let status = folder.query(Query::Status).await?;
             let status: Map<String, Value> =
                 serde_json::from_str(&status).context("the node's reply is not a status")?;
-            let rows: Vec<Vec<String>> = status.iter().map(|(field, value)| vec![field.clone(), text(value)]).collect();
+            let rows: Vec<Vec<String>> = if output == Output::Csv {
+                // Programs read the CSV form, so it keeps one row for each field.
+                status.iter().map(|(field, value)| vec![field.clone(), text(value)]).collect()
+            } else {
+                status.iter().flat_map(|(field, value)| rows(field, value)).collect()
+            };
             output::rows(output, &["field", "value"], &rows);
         }
     }
@@ -63,6 +68,21 @@ impl Folder {
     }
 }
 
+/// Returns a row for each alarm, and for each field of a shard, such as `shards.root.term`.
+fn rows(field: &str, value: &Value) -> Vec<Vec<String>> {
+    match value {
+        Value::Array(items) if !items.iter().all(Value::is_number) => {
+            items.iter().flat_map(|item| rows(field, item)).collect()
+        }
+        Value::Object(fields) => {
+            let prefix = fields.get("name").map_or(field.to_owned(), |name| format!("{field}.{}", text(name)));
+            let others = fields.iter().filter(|(key, _)| *key != "name");
+            others.flat_map(|(key, value)| rows(&format!("{prefix}.{key}"), value)).collect()
+        }
+        _ => vec![vec![field.to_owned(), text(value)]],
+    }
+}
+
 fn text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
@@ -72,5 +92,15 @@ fn text(value: &Value) -> String {
             items.iter().map(text).collect::<Vec<_>>().join(if items[0].is_string() { "\n" } else { "," })
         }
         Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_alarm_and_each_field_of_a_shard_has_a_row() {
+        let shards = serde_json::json!([{"name": "eu", "alarms": ["A: a", "B: b"], "voters": [1, 2]}]);
+        let expected = [["shards.eu.alarms", "A: a"], ["shards.eu.alarms", "B: b"], ["shards.eu.voters", "1,2"]];
+        assert_eq!(super::rows("shards", &shards), expected);
     }
 }
