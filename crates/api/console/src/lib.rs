@@ -24,6 +24,7 @@ mod sign_in;
 mod times;
 mod ui;
 mod visit;
+mod warnings;
 mod wording;
 
 use std::sync::Arc;

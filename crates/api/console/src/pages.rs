@@ -8,7 +8,7 @@ mod download;
 mod explain;
 mod my_access;
 mod parameters;
-mod schema;
+pub(crate) mod schema;
 mod tenants;
 
 use futures::future::BoxFuture;

@@ -4,71 +4,19 @@
 //! and the early end of grants all rely on that.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
-use portcullis_model::{PermissionPattern, TypeName};
+use portcullis_model::TypeName;
 
 use crate::excerpt::Diagnostics;
 use crate::expression::Expression;
 use crate::graph::{EdgeKind, Graph};
 use crate::problem::ProblemKind;
-use crate::schema::{Definition, Directive, Item, Permission, Schema};
-
-/// A permission whose `-` or `&` does not apply to the holders of grants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bypass<'a> {
-    object_type: &'a TypeName,
-    permission: &'a Permission,
-}
+use crate::schema::{Directive, Item, Schema};
 
 impl Schema {
     /// Returns whether the subjects of a relation or permission can depend on grants. False if there is no such member.
     pub fn depends_on_grants(&self, object_type: &TypeName, name: &str) -> bool {
         self.graph().id(object_type, name).is_some_and(|id| self.granting().contains(&id))
-    }
-
-    /// Returns the permissions that an entry of a role gives regardless of their `-` or `&`.
-    pub fn bypassed_by(&self, pattern: &PermissionPattern) -> Vec<Bypass<'_>> {
-        let Some(definition) = self.definition(pattern.object_type()) else { return Vec::new() };
-        let named: Vec<&Permission> = match pattern {
-            PermissionPattern::One(one) => definition.permission(one.name.as_str()).into_iter().collect(),
-            PermissionPattern::All(_) => definition.permissions().iter().collect(),
-        };
-        let bypassed =
-            named.into_iter().filter(|one| !one.expression.names_granted() && is_restricted(definition, one));
-        bypassed.map(|permission| Bypass { object_type: definition.name(), permission }).collect()
-    }
-}
-
-/// Returns whether a permission, or one that it is computed from on the same object, has a `-` or `&`.
-fn is_restricted(definition: &Definition, permission: &Permission) -> bool {
-    let mut waiting = vec![&permission.expression];
-    let mut seen = BTreeSet::new();
-    while let Some(expression) = waiting.pop() {
-        match expression {
-            Expression::Intersection(_) | Expression::Exclusion(..) => return true,
-            Expression::Union(operands) => waiting.extend(operands),
-            Expression::Computed(name) if seen.insert(name) => {
-                waiting.extend(definition.permission(name.as_str()).map(|other| &other.expression));
-            }
-            Expression::Nil
-            | Expression::SelfObject
-            | Expression::Granted
-            | Expression::Computed(_)
-            | Expression::Arrow(_) => {}
-        }
-    }
-    false
-}
-
-impl fmt::Display for Bypass<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "a grant of `{}#{}` ignores the `-` and `&` in the schema: add `use grants` and name `granted` in that \
-             permission, as in `(viewer + granted) - banned`",
-            self.object_type, self.permission.name
-        )
     }
 }
 
@@ -161,19 +109,6 @@ mod tests {
         let depends =
             ["edit", "peer", "view", "parent"].map(|name| schema.depends_on_grants(&"doc".parse().unwrap(), name));
         assert_eq!(depends, [true, true, true, false]);
-    }
-
-    #[test]
-    fn restricted_permissions_without_granted_are_bypassed() {
-        let members = "permission open = viewer permission safe = (viewer + granted) - banned
-            permission view = viewer - banned permission both = viewer & banned permission alias = open + view";
-        let schema = compile(&text(members)).unwrap();
-        let names = |pattern: &str| -> Vec<String> {
-            schema.bypassed_by(&pattern.parse().unwrap()).iter().map(|one| one.permission.name.to_string()).collect()
-        };
-        assert_eq!(names("doc#*"), ["view", "both", "alias"]);
-        assert_eq!(names("doc#view"), ["view"]);
-        assert!(names("doc#safe").is_empty() && names("doc#other").is_empty() && names("other#view").is_empty());
     }
 
     #[test]

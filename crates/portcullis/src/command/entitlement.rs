@@ -11,6 +11,7 @@ use portcullis_wire::{FieldMask, wire_step};
 
 use super::grants::wire_duration;
 use super::pages::all_pages;
+use super::warnings::{self, Change};
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -200,7 +201,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let options = Some(write_options(write));
             let answer =
                 client.create_entitlement(v1::CreateEntitlementRequest { tenant, entitlement, options }).await?;
-            print(output, &answer.entitlement.unwrap_or_default());
+            print_written(client, output, answer.entitlement.unwrap_or_default()).await;
             output::warnings(&answer.warnings);
         }
         Command::Update { id, policy, write } => {
@@ -208,12 +209,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let options = Some(write_options(write));
             let answer =
                 client.update_entitlement(v1::UpdateEntitlementRequest { tenant, entitlement, options }).await?;
-            print(output, &answer.entitlement.unwrap_or_default());
+            print_written(client, output, answer.entitlement.unwrap_or_default()).await;
             output::warnings(&answer.warnings);
         }
         Command::Edit(edit) => {
             let answer = client.edit_entitlement(edit_request(*edit)?).await?;
-            print(output, &answer.entitlement.unwrap_or_default());
+            print_written(client, output, answer.entitlement.unwrap_or_default()).await;
             output::warnings(&answer.warnings);
         }
         Command::Get { id, as_of } => {
@@ -246,6 +247,11 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
     }
     Ok(())
+}
+
+async fn print_written(client: &Client, output: Output, entitlement: v1::Entitlement) {
+    print(output, &entitlement);
+    warnings::print(client, Change::Grants(&[(entitlement.role, entitlement.scope)])).await;
 }
 
 fn entitlement(id: &EntitlementId, policy: Policy) -> anyhow::Result<v1::Entitlement> {

@@ -13,6 +13,7 @@ use portcullis_wire::wire_timestamp;
 
 use super::grants::{time, wire_duration};
 use super::pages::all_pages;
+use super::warnings::{self, Change};
 use super::write_options;
 use super::{all_tenants, coverage};
 use crate::args::{AsOf, Write};
@@ -89,6 +90,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer = client.create_lock(request).await?;
             output::one(output, &answer.lock.unwrap_or_default(), |lock| lock.id.clone());
             coverage::report(client, coverage::of_lock(&target)).await;
+            warnings::print(client, Change::Lock(&target.to_string())).await;
         }
         Command::List { as_of } => {
             let consistency = super::as_of(client, &as_of).await?;
@@ -147,6 +149,11 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
     if !rows.is_empty() {
         let tenants: Vec<&str> = rows.iter().map(|row| row[0].as_str()).collect();
         coverage::report_lock_in(client, &tenants, &request.target).await;
+        for tenant in tenants {
+            for warning in warnings::find(&client.for_tenant(tenant), Change::Lock(&request.target)).await {
+                output::warnings(&[format!("tenant `{tenant}`: {warning}")]);
+            }
+        }
     }
     failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "no tenant defines `{}`", request.target);

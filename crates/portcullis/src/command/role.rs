@@ -7,7 +7,7 @@ use portcullis_model::{PermissionPattern, RoleId};
 use portcullis_wire::FieldMask;
 
 use super::pages::all_pages;
-use super::role_warnings::warn_about_role;
+use super::warnings::{self, Change};
 use super::write_options;
 use crate::args::{AsOf, RoleContents, Write};
 
@@ -113,7 +113,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 v1::CreateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
             let role = client.create_role(request).await?.role.unwrap_or_default();
             print(output, &role);
-            warn_about_role(client, Some(&role)).await;
+            warnings::print(client, Change::Role(&role)).await;
         }
         Command::Get { id, as_of } => {
             let consistency = super::as_of(client, &as_of).await?;
@@ -141,13 +141,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 v1::UpdateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
             let answer = client.update_role(request).await?;
             output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
-            warn_about_role(client, answer.role.as_ref()).await;
+            warnings::print(client, Change::Role(&answer.role.unwrap_or_default())).await;
             output::warnings(&answer.warnings);
         }
         Command::Edit(edit) => {
             let answer = client.edit_role(edit_request(*edit)?).await?;
             output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
-            warn_about_role(client, answer.role.as_ref()).await;
+            warnings::print(client, Change::Role(&answer.role.unwrap_or_default())).await;
         }
         Command::Delete { id, write } => {
             let request = v1::DeleteRoleRequest { tenant, id: id.to_string(), options: Some(write_options(write)) };

@@ -11,6 +11,7 @@ use portcullis_schema::{Header, Schema, compile, diff, headers, lint, print};
 use serde_json::json;
 
 use super::schema_file::Source;
+use super::warnings::{self, Change};
 use super::{revision, validation_file, write_options};
 use crate::args::{AsOf, Write};
 
@@ -78,9 +79,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer, |answer| {
                 format!("written at revision {}", revision(answer.position.as_ref()))
             });
-            if let Some(schema) = &parsed {
-                super::role_warnings::warn_about_schema(client, schema).await;
-            }
+            warnings::print(client, Change::Schema).await;
         }
         Command::Read { as_of } => {
             let request =

@@ -7,22 +7,21 @@ mod trial;
 use axum::response::{Html, IntoResponse};
 use maud::{Markup, html};
 use portcullis_machine::Refusal;
-use portcullis_model::PermissionPattern;
 use portcullis_schema::{Edition, Problems, Schema, Shared, diff};
 use portcullis_service::error::Cause;
+use portcullis_service::warnings::Warnings;
 use portcullis_service::{Code, Error};
 use portcullis_wire::v1;
 
 use super::access::{changed_meanwhile, reason_field, relationship_table};
 use super::parameters::number;
 use crate::ui::{self, Tone};
+use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page, Reply, Route};
 
 const PATH: &str = "/ui/schema";
 const WRITE: &str = "/ui/schema/write";
 const CHECK: &str = "/ui/schema/check";
-/// The maximum number of warnings about roles.
-const WARNINGS_MAX: usize = 20;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get(PATH, |cx| Box::pin(show(cx))),
@@ -32,7 +31,7 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 /// Returns the stored schema, which is empty and has version 0 if there is none.
-async fn stored(cx: &Context) -> Result<v1::ReadSchemaResponse, Error> {
+pub(crate) async fn stored(cx: &Context) -> Result<v1::ReadSchemaResponse, Error> {
     let message = v1::ReadSchemaRequest { tenant: cx.tenant.clone(), consistency: None };
     match Box::pin(cx.service.read_schema(cx.request(message))).await {
         Err(error) if error.details().reason.as_deref() == Some("SCHEMA_NOT_FOUND") => {
@@ -43,7 +42,7 @@ async fn stored(cx: &Context) -> Result<v1::ReadSchemaResponse, Error> {
 }
 
 /// Compiles on another thread, because a large schema takes seconds.
-async fn compile(text: &str) -> Result<Result<Schema, Problems>, Error> {
+pub(crate) async fn compile(text: &str) -> Result<Result<Schema, Problems>, Error> {
     let text = text.to_owned();
     let compiled =
         tokio::task::spawn_blocking(move || Shared::compile(Edition::LATEST, &text).schema().map_err(Problems::clone));
@@ -117,12 +116,12 @@ async fn summary(
     let old = compile(&stored.schema)
         .await?
         .map_err(|problems| Error::without_reason(Code::Internal, problems.to_string()))?;
+    let warnings = warnings::notices(&Warnings::new(new).about(cx, Change::Schema).await);
     if stored.version > 0 && old == *new {
         let unchanged = ui::notice(Tone::Info, &html! { "Nothing would change." });
-        return Ok(refused.map_or(unchanged, |error| refusal(cx, error)));
+        return Ok(refused.map_or(html! { (unchanged) (warnings) }, |error| refusal(cx, error)));
     }
     let changes = diff(&old, new);
-    let warnings = role_warnings(cx, new).await?;
     let changes = html! {
         ul.changes {
             @for change in &changes {
@@ -143,7 +142,7 @@ async fn summary(
         }
         @if let Some(error) = refused { (refusal(cx, error)) }
         (ui::card("Changes", &changes))
-        @for warning in &warnings { (ui::notice(Tone::Warn, &ui::prose(warning))) }
+        (warnings)
         @if refused.is_none() { (ui::card("Confirm", &ui::form(cx, WRITE, &fields))) }
     })
 }
@@ -158,25 +157,6 @@ fn refusal(cx: &Context, error: &Error) -> Markup {
         @if *more { p.muted { "There are more than these." } }
     };
     ui::card("Stored relationships in the way", &body)
-}
-
-/// Warns about roles whose grants would ignore an exclusion or an intersection.
-async fn role_warnings(cx: &Context, schema: &Schema) -> Result<Vec<String>, Error> {
-    let mut message = v1::ListRolesRequest { tenant: cx.tenant.clone(), ..Default::default() };
-    let mut warnings = Vec::new();
-    loop {
-        let page = Box::pin(cx.service.list_roles(cx.request(message.clone()))).await?;
-        for role in &page.roles {
-            let patterns = role.permissions.iter().filter_map(|text| text.parse::<PermissionPattern>().ok());
-            let bypassed =
-                patterns.flat_map(|pattern| schema.bypassed_by(&pattern)).take(WARNINGS_MAX - warnings.len());
-            warnings.extend(bypassed.map(|bypass| format!("Role `{}`: {bypass}", role.id)));
-        }
-        if page.next_page_token.is_empty() || warnings.len() == WARNINGS_MAX {
-            return Ok(warnings);
-        }
-        message.page_token = page.next_page_token;
-    }
 }
 
 async fn write(cx: &Context) -> Outcome {

@@ -18,6 +18,7 @@ use v1::grant::State;
 use super::sheet::{self, Row};
 use super::{filter, time, wire_duration};
 use crate::args::Write;
+use crate::command::warnings::{self, Change};
 use crate::command::write_options;
 
 /// The size limit of a list, which is read whole: about 200,000 rows.
@@ -95,6 +96,8 @@ pub(super) async fn run(client: &Client, output: Output, import: Import) -> anyh
     output::rows(output, &["line", "id", "subject", "role", "scope", "end", "result"], &table);
     let verb = if import.dry_run { "would be created" } else { "created" };
     eprintln!("{} read, {created} {verb}", rows.len());
+    let granted: Vec<_> = rows.iter().map(|row| (row.role.to_string(), row.scope.to_string())).collect();
+    warnings::print(client, Change::Grants(&granted)).await;
     Ok(())
 }
 

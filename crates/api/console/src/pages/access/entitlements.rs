@@ -12,6 +12,7 @@ use super::roles::{changed_meanwhile, some, unchanged};
 use super::{ENTITLEMENTS, confirmation, listing, name_link, reason_field, record_link, record_url, written};
 use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
+use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page, wording};
 
 const SAVE: &str = "/ui/access/entitlement";
@@ -114,6 +115,7 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let options = Some(cx.options());
     let url = record_url(cx, "entitlement", &new.id);
+    let granted = [(new.role.clone(), new.scope.clone())];
     let (what, position, warnings) = if let Some(revision) = number(cx, "revision")? {
         return Box::pin(preview(cx, &new, revision)).await;
     } else if paths.is_empty() {
@@ -129,7 +131,11 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     };
     let warnings: Vec<String> =
         warnings.iter().map(|warning| format!(" Warning: {}.", wording::reworded(warning))).collect();
-    Ok(written(url, &format!("{what} the entitlement.{}", warnings.concat()), position.as_ref()))
+    let found = warnings::find(cx, Change::Grants(&granted)).await;
+    Ok(warnings::add_to(
+        written(url, &format!("{what} the entitlement.{}", warnings.concat()), position.as_ref()),
+        &found,
+    ))
 }
 
 /// Identifies the stored settings. The revision of the last change cannot, because a move of the tenant renumbers it.

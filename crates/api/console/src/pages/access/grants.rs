@@ -10,6 +10,7 @@ use v1::grant::State;
 use super::{GRANTS, listing, name_link, names, reason_field, record_link, record_url, written};
 use crate::pages::approvals::card;
 use crate::ui::{self, Tone};
+use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page, times};
 
 /// How long ago a start may be, so that a form which was filled in slowly is still accepted.
@@ -186,9 +187,10 @@ pub(super) async fn create(cx: &Context) -> Outcome {
         ..Default::default()
     };
     let created = cx.service.create_grant(cx.request(message)).await?;
-    let id = created.grant.unwrap_or_default().id;
+    let v1::Grant { id, role, scope, .. } = created.grant.unwrap_or_default();
+    let found = warnings::find(cx, Change::Grants(&[(role, scope)])).await;
     let next = if cx.may("read") { record_url(cx, "grant", &id) } else { cx.url("/ui/access/grant/new", &[]) };
-    Ok(written(next, &format!("Created grant {id}."), created.position.as_ref()))
+    Ok(warnings::add_to(written(next, &format!("Created grant {id}."), created.position.as_ref()), &found))
 }
 
 /// Returns the start of a new grant. A mistyped date must not give access at once.

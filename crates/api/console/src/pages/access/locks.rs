@@ -9,6 +9,7 @@ use v1::create_lock_request::Until;
 
 use super::{LOCKS, about, confirmation, coverage, listing, name_link, reason_field, related, took, written};
 use crate::ui::{self, Tone};
+use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page};
 
 pub(super) async fn list(cx: &Context) -> Outcome {
@@ -103,6 +104,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
                 Ok(None) => {},
                 Ok(Some(subject)) => {
                     (ui::notice(Tone::Warn, &effect(&subject)))
+                    (warnings::notices(&warnings::find(cx, Change::Lock(target)).await))
                     (coverage::near_misses(cx, target, false).await)
                     (related::cards(cx, &subject, false).await?.unwrap_or_else(related::nothing))
                     (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target)))
@@ -143,6 +145,7 @@ pub(super) async fn create(cx: &Context) -> Outcome {
     let began = Instant::now();
     let created = cx.service.create_lock(cx.request(message)).await?;
     let reply = written(about(cx, target), &format!("Locked {target} in {}.", took(began)), created.position.as_ref());
+    let reply = warnings::add_to(reply, &warnings::find(cx, Change::Lock(target)).await);
     Ok(coverage::add_to(reply, coverage::read(cx, target, false).await))
 }
 

@@ -8,6 +8,7 @@ use v1::precondition::{Expectation, Target};
 use super::{GRANTS, ROLES, confirmation, grants, listing, names, reason_field, record_link, record_url, written};
 use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
+use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page};
 
 const SAVE: &str = "/ui/access/role";
@@ -110,7 +111,8 @@ pub(super) async fn save(cx: &Context) -> Outcome {
         let message =
             v1::CreateRoleRequest { tenant, id, permissions, inherits, elevated_only, options: Some(options) };
         let created = Box::pin(cx.service.create_role(cx.request(message))).await?;
-        return Ok(written(url, "Created the role.", created.position.as_ref()));
+        let found = warnings::find(cx, Change::Role(&created.role.unwrap_or_default())).await;
+        return Ok(warnings::add_to(written(url, "Created the role.", created.position.as_ref()), &found));
     };
     if cx.param("confirmed").is_empty() {
         let role =
@@ -167,6 +169,7 @@ async fn preview(cx: &Context, new: &v1::Role) -> Outcome {
     let body = html! {
         div.stack {
             (ui::card("Changes", &ui::facts(&changes)))
+            (warnings::notices(&warnings::find(cx, Change::Role(new)).await))
             (ui::card("Affected grants", &affected))
             (confirmation(cx, SAVE, &fields, "Update role", &record_url(cx, "role", &new.id)))
         }

@@ -1,0 +1,256 @@
+//! Warnings about roles, grants and locks that do not follow a tenant's schema, for the CLI and the console.
+//!
+//! They are computed from ordinary reads, so they work with nodes of any release, and show a caller nothing that it cannot read.
+
+mod lock;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use portcullis_model::{LockTarget, Object, PermissionPattern, TypeName};
+use portcullis_schema::{Hierarchy, Link, Schema};
+use portcullis_wire::v1;
+
+/// The maximum number of warnings of each kind.
+const WARNINGS_MAX: usize = 20;
+/// The time that the reads for one change may take.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The result of a read, or why it failed.
+pub type Read<'a, T> = BoxFuture<'a, Result<T, String>>;
+
+/// The relationships of one tenant.
+pub trait Relationships: Sync {
+    fn relationships(&self, request: v1::ReadRelationshipsRequest) -> Read<'_, v1::ReadRelationshipsResponse>;
+}
+
+/// The other data of one tenant. Requests leave the tenant's name to the implementation.
+pub trait Tenant: Relationships {
+    fn role(&self, request: v1::GetRoleRequest) -> Read<'_, v1::GetRoleResponse>;
+    fn roles(&self, request: v1::ListRolesRequest) -> Read<'_, v1::ListRolesResponse>;
+    fn entitlements(&self, request: v1::ListEntitlementsRequest) -> Read<'_, v1::ListEntitlementsResponse>;
+    fn grants(&self, request: v1::ListGrantsRequest) -> Read<'_, v1::ListGrantsResponse>;
+    fn locks(&self, request: v1::ListLocksRequest) -> Read<'_, v1::ListLocksResponse>;
+}
+
+/// What was written, or is about to be.
+#[derive(Clone, Copy)]
+pub enum Change<'a> {
+    Role(&'a v1::Role),
+    /// Grants or entitlements, each as its role and its scope.
+    Grants(&'a [(String, String)]),
+    /// A lock, by its target.
+    Lock(&'a str),
+    Schema,
+    /// A schema whose roles and entitlements have already been added.
+    Configuration,
+}
+
+/// Collects the warnings under one schema.
+pub struct Warnings<'a> {
+    schema: &'a Schema,
+    hierarchy: Hierarchy<'a>,
+    roles: BTreeMap<String, v1::Role>,
+    /// The remedy is in the schema, so one role is enough as an example for each permission.
+    seen_patterns: BTreeSet<PermissionPattern>,
+    seen_scopes: BTreeSet<(String, TypeName)>,
+    of_roles: Vec<String>,
+    /// By their remedies, for the same reason.
+    of_scopes: BTreeMap<String, String>,
+    others: Vec<String>,
+}
+
+impl<'a> Warnings<'a> {
+    pub fn new(schema: &'a Schema) -> Self {
+        Self {
+            schema,
+            hierarchy: Hierarchy::new(schema),
+            roles: BTreeMap::new(),
+            seen_patterns: BTreeSet::new(),
+            seen_scopes: BTreeSet::new(),
+            of_roles: Vec::new(),
+            of_scopes: BTreeMap::new(),
+            others: Vec::new(),
+        }
+    }
+
+    /// Examines the stored data that a change bears on, and returns all warnings.
+    pub async fn about(mut self, tenant: &dyn Tenant, change: Change<'_>) -> Vec<String> {
+        let read = tokio::time::timeout(TIMEOUT, Box::pin(self.read(tenant, change))).await;
+        if let Err(why) = read.unwrap_or_else(|_| Err("the search took too long".to_owned())) {
+            self.others.push(format!("cannot tell whether grants and locks follow the schema: {why}"));
+        }
+        self.finish()
+    }
+
+    /// Examines a role's own permissions.
+    pub fn add_role(&mut self, role: v1::Role) {
+        for pattern in patterns(&role) {
+            if self.seen_patterns.insert(pattern.clone()) {
+                let bypassed = self.schema.bypassed_by(&pattern).map(|bypass| bypass.to_string());
+                let texts = bypassed.chain(unknown(self.schema, &pattern)).take(WARNINGS_MAX + 1 - self.of_roles.len());
+                self.of_roles.extend(texts.map(|text| format!("role `{}`: {text}", role.id)));
+            }
+        }
+        self.roles.insert(role.id.clone(), role);
+    }
+
+    /// Examines a grant or an entitlement. Its role and the inherited ones must have been added.
+    pub fn add_grant(&mut self, role: &str, scope: &Object) {
+        if !self.seen_scopes.insert((role.to_owned(), scope.object_type.clone())) {
+            return;
+        }
+        let mut permissions = BTreeSet::new();
+        let mut seen = BTreeSet::new();
+        let mut waiting = vec![role];
+        while let Some(id) = waiting.pop() {
+            if let Some(role) = self.roles.get(id).filter(|_| seen.insert(id)) {
+                permissions.extend(patterns(role));
+                waiting.extend(role.inherits.iter().map(String::as_str));
+            }
+        }
+        for (pattern, gaps) in self.hierarchy.missed(&permissions, &scope.object_type) {
+            let names: Vec<String> = gaps.iter().map(|gap| format!("`{}#{}`", gap.child, gap.relation)).collect();
+            let problem = format!(
+                "role `{role}` on `{scope}` does not give `{pattern}` below it, because grants do not follow {}",
+                names.join(" or ")
+            );
+            self.of_scopes.entry(remedy(self.schema, &self.hierarchy, &gaps)).or_insert(problem);
+        }
+    }
+
+    /// Searches for an object that inherits from a lock's target, and that the lock does not cover.
+    pub async fn add_lock(&mut self, stored: &dyn Relationships, target: &LockTarget) -> Result<(), String> {
+        self.others.extend(lock::warning(self.schema, &self.hierarchy, stored, target).await?);
+        Ok(())
+    }
+
+    pub fn finish(self) -> Vec<String> {
+        let of_scopes = self.of_scopes.into_iter().map(|(remedy, problem)| format!("{problem}: {remedy}")).collect();
+        let mut lists = [self.of_roles, of_scopes, self.others];
+        for list in lists.iter_mut().filter(|list| list.len() > WARNINGS_MAX) {
+            list.truncate(WARNINGS_MAX);
+            list.push("further warnings of this kind are left out".to_owned());
+        }
+        lists.concat()
+    }
+
+    async fn read(&mut self, tenant: &dyn Tenant, change: Change<'_>) -> Result<(), String> {
+        let has_gaps = self.hierarchy.links().iter().any(|link| link.is_gap);
+        match change {
+            Change::Role(role) => self.add_role(role.clone()),
+            Change::Schema => {
+                let mut request = v1::ListRolesRequest::default();
+                loop {
+                    let page = tenant.roles(request.clone()).await?;
+                    page.roles.into_iter().for_each(|role| self.add_role(role));
+                    if page.next_page_token.is_empty() {
+                        break;
+                    }
+                    request.page_token = page.next_page_token;
+                }
+                if has_gaps {
+                    for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
+                        self.read_grant(tenant, &entitlement.role, &entitlement.scope).await?;
+                    }
+                    self.read_locks_and_grants(tenant).await?;
+                }
+            }
+            Change::Grants(_) | Change::Lock(_) | Change::Configuration if !has_gaps => {}
+            Change::Grants(grants) => {
+                for (role, scope) in grants {
+                    self.read_grant(tenant, role, scope).await?;
+                }
+            }
+            Change::Lock(target) => self.add_lock(tenant, &parse(target)?).await?,
+            Change::Configuration => self.read_locks_and_grants(tenant).await?,
+        }
+        Ok(())
+    }
+
+    /// One page holds all locks. A tenant may have millions of grants, of which a page is a sample.
+    async fn read_locks_and_grants(&mut self, tenant: &dyn Tenant) -> Result<(), String> {
+        for lock in tenant.locks(v1::ListLocksRequest::default()).await?.locks {
+            if self.others.len() <= WARNINGS_MAX {
+                self.add_lock(tenant, &parse(&lock.target)?).await?;
+            }
+        }
+        for grant in tenant.grants(v1::ListGrantsRequest { active_only: true, ..Default::default() }).await?.grants {
+            self.read_grant(tenant, &grant.role, &grant.scope).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_grant(&mut self, tenant: &dyn Tenant, role: &str, scope: &str) -> Result<(), String> {
+        let mut waiting = vec![role.to_owned()];
+        while let Some(id) = waiting.pop() {
+            if self.roles.contains_key(&id) {
+                continue;
+            }
+            let request = v1::GetRoleRequest { id: id.clone(), ..Default::default() };
+            let role = tenant.role(request).await?.role.unwrap_or_default();
+            waiting.extend(role.inherits.iter().cloned());
+            self.roles.insert(id, role);
+        }
+        self.add_grant(role, &parse(scope)?);
+        Ok(())
+    }
+}
+
+/// Says how to close gaps. Only the author knows whether an arrow leads to a container, or to something like a role binding.
+fn remedy(schema: &Schema, hierarchy: &Hierarchy<'_>, gaps: &[Link<'_>]) -> String {
+    let condition = if gaps.len() == 1 { "if that is a container" } else { "if those are containers" };
+    let mut lines = gaps.iter().map(|gap| hierarchy.remedy(gap)).collect::<Vec<_>>().join("; ");
+    if schema.is_model() {
+        // A line of the model needs the model's spelling of names such as `asset-category`.
+        let spell = |word: &str| word.split('`').map(portcullis_openfga::name::unescape).collect::<Vec<_>>().join("`");
+        lines = lines.split(' ').map(spell).collect::<Vec<_>>().join(" ");
+    }
+    format!("{condition}, {lines}")
+}
+
+fn parse<T: std::str::FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error: T::Err| error.to_string())
+}
+
+fn patterns(role: &v1::Role) -> impl Iterator<Item = PermissionPattern> {
+    role.permissions.iter().filter_map(|text| text.parse().ok())
+}
+
+/// A role may add a permission to those of the schema, but a misspelt one gives no access that is ever checked.
+fn unknown(schema: &Schema, pattern: &PermissionPattern) -> Option<String> {
+    let object_type = pattern.object_type();
+    match (schema.definition(object_type), pattern) {
+        (None, _) => Some(format!("the schema has no type `{object_type}`: check the spelling of `{pattern}`")),
+        (Some(definition), PermissionPattern::One(one)) if definition.member(one.name.as_str()).is_none() => {
+            let remedy = if schema.is_model() {
+                "define it in the model".to_owned()
+            } else {
+                format!("declare it with `permission {} = granted`", one.name)
+            };
+            Some(format!("the schema has no `{pattern}`: correct the name, or {remedy}"))
+        }
+        (Some(_), _) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Warnings, v1};
+
+    #[test]
+    fn a_model_gets_its_own_syntax_and_spelling() {
+        let schema = portcullis_schema::compile(
+            "use openfga definition user {} definition org { relation admin: user }
+             definition doc { relation x__my_1org: org relation banned: user permission view = x__my_1org->admin - banned }",
+        )
+        .unwrap();
+        let mut warnings = Warnings::new(&schema);
+        warnings.add_role(v1::Role { id: "reader".into(), permissions: vec!["doc#view".into()], ..Default::default() });
+        warnings.add_grant("reader", &"org:acme".parse().unwrap());
+        let found = warnings.finish();
+        assert!(found[0].contains("`but not`") && !found[0].contains("use grants"), "{found:?}");
+        assert!(found[1].contains("`define portcullis_parent: my-org`"), "{found:?}");
+    }
+}

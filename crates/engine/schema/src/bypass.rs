@@ -1,0 +1,248 @@
+//! Finds the restrictions in a schema that do not apply to the holders of grants.
+//!
+//! A restriction is a `-`, `&` or `.all` on the same object, a `-` across any arrow, or a `&` or `.all` across containers. Across
+//! other arrows, `&` is how schemas model role bindings, which restrict nothing.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use portcullis_model::{PermissionPattern, RelationName, TypeName};
+
+use crate::expression::{Arrow, ArrowHop, Expression, Mode};
+use crate::limit;
+use crate::schema::{Definition, Directive, Permission, Schema};
+
+/// The search for the sources of one permission ends once it has found this many.
+const SOURCES_MAX: usize = 200;
+
+/// A permission whose restrictions do not apply to the holders of grants.
+#[derive(Debug)]
+pub struct Bypass<'a> {
+    schema: &'a Schema,
+    object_type: &'a TypeName,
+    permission: &'a Permission,
+    /// The restricting operators, nearest first. There is at least one.
+    restrictions: Vec<(Source<'a>, &'a Expression)>,
+}
+
+/// A permission that another gets subjects from.
+#[derive(Clone, Debug)]
+pub(crate) struct Source<'a> {
+    pub(crate) object_type: &'a TypeName,
+    pub(crate) permission: &'a Permission,
+    /// The relations that lead to its object.
+    path: Vec<&'a RelationName>,
+    /// Whether all of them are containers.
+    is_contained: bool,
+}
+
+impl Schema {
+    /// Returns the permissions that an entry of a role gives regardless of their restrictions.
+    pub fn bypassed_by<'a>(&'a self, pattern: &'a PermissionPattern) -> impl Iterator<Item = Bypass<'a>> {
+        let object_type = pattern.object_type();
+        self.listed_by(pattern).iter().filter_map(move |permission| {
+            if restrictions(&permission.expression).into_iter().any(Expression::names_granted) {
+                return None;
+            }
+            let mut sources = self.sources(object_type, permission);
+            // The author has placed grants beside this object's restrictions, but may not have thought of inherited ones.
+            sources.retain(|source| !(source.path.is_empty() && permission.expression.names_granted()));
+            let mut found = Vec::new();
+            for source in sources {
+                let operators = restrictions(&source.permission.expression).into_iter();
+                let operators = operators.filter(|it| source.is_contained || matches!(it, Expression::Exclusion(..)));
+                found.extend(operators.map(|operator| (source.clone(), operator)));
+            }
+            (!found.is_empty()).then_some(Bypass { schema: self, object_type, permission, restrictions: found })
+        })
+    }
+
+    /// Returns the permissions that an entry of a role names.
+    pub(crate) fn listed_by(&self, pattern: &PermissionPattern) -> &[Permission] {
+        let Some(definition) = self.definition(pattern.object_type()) else { return &[] };
+        match pattern {
+            PermissionPattern::One(one) => definition.permission(one.name.as_str()).map_or(&[], std::slice::from_ref),
+            PermissionPattern::All(_) => definition.permissions(),
+        }
+    }
+
+    /// Returns the types that a relation leads to.
+    pub(crate) fn related(&self, from: &TypeName, name: &RelationName) -> impl Iterator<Item = &Definition> + use<'_> {
+        let relation = self.definition(from).and_then(|definition| definition.relation(name.as_str()));
+        relation.into_iter().flat_map(|it| &it.subjects).filter_map(|subject| self.definition(&subject.object_type))
+    }
+
+    /// Returns a permission and those that it gets subjects from, nearest first.
+    pub(crate) fn sources<'a>(&'a self, object_type: &'a TypeName, permission: &'a Permission) -> Vec<Source<'a>> {
+        let mut sources = vec![Source { object_type, permission, path: Vec::new(), is_contained: true }];
+        let mut seen = BTreeSet::new();
+        let mut next = 0;
+        while next < sources.len() && sources.len() < SOURCES_MAX {
+            let source = sources[next].clone();
+            next += 1;
+            for leaf in source.permission.expression.leaves() {
+                let (steps, target) = match leaf {
+                    (Expression::Computed(name), false) => (&[][..], name),
+                    (Expression::Arrow(arrow), false) => (arrow.steps.as_slice(), &arrow.target),
+                    _ => continue,
+                };
+                let mut path = source.path.clone();
+                let mut reached = BTreeSet::from([(source.object_type, source.is_contained)]);
+                for ArrowHop { relation, .. } in steps {
+                    path.push(relation);
+                    for (from, is_contained) in std::mem::take(&mut reached) {
+                        let is_contained = is_contained && self.is_container(from, self.stored_name(relation.as_str()));
+                        reached.extend(self.related(from, relation).map(|to| (to.name(), is_contained)));
+                    }
+                }
+                for (object_type, is_contained) in reached {
+                    // Two relations can lead to one type, and each has its own bans.
+                    if let Some(permission) = self.definition(object_type).and_then(|it| it.permission(target.as_str()))
+                        && seen.insert((object_type, target, path.first().copied(), is_contained))
+                    {
+                        sources.push(Source { object_type, permission, path: path.clone(), is_contained });
+                    }
+                }
+            }
+        }
+        sources
+    }
+}
+
+/// Returns the exclusions, intersections and `.all` arrows of an expression, except those on the right of a `-`.
+fn restrictions(expression: &Expression) -> Vec<&Expression> {
+    let (is_one, operands) = match expression {
+        Expression::Nil | Expression::SelfObject | Expression::Granted | Expression::Computed(_) => (false, &[][..]),
+        Expression::Arrow(arrow) => (arrow.steps.iter().any(|step| step.mode == Mode::All), &[][..]),
+        Expression::Union(operands) => (false, operands.as_slice()),
+        Expression::Intersection(operands) => (true, operands.as_slice()),
+        Expression::Exclusion(base, _) => (true, std::slice::from_ref(&**base)),
+    };
+    is_one.then_some(expression).into_iter().chain(operands.iter().flat_map(restrictions)).collect()
+}
+
+impl Bypass<'_> {
+    /// Returns the expression with the bans applied to grants, and with the same result for other subjects. There is none for an
+    /// intersection, where only the author knows which operand a grant replaces.
+    fn corrected(&self) -> Option<Expression> {
+        let mut bans = Vec::new();
+        for (source, operator) in &self.restrictions {
+            let Expression::Exclusion(_, taken) = operator else { return None };
+            for ban in operands(taken) {
+                let ban = through(&source.path, ban)?;
+                if !bans.contains(&ban) {
+                    bans.push(ban);
+                }
+            }
+        }
+        let bans = Box::new(union(bans));
+        Some(match &self.permission.expression {
+            Expression::Exclusion(base, taken) if *taken == bans => {
+                Expression::Exclusion(Box::new(union([operands(base), &[Expression::Granted]].concat())), bans)
+            }
+            whole => {
+                let others = operands(whole).iter().filter(|operand| **operand != Expression::Granted).cloned();
+                union(others.chain([Expression::Exclusion(Box::new(Expression::Granted), bans)]).collect())
+            }
+        })
+    }
+}
+
+fn operands(expression: &Expression) -> &[Expression] {
+    if let Expression::Union(operands) = expression { operands } else { std::slice::from_ref(expression) }
+}
+
+fn union(mut operands: Vec<Expression>) -> Expression {
+    if operands.len() == 1 { operands.remove(0) } else { Expression::Union(operands) }
+}
+
+/// Returns the expression that evaluates `ban` on the objects at the end of a path, if the language has one.
+fn through(path: &[&RelationName], ban: &Expression) -> Option<Expression> {
+    let (rest, target) = match ban {
+        _ if path.is_empty() => return Some(ban.clone()),
+        Expression::Computed(name) => (&[][..], name),
+        Expression::Arrow(arrow) => (arrow.steps.as_slice(), &arrow.target),
+        _ => return None,
+    };
+    let steps = path.iter().map(|relation| ArrowHop { relation: (*relation).clone(), mode: Mode::Any });
+    let steps: Vec<ArrowHop> = steps.chain(rest.iter().cloned()).collect();
+    (steps.len() <= limit::ARROWS_MAX).then(|| Expression::Arrow(Arrow { steps, target: target.clone() }))
+}
+
+impl fmt::Display for Bypass<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { schema, object_type, permission: Permission { name, .. }, restrictions } = self;
+        let (source, operator) = &restrictions[0];
+        let sign = match (operator, schema.is_model()) {
+            (Expression::Exclusion(..), false) => "-",
+            (Expression::Exclusion(..), true) => "but not",
+            (Expression::Intersection(_), false) => "&",
+            (Expression::Intersection(_), true) => "and",
+            _ => ".all",
+        };
+        let place = format!("{}#{}", source.object_type, source.permission.name);
+        write!(f, "a grant of `{object_type}#{name}` ignores the `{sign}` in `{place}`: ")?;
+        if schema.is_model() {
+            return f.write_str("an OpenFGA model cannot restrict grants, so give this access with tuples instead");
+        }
+        if schema.takes_away(object_type, name.as_str()) {
+            return f.write_str("an excluded permission cannot name `granted`, so give this access with relationships");
+        }
+        if !schema.directives().contains(&Directive::Grants) {
+            f.write_str("add `use grants`, and ")?;
+        }
+        // A ban on any ancestor counts, and no chain of arrows reaches them all.
+        let is_nested = restrictions.iter().any(|(source, _)| {
+            let mut others = schema.sources(source.object_type, source.permission).into_iter().skip(1);
+            others.any(|other| std::ptr::eq(other.permission, source.permission))
+        });
+        match self.corrected() {
+            Some(corrected) => {
+                write!(f, "write `permission {name} = {corrected}` in `{object_type}`")?;
+                f.write_str(if is_nested { ", and subtract the bans of higher ancestors too" } else { "" })
+            }
+            None => write!(f, "restrict `granted` in `{object_type}#{name}` too, as in `(viewer + granted) & member`"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::compile;
+
+    fn warning(view: &str) -> Option<String> {
+        let schema = compile(&format!(
+            "use grants definition user {{}}
+             definition org {{ relation viewer: user relation banned: user
+                 permission view = (viewer + granted) - banned permission both = viewer & banned }}
+             definition doc {{ relation parent: org relation role: org relation viewer: user relation banned: user
+                 permission edit = viewer - banned permission view = {view} }}"
+        ))
+        .unwrap();
+        schema.bypassed_by(&"doc#view".parse().unwrap()).next().map(|bypass| bypass.to_string())
+    }
+
+    #[test]
+    fn the_suggested_line_compiles_and_ends_the_warning() {
+        for (view, corrected) in [
+            ("viewer - banned", "(viewer + granted) - banned"),
+            ("edit", "edit + (granted - banned)"),
+            ("granted + parent->view", "parent->view + (granted - parent->banned)"),
+            ("parent->view + role->view", "parent->view + role->view + (granted - (parent->banned + role->banned))"),
+        ] {
+            let found = warning(view).unwrap();
+            assert!(found.contains(&format!("`permission view = {corrected}`")), "{found}");
+            assert_eq!(warning(corrected), None);
+        }
+    }
+
+    #[test]
+    fn intersections_restrict_only_on_the_object_and_its_containers() {
+        for view in ["viewer & banned", "role.all(viewer)", "parent->both", "granted + parent->both"] {
+            assert!(warning(view).is_some(), "{view}");
+        }
+        for view in ["viewer", "role->both", "granted + edit", "granted & parent->both"] {
+            assert_eq!(warning(view), None, "{view}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Prints the warnings about roles, grants and locks that do not follow the tenant's schema.
+//!
+//! Nothing here fails a command. A caller without the right `read` gets no warning.
+
+use std::time::Duration;
+
+use futures::TryFutureExt;
+use portcullis_cli::output;
+use portcullis_client::{Client, v1};
+use portcullis_schema::compile;
+pub(super) use portcullis_service::warnings::{Change, Warnings};
+use portcullis_service::warnings::{Read, Relationships, Tenant};
+
+/// How long a command that has made its write waits for the schema.
+const SCHEMA_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A tenant in a cluster.
+pub(super) struct Remote<'a>(pub(super) &'a Client);
+
+pub(super) async fn print(client: &Client, change: Change<'_>) {
+    output::warnings(&find(client, change).await);
+}
+
+/// Returns the warnings about a change under the stored schema.
+pub(super) async fn find(client: &Client, change: Change<'_>) -> Vec<String> {
+    let stored = async {
+        // A refused call would be recorded against the caller.
+        let caller = client.who_am_i(v1::WhoAmIRequest::default()).await.ok()?;
+        caller.rights.iter().find(|right| *right == "read")?;
+        compile(&super::schema::stored(client).await.ok()??).ok()
+    };
+    let Ok(Some(schema)) = tokio::time::timeout(SCHEMA_TIMEOUT, Box::pin(stored)).await else { return Vec::new() };
+    Warnings::new(&schema).about(&Remote(client), change).await
+}
+
+impl Relationships for Remote<'_> {
+    fn relationships(&self, request: v1::ReadRelationshipsRequest) -> Read<'_, v1::ReadRelationshipsResponse> {
+        Box::pin(self.0.read_relationships(request).map_err(|error| error.to_string()))
+    }
+}
+
+impl Tenant for Remote<'_> {
+    fn role(&self, request: v1::GetRoleRequest) -> Read<'_, v1::GetRoleResponse> {
+        Box::pin(self.0.get_role(request).map_err(|error| error.to_string()))
+    }
+
+    fn roles(&self, request: v1::ListRolesRequest) -> Read<'_, v1::ListRolesResponse> {
+        Box::pin(self.0.list_roles(request).map_err(|error| error.to_string()))
+    }
+
+    fn entitlements(&self, request: v1::ListEntitlementsRequest) -> Read<'_, v1::ListEntitlementsResponse> {
+        Box::pin(self.0.list_entitlements(request).map_err(|error| error.to_string()))
+    }
+
+    fn grants(&self, request: v1::ListGrantsRequest) -> Read<'_, v1::ListGrantsResponse> {
+        Box::pin(self.0.list_grants(request).map_err(|error| error.to_string()))
+    }
+
+    fn locks(&self, request: v1::ListLocksRequest) -> Read<'_, v1::ListLocksResponse> {
+        Box::pin(self.0.list_locks(request).map_err(|error| error.to_string()))
+    }
+}

@@ -1,0 +1,96 @@
+//! Warnings about grants and locks that do not follow the schema.
+
+use portcullis_tests::Cluster;
+
+use crate::console::assert_shows;
+use crate::console::browser::Browser;
+use crate::folder::Folder;
+
+const SCHEMA: &str = "definition user {}
+    definition folder { relation parent: folder relation child: folder relation owner: user relation banned: user
+        permission view = owner + parent->view permission list = child->view permission edit = owner - banned }
+    definition doc { relation folder: folder relation parent: doc
+        permission view = folder->view permission edit = folder->edit }";
+const LINE: &str = "permission portcullis_parent = folder";
+
+async fn set_up(endpoint: &str, schema: &str) -> anyhow::Result<Folder> {
+    let folder = Folder { endpoint: endpoint.to_owned(), ..Folder::new(None)? };
+    folder.write("schema.zed", schema)?;
+    for command in [
+        "schema write schema.zed",
+        "role create base --permission doc#view",
+        "role create reader --inherits base",
+        "relationship create folder:q3#parent@folder:top folder:top#child@folder:q3 doc:plan#folder@folder:q3",
+    ] {
+        folder.run(command).await?.done();
+    }
+    Ok(folder)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_warn_of_a_gap_until_the_suggested_line_is_added() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = set_up(&cluster.node(1).client_address, SCHEMA).await?;
+    folder.write("grants.csv", "subject,role,scope\nuser:bob,reader,folder:q3\n")?;
+    folder.write("config.yaml", "schemaFile: schema.zed\nroles: {base: {permissions: [doc#view]}}")?;
+    let test = "config: config.yaml\nrelationships: doc:plan#folder@folder:q3\nlocks: [folder:q3]\n\
+                grants: [{subject: user:ann, role: base, scope: folder:q3}]";
+    folder.write("test.yaml", test)?;
+    folder.run("entitlement create read --role reader --scope doc:plan --who user:ann").await?.done();
+    let grant = "does not give `doc#view`";
+    let lock = "does not cover `doc:plan`";
+    let commands: [(&str, &[&str]); 8] = [
+        ("grant user:ann reader folder:top", &[grant]),
+        ("grants import grants.csv", &[grant]),
+        ("entitlement edit read --scope folder:top", &[grant]),
+        ("lock add folder:top --reason test", &[lock]),
+        ("lock add folder:q3 --reason test --all-tenants", &[lock]),
+        ("schema write schema.zed", &[grant, lock]),
+        ("apply -f config.yaml", &[grant, lock]),
+        ("validate test.yaml", &[grant, lock]),
+    ];
+    for (command, says) in commands {
+        let ran = folder.run(command).await?;
+        let warns = says.iter().chain([&LINE]).all(|text| ran.stderr.contains(text));
+        assert!(ran.status == Some(0) && warns, "{command}: {ran:?}");
+    }
+    folder.write("schema.zed", SCHEMA.replace("relation parent: doc", LINE))?;
+    folder.run("schema write schema.zed").await?.done();
+    for (command, _) in commands {
+        let ran = folder.run(command).await?;
+        assert!(ran.status == Some(0) && !ran.stderr.contains("follow"), "{command}: {ran:?}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_is_silent_about_covered_objects_and_says_when_it_cannot_tell() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = set_up(&cluster.node(1).client_address, &SCHEMA.replace("parent: doc", "parent: folder")).await?;
+    folder.run("relationship create doc:plan#parent@folder:q3").await?.done();
+    for target in ["folder:q3", "folder:top", "folder:other", "user:ann"] {
+        folder.run(&format!("lock add {target} --reason test")).await?.done();
+    }
+    let links: Vec<_> = (0..200).map(|n| format!("doc:{n}#parent@folder:q3 doc:{n}#folder@folder:q3")).collect();
+    folder.run(&format!("relationship create {}", links.join(" "))).await?.done();
+    let ran = folder.run("lock add folder:top --reason test").await?;
+    assert!(ran.stderr.contains("tell whether"), "{ran:?}");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_gives_the_same_warnings() -> anyhow::Result<()> {
+    let dev = portcullis_tests::dev::Dev::start(&["--nodes", "1"]).await?;
+    set_up(&dev.nodes[0].client, SCHEMA).await?;
+    let browser = Browser::acting_as(&dev.nodes[0].http, "user:root").await?;
+    assert_shows(&browser.get("/ui/access/lock?target=folder:top").await?, &["doc:plan", LINE]);
+    assert_shows(&browser.submit("/ui/access/lock", &[("target", "folder:top")]).await?, &["doc:plan", LINE]);
+    let grant = [("subject", "user:ann"), ("role", "reader"), ("scope", "folder:q3")];
+    assert_shows(&browser.submit("/ui/access/grant/new", &grant).await?, &[LINE]);
+    let entitlement = [("id", "read"), ("who", "user:ann"), grant[1], grant[2]];
+    assert_shows(&browser.submit("/ui/access/entitlement", &entitlement).await?, &[LINE]);
+    let ban = "granted - folder-&gt;banned";
+    assert_shows(&browser.submit("/ui/access/role", &[("id", "editor"), ("permissions", "doc#edit")]).await?, &[ban]);
+    assert_shows(&browser.post("/ui/schema", &[("schema", SCHEMA)]).await?, &["does not cover", "does not give", ban]);
+    Ok(())
+}
