@@ -21,7 +21,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 const GUIDES: [&str; 5] = ["docs/start/", "docs/model/", "docs/integrate/", "docs/govern/", "docs/operate/"];
 const NOT_GUIDES: [&str; 2] = ["docs/reference/", "docs/internals/"];
 /// The pages whose `console` blocks need their own set-up, each with the test that runs them.
-const PLAYED_ELSEWHERE: [(&str, &str); 3] = [
+const PLAYED_ELSEWHERE: [(&str, &str); 4] = [
+    ("docs/model/saas.md", "doc_guides::the_saas_runs_with_the_smallest_rights"),
     ("docs/govern/broker.md", "tests/interop/broker/suite.py"),
     ("docs/operate/recovery.md", "disaster_recovery::the_documented_procedures_work"),
     ("docs/operate/recovery.md", "point_in_time::the_documented_procedure_works"),
@@ -263,6 +264,7 @@ async fn play(story: &str) -> anyhow::Result<()> {
     let endpoints: Vec<&str> = (1..=nodes).map(|id| cluster.node(id).client_address.as_str()).collect();
     let endpoints = endpoints.join(",");
     let mut shell = Shell::start(&endpoints)?;
+    shell.save_files(&story)?;
     let mut differs = Vec::new();
     for Line { command, prints } in lines(&story) {
         if command == KILL {
@@ -290,7 +292,7 @@ pub(crate) struct Shell {
     process: Child,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl Shell {
@@ -303,7 +305,19 @@ impl Shell {
         let mut shell = shell.env("PORTCULLIS_ENDPOINT", endpoints).process_group(0).spawn()?;
         let input = shell.stdin.take().context("the shell listens")?;
         let output = BufReader::new(shell.stdout.take().context("the shell prints")?).lines();
-        Ok(Self { process: shell, input, output, _folder: folder })
+        Ok(Self { process: shell, input, output, folder })
+    }
+
+    /// Writes each block that follows the words "Save this as" and a file's name.
+    pub(crate) fn save_files(&self, page: &str) -> anyhow::Result<()> {
+        for rest in page.split("Save this as `").skip(1) {
+            let Some((name, rest)) = rest.split_once("`:\n\n```") else { continue };
+            let block = rest.split("```").next().and_then(|block| block.split_once('\n'));
+            let path = self.folder.path().join(name);
+            std::fs::create_dir_all(path.parent().context("the file has a folder")?)?;
+            std::fs::write(path, block.context("the block is empty")?.1)?;
+        }
+        Ok(())
     }
 
     /// Runs a command, which must succeed and print the expected text.

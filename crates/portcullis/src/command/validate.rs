@@ -2,19 +2,25 @@
 
 mod expansion;
 mod expected;
+mod folder;
 mod grants;
+mod lookup;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use portcullis_cli::{Output, output};
+use portcullis_client::v1;
 use portcullis_eval::memory::{Fact, Memory};
-use portcullis_eval::{Budget, EvaluationContext, Query, check};
+use portcullis_eval::{Budget, EvaluationContext, Query, check, explain};
 use portcullis_machine::command::check_storable;
-use portcullis_model::{Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple};
+use portcullis_model::{
+    Clock, Context, Object, PermissionName, RelationName, Relationship, Subject, Timestamp, Tuple, TypeName,
+};
 use portcullis_schema::{Schema, compile};
+use portcullis_service::warnings::{Read, Relationships};
 
 use super::configuration::Configuration;
 use super::configuration::load::Loader;
@@ -22,22 +28,24 @@ use super::schema_file::Source;
 use super::validation_file::{self, ValidationFile};
 use expansion::Expander;
 
-/// Validates files, and prints each difference from their expectations.
-pub(crate) fn run(output: Output, files: &[PathBuf], now: Timestamp) -> anyhow::Result<ExitCode> {
+/// Validates files, and prints each difference from their expectations. An invalid file does not stop the others.
+pub(crate) async fn run(output: Output, arguments: &[PathBuf], now: Timestamp) -> anyhow::Result<ExitCode> {
     let mut failed = false;
-    for file in files {
-        let path = file.to_str().and_then(|url| url.strip_prefix("file://")).map_or(file.as_path(), Path::new);
-        let found = validate(path, now).with_context(|| format!("`{}`", file.display()))?;
-        failed |= !found.differences.is_empty();
-        match output {
-            Output::Json => output::line(serde_json::json!({
-                "file": file, "assertions": found.assertions, "differences": found.differences,
-            })),
-            Output::Table | Output::Csv => {
-                let verdict = if found.differences.is_empty() { "ok" } else { "FAILED" };
-                output::line(format!("{}: {verdict}, {} assertions", file.display(), found.assertions));
-                for difference in &found.differences {
-                    output::line(format!("  {difference}"));
+    // Files that share a configuration would repeat its warnings.
+    let mut warned = BTreeSet::new();
+    for argument in arguments {
+        let root = argument.to_str().and_then(|url| url.strip_prefix("file://")).map_or(argument.as_path(), Path::new);
+        for path in folder::expand(root)? {
+            let name = if path == root { argument } else { &path }.display().to_string();
+            match validate(&path, now).await {
+                Ok(mut found) => {
+                    found.warnings.retain(|warning| warned.insert(warning.clone()));
+                    found.print(output, &name);
+                    failed |= !found.failures.is_empty();
+                }
+                Err(error) => {
+                    eprintln!("error: {}", output::block(&portcullis_input::abridged(&format!("`{name}`: {error:#}"))));
+                    failed = true;
                 }
             }
         }
@@ -46,29 +54,65 @@ pub(crate) fn run(output: Output, files: &[PathBuf], now: Timestamp) -> anyhow::
 }
 
 /// The result of validating one file.
+#[derive(Default)]
 struct Found {
     assertions: usize,
-    differences: Vec<String>,
+    failures: Vec<Failure>,
+    warnings: Vec<String>,
 }
 
-fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
-    let (configuration, file) = read(path)?;
-    let schema = configuration.schema.as_deref().map(compile).transpose().map_err(|problems| anyhow!("{problems}"))?;
-    let mut dataset = Dataset::new(schema, tuples(&file)?, now)?;
-    if let Some(schema) = &dataset.schema {
-        configuration.warn_about_roles(schema);
+#[derive(serde::Serialize)]
+struct Failure {
+    line: u64,
+    difference: String,
+    /// The steps that `check --explain` would print.
+    explanation: Vec<String>,
+}
+
+impl Found {
+    fn print(&self, output: Output, file: &str) {
+        output::warnings(&self.warnings);
+        if output == Output::Json {
+            let differences: Vec<&String> = self.failures.iter().map(|failure| &failure.difference).collect();
+            output::line(serde_json::json!({
+                "file": file, "assertions": self.assertions, "differences": differences, "failures": self.failures,
+                "warnings": self.warnings,
+            }));
+            return;
+        }
+        let verdict = if self.failures.is_empty() { "ok" } else { "FAILED" };
+        output::line(format!("{file}: {verdict}, {} assertions", self.assertions));
+        for Failure { line, difference, explanation } in &self.failures {
+            output::line(format!("{file}:{line}:\n  {difference}"));
+            for step in explanation {
+                output::line(format!("    {}", output::inline(step)));
+            }
+        }
     }
+}
+
+async fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
+    let (configuration, file) = read(path)?;
+    let now = file.now.as_ref().map_or(now, |now| now.0);
+    let schema = configuration.schema.as_deref().map(compile).transpose().map_err(|problems| anyhow!("{problems}"))?;
+    let tuples = tuples(&file, schema.as_ref())?;
+    let mut dataset = Dataset::new(schema, tuples, now);
     // A grant with a misspelt type gives nothing, so an `assertFalse` would pass without testing anything.
     for grant in &file.grants {
-        dataset.check_known(&grant.subject.0)?;
-        let Object { object_type, .. } = &grant.scope.0;
-        let is_known = dataset.schema.as_ref().is_none_or(|schema| schema.definition(object_type).is_some());
-        ensure!(is_known, "the schema has no type `{object_type}`: correct the scope `{}`", grant.scope.0);
+        let scope = &grant.value.scope.0;
+        dataset
+            .check_known(&grant.value.subject.0)
+            .and_then(|()| dataset.check_defined(&scope.object_type, None, &format!("the scope `{scope}`")))
+            .with_context(|| format!("line {}", grant.referenced.line()))?;
     }
-    for fact in grants::facts(&configuration, &file.grants, now)? {
+    for target in &file.locks {
+        let place = || format!("line {}: lock on `{}`", target.referenced.line(), target.value.0);
+        dataset.check_known(target.value.0.as_subject()).with_context(place)?;
+    }
+    for fact in grants::facts(&configuration, &file, now)? {
         dataset.memory.put(&fact);
     }
-    let mut found = Found { assertions: 0, differences: Vec::new() };
+    let mut found = Found { warnings: dataset.warnings(&configuration, &file).await?, ..Found::default() };
     let assertions = file.assertions.unwrap_or_default();
     for (expected, asserted) in [
         (Verdict::Allow, assertions.allowed),
@@ -76,17 +120,30 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
         (Verdict::Conditional, assertions.conditional),
     ] {
         for assertion in asserted.into_iter().flatten().flatten() {
+            let line = assertion.referenced.line();
             found.assertions += 1;
-            found.differences.extend(dataset.assert(expected, &assertion)?);
+            found
+                .failures
+                .extend(dataset.assert(expected, &assertion.value, line).with_context(|| format!("line {line}"))?);
         }
     }
+    for lookup in &file.lookups {
+        let line = lookup.referenced.line();
+        found.assertions += 1;
+        found.failures.extend(lookup::compare(&dataset, &lookup.value, line).with_context(|| format!("line {line}"))?);
+    }
     let Some(validation) = file.validation.filter(|validation| !validation.is_empty()) else { return Ok(found) };
-    ensure!(file.grants.is_empty(), "`validation` lists no access through `grants`: use `assertions`, or another file");
+    ensure!(file.grants.is_empty(), "`validation` lists no access through `grants`: use `lookups`, or another file");
+    ensure!(file.locks.is_empty(), "`validation` ignores `locks`: use `lookups`, or another file");
     let schema = dataset.schema.as_ref().context("`validation` needs a schema: add one, or use `assertions`")?;
     let mut expander = Expander::new(schema, &dataset.tuples);
     for (relation, expected) in validation {
+        let line = expected.referenced.line();
         found.assertions += 1;
-        found.differences.extend(expected::compare(&dataset, &mut expander, &relation, &expected.unwrap_or_default())?);
+        let differences = expected::compare(&dataset, &mut expander, &relation, &expected.value.unwrap_or_default());
+        for difference in differences.with_context(|| format!("line {line}"))? {
+            found.failures.push(Failure { line, difference, explanation: Vec::new() });
+        }
     }
     Ok(found)
 }
@@ -109,13 +166,15 @@ fn read(path: &Path) -> anyhow::Result<(Configuration, ValidationFile)> {
 }
 
 /// Parses the relationships. One that is repeated must have the same caveat and expiration each time.
-fn tuples(file: &ValidationFile) -> anyhow::Result<Vec<Tuple>> {
+fn tuples(file: &ValidationFile, schema: Option<&Schema>) -> anyhow::Result<Vec<Tuple>> {
     let mut tuples: BTreeMap<Relationship, Tuple> = BTreeMap::new();
-    for (_, line) in file.relationships() {
-        let tuple: Tuple = line.parse().with_context(|| format!("relationship `{line}`"))?;
+    for (number, line) in file.relationships() {
+        let place = || format!("line {number} of `relationships`: relationship `{line}`");
+        let tuple: Tuple = line.parse().with_context(place)?;
+        check_storable(schema, &tuple).map_err(|refusal| anyhow!("{}: {refusal}", place()))?;
         let first = tuples.entry(tuple.relationship.clone()).or_insert_with(|| tuple.clone());
         if *first != tuple {
-            bail!("relationship `{line}` contradicts `{first}`: remove one");
+            bail!("{} contradicts `{first}`: remove one", place());
         }
     }
     Ok(tuples.into_values().collect())
@@ -138,10 +197,7 @@ struct Dataset {
 
 impl Dataset {
     /// Builds the dataset, omitting relationships that have expired at `now`.
-    fn new(schema: Option<Schema>, mut tuples: Vec<Tuple>, now: Timestamp) -> anyhow::Result<Self> {
-        for tuple in &tuples {
-            check_storable(schema.as_ref(), tuple).map_err(|refusal| anyhow!("{refusal}"))?;
-        }
+    fn new(schema: Option<Schema>, mut tuples: Vec<Tuple>, now: Timestamp) -> Self {
         tuples.retain(|tuple| tuple.qualifier.expires.is_none_or(|expires| expires > now));
         let mut memory = Memory::default();
         if let Some(schema) = &schema {
@@ -150,7 +206,7 @@ impl Dataset {
         for tuple in &tuples {
             memory.put(&Fact::Tuple(tuple.clone()));
         }
-        Ok(Self { memory, schema, tuples, now })
+        Self { memory, schema, tuples, now }
     }
 
     fn check(
@@ -161,10 +217,8 @@ impl Dataset {
         context: Option<&Context>,
     ) -> anyhow::Result<Verdict> {
         self.check_known(subject)?;
-        let clock = Some(Clock { reading: self.now, error_ms: 0 });
-        let is_late = || false;
         let query = Query { subject, permission, resource };
-        let outcome = check(&self.memory, query, EvaluationContext { clock, context }, &Budget::new(&is_late))?;
+        let outcome = check(&self.memory, query, self.evaluation(context), &Budget::new(&|| false))?;
         Ok(match outcome.bounds.decided() {
             Some(true) => Verdict::Allow,
             Some(false) => Verdict::Deny,
@@ -179,18 +233,27 @@ impl Dataset {
             Subject::Userset { object, relation } => (&object.object_type, Some(relation)),
             Subject::Wildcard(object_type) => (object_type, None),
         };
+        self.check_defined(object_type, relation, &format!("the subject `{subject}`"))
+    }
+
+    fn check_defined(
+        &self,
+        object_type: &TypeName,
+        relation: Option<&RelationName>,
+        place: &str,
+    ) -> anyhow::Result<()> {
         let Some(schema) = &self.schema else { return Ok(()) };
         let Some(definition) = schema.definition(object_type) else {
-            bail!("the schema has no type `{object_type}`: correct the subject `{subject}`");
+            bail!("the schema has no type `{object_type}`: correct {place}");
         };
         match relation.filter(|relation| definition.member(relation.as_str()).is_none()) {
-            Some(relation) => bail!("the schema has no `{object_type}#{relation}`: correct the subject `{subject}`"),
+            Some(relation) => bail!("the schema has no `{object_type}#{relation}`: correct {place}"),
             None => Ok(()),
         }
     }
 
     /// Returns the difference if an assertion fails. Example: `document:plan#view@user:alice with {"ip": "10.0.0.1"}`.
-    fn assert(&self, expected: Verdict, assertion: &str) -> anyhow::Result<Option<String>> {
+    fn assert(&self, expected: Verdict, assertion: &str, line: u64) -> anyhow::Result<Option<Failure>> {
         let (question, context) = match assertion.split_once(" with ") {
             Some((question, context)) => (question, Some(context)),
             None => (assertion, None),
@@ -206,6 +269,53 @@ impl Dataset {
         let resource = &parsed.relationship.resource;
         let verdict = self.check(subject, &permission, resource, context.as_ref());
         let verdict = verdict.with_context(|| format!("assertion `{assertion}`"))?;
-        Ok((verdict != expected).then(|| format!("- {expected:?} {assertion}\n  + {verdict:?}")))
+        Ok((verdict != expected).then(|| Failure {
+            line,
+            difference: format!("- {expected:?} {assertion}\n  + {verdict:?}"),
+            explanation: self.explain(Query { subject, permission: &permission, resource }, context.as_ref()),
+        }))
+    }
+
+    fn explain(&self, query: Query<'_>, context: Option<&Context>) -> Vec<String> {
+        match explain(&self.memory, query, self.evaluation(context), &Budget::new(&|| false)) {
+            Ok(found) => found
+                .steps
+                .iter()
+                .map(ToString::to_string)
+                .chain(found.truncated.then(|| "… truncated".to_owned()))
+                .collect(),
+            Err(error) => vec![format!("there is no explanation: {error}")],
+        }
+    }
+
+    fn evaluation<'a>(&self, context: Option<&'a Context>) -> EvaluationContext<'a> {
+        EvaluationContext { clock: Some(Clock { reading: self.now, error_ms: 0 }), context }
+    }
+
+    async fn warnings(&self, configuration: &Configuration, file: &ValidationFile) -> anyhow::Result<Vec<String>> {
+        let Some(schema) = &self.schema else { return Ok(Vec::new()) };
+        let mut warnings = configuration.warnings(schema);
+        for grant in &file.grants {
+            warnings.add_grant(grant.value.role.0.as_str(), &grant.value.scope.0);
+        }
+        for target in &file.locks {
+            warnings.add_lock(self, &target.value.0).await.map_err(anyhow::Error::msg)?;
+        }
+        Ok(warnings.finish())
+    }
+}
+
+impl Relationships for Dataset {
+    /// Returns all matches as one page.
+    fn relationships(&self, request: v1::ReadRelationshipsRequest) -> Read<'_, v1::ReadRelationshipsResponse> {
+        Box::pin(async move {
+            let filter =
+                portcullis_wire::relationship_filter(request.filter.as_ref()).map_err(|error| error.to_string())?;
+            let matches = self.tuples.iter().filter(|tuple| filter.matches(&tuple.relationship));
+            Ok(v1::ReadRelationshipsResponse {
+                relationships: matches.map(ToString::to_string).collect(),
+                ..Default::default()
+            })
+        })
     }
 }

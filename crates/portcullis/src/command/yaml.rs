@@ -25,7 +25,9 @@ pub(super) fn documents<T: DeserializeOwned>(text: &str) -> anyhow::Result<Vec<T
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         let message = error.render_with_formatter(&UserMessageFormatter);
         let message = message.strip_prefix("error: ").unwrap_or(&message);
-        if Parser::new_from_str(text).any(|event| event.is_err()) {
+        if let Some(index) = text.lines().position(|line| line.contains(":\u{a0}") || line.starts_with('\u{a0}')) {
+            anyhow!("{message}\nline {} has a no-break space: replace it with an ordinary one", index + 1)
+        } else if Parser::new_from_str(text).any(|event| event.is_err()) {
             anyhow!("{message}\nif a value has characters such as `!`, `*`, `@`, `: ` or quotes, {QUOTE}")
         } else {
             anyhow!("{message}")
