@@ -11,7 +11,7 @@ use portcullis_tests::dev::Dev;
 use portcullis_tests::{Cluster, ports, schedule, wait};
 
 use crate::curl;
-use crate::doc_walkthroughs::{COMMAND_TIMEOUT, Page, Shell};
+use crate::doc_walkthroughs::{COMMAND_TIMEOUT, Page, Shell, lines};
 
 const MEMBERSHIP: &str = "docs/operate/membership.md";
 /// The expected output of a command that only has to succeed.
@@ -175,6 +175,32 @@ async fn the_kubernetes_webhook_allows_olga_until_the_revocation() -> anyhow::Re
     run(&mut shell, &review, r#"…"allowed":true…"#).await?;
     run(&mut shell, &revoke, ANY).await?;
     run(&mut shell, &review, r#"…"allowed":false…"#).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_saas_runs_with_the_smallest_rights() -> anyhow::Result<()> {
+    let page = Page::read("docs/model/saas.md")?.text;
+    let folder = tempfile::tempdir()?;
+    let data = folder.path().join("data").display().to_string();
+    let dev = Dev::start(&["--nodes", "1", "--secure", "--data-dir", &data]).await?;
+    let mut shell = Shell::start(&dev.nodes[0].client)?;
+    shell.save_files(&page)?;
+    let export = format!("export PORTCULLIS_CA_FILE={data}/node-1/tls/ca.crt PORTCULLIS_API_KEY_FILE={data}/admin.key");
+    run(&mut shell, &export, "").await?;
+    for line in lines(&page) {
+        run(&mut shell, line.command, &line.prints).await?;
+    }
+    for (caller, refused, says) in [
+        ("backend", "schema write model/schema.zed", "…`define`…"),
+        ("backend", "role edit support --add-permission document#edit", "…`custom/`…"),
+        ("backend", "grant user:sam support organization:acme", "error: …`support`…"),
+        ("backend", "relationship create document:plan#shared@link:forever", "…expiration…"),
+        ("lena", "relationship read document", "…`read`…"),
+        ("sam", "request create support --reason everything", "…is not met…"),
+    ] {
+        run(&mut shell, &format!("! portcullis --api-key-file {caller}.key {refused}"), says).await?;
+    }
+    Ok(())
 }
 
 /// Starts voters 1 and 3, which keep a majority when the guide's node 2 dies.
