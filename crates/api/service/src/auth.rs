@@ -6,6 +6,7 @@
 //! identity is trusted.
 
 mod cache;
+pub(crate) mod custom_roles;
 pub(crate) mod default_tenant;
 mod escalation;
 pub(crate) mod gateway_users;

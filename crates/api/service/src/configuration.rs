@@ -11,6 +11,7 @@ use portcullis_model::{NameError, TenantId};
 use portcullis_node::Right;
 use portcullis_wire::{self as wire, FieldError, v1};
 
+use crate::auth::custom_roles::{RoleChange, WRITES_ROLES};
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, entitlements, error, routes};
 
@@ -36,13 +37,19 @@ impl Service {
         &self,
         request: Request<v1::ApplyConfigurationRequest>,
     ) -> Result<v1::ApplyConfigurationResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant)?;
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let role_change = role_change(&call.message);
+        let has_other_parts = role_change.is_none();
+        let (call, message) = match role_change {
+            Some(change) => change.authorize(call, &tenant).await?.split(),
+            None => call.needing(&[Right::Define], &tenant).await?.split(),
+        };
         if tenant == TenantId::system() {
             return Err(error::invalid("tenant", "`system` holds the cluster's rights: use the single methods there"));
         }
         let command = configuration_command(&message)?;
-        if may_widen(&command) {
+        if has_other_parts && may_widen(&command) {
             call.require(&[Right::Escalate], &tenant).await?;
         }
         let put = command.entitlements.iter().filter(|(_, new)| new.is_some());
@@ -56,6 +63,34 @@ impl Service {
         }
         Ok(v1::ApplyConfigurationResponse { position: Some(position(&call.node, &written)), warnings })
     }
+}
+
+/// Returns the change if it names roles and nothing else.
+fn role_change(message: &v1::ApplyConfigurationRequest) -> Option<RoleChange> {
+    let v1::ApplyConfigurationRequest {
+        schema,
+        roles,
+        delete_roles,
+        entitlements,
+        delete_entitlements,
+        separations,
+        delete_separations,
+        routes,
+        delete_routes,
+        tenant: _,
+        expected_digest: _,
+        options: _,
+    } = message;
+    let sets_others = schema.is_some() || !entitlements.is_empty() || !separations.is_empty() || !routes.is_empty();
+    let deletes_others = !delete_entitlements.is_empty() || !delete_separations.is_empty() || !delete_routes.is_empty();
+    if sets_others || deletes_others || (roles.is_empty() && delete_roles.is_empty()) {
+        return None;
+    }
+    Some(RoleChange {
+        ids: roles.iter().map(|role| &role.id).chain(delete_roles).cloned().collect(),
+        sets_elevated_only: roles.iter().any(|role| role.elevated_only),
+        rights: if roles.is_empty() { &[Right::Define] } else { WRITES_ROLES },
+    })
 }
 
 /// Returns whether one of the single methods would need `escalate`. Only deleting roles and entitlements, and creating separations,

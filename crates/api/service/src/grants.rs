@@ -6,7 +6,7 @@ mod grant_holder;
 
 use portcullis_machine::command::{CreateGrant, End, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::{Ending, Extension, GrantLabelled, Group, RevokeLabelled};
-use portcullis_machine::{Operation, Proposal, placeholder};
+use portcullis_machine::{Operation, Proposal, is_custom_role, placeholder};
 use portcullis_model::{Grant, GrantId, Label, TenantId, Timestamp, limit};
 use portcullis_node::{GrantSelection, Right, Source, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;
@@ -274,7 +274,7 @@ async fn readable(call: &CallContext, tenant: &TenantId, mut grant: v1::Grant) -
     grant
 }
 
-/// Enables the privilege-escalation check for the call, unless the caller has `escalate`.
+/// Enables the privilege-escalation check for the call, unless the caller has `escalate`, or `define_roles` for a custom role.
 async fn may_give<T: RequiresPermissions>(
     call: Call<T>,
     tenant: &TenantId,
@@ -287,6 +287,11 @@ async fn may_give<T: RequiresPermissions>(
     let over = call.admission.tenant().unwrap_or(tenant).clone();
     if call.has(&[Right::Grant, Right::Escalate], &over).await? {
         return call.needing(&[Right::Grant, Right::Escalate], &over).await;
+    }
+    // `escalate` would also let a backend make itself the tenant's administrator.
+    let grants_custom = &[Right::Grant, Right::DefineRoles];
+    if is_custom_role(tenant, role.as_str()) && call.has_custom_roles() && call.has(grants_custom, tenant).await? {
+        return call.needing(grants_custom, tenant).await;
     }
     let now = call.node.wall().latest();
     let end = match end {

@@ -276,7 +276,7 @@ async fn repeat(client: &Client, call: &RecordedCall) -> anyhow::Result<()> {
 }
 
 /// The rights that were added since. `whoami` lists them for the role `admin`, whose wildcard includes every right.
-const LATER_RIGHTS: [&str; 4] = ["provision", "signal", "contextualize", "mirror"];
+const LATER_RIGHTS: [&str; 5] = ["provision", "signal", "contextualize", "mirror", "define_roles"];
 
 /// Returns whether a response has every field of the recorded one, with the same value.
 fn extends(new: &Value, old: &Value) -> bool {

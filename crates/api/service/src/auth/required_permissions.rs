@@ -122,10 +122,11 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ReadRelationshipsRequest: [Read];
     v1::ExportRelationshipsRequest: [Read];
 
-    v1::CreateRoleRequest: [Define, Escalate];
-    v1::UpdateRoleRequest: [Define, Escalate];
-    v1::EditRoleRequest: [Define, Escalate];
-    v1::DeleteRoleRequest: [Define];
+    // The required rights depend on the role, so `custom_roles.rs` checks them.
+    v1::CreateRoleRequest: [];
+    v1::UpdateRoleRequest: [];
+    v1::EditRoleRequest: [];
+    v1::DeleteRoleRequest: [];
     v1::GetRoleRequest: [Read];
     v1::ListRolesRequest: [Read];
 
@@ -136,8 +137,8 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     // A rule decides which permission a request needs, and deleting one may expose a laxer one.
     v1::WriteRoutesRequest: [Define, Escalate];
     v1::ListRoutesRequest: [Read];
-    // The handler adds `escalate` if one of the parts needs it.
-    v1::ApplyConfigurationRequest: [Define];
+    // The handler requires what the single methods would for its parts.
+    v1::ApplyConfigurationRequest: [];
     v1::GetConfigurationDigestRequest: [Read];
 
     // The required rights depend on the grants, so `grants/delegation.rs` checks them.

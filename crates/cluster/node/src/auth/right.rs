@@ -36,6 +36,8 @@ rights! {
     Contextualize = "contextualize",
     /// Report the progress of grants in the targets of a broker.
     Mirror = "mirror",
+    /// Write the roles whose ids begin with `custom/` and, with `grant`, grant them.
+    DefineRoles = "define_roles",
 }
 
 impl Right {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_machine::command::{CreateRole, RaiseVersion};
 use portcullis_machine::{Unreadable, VERSION_SUPPORTED, since};
-use portcullis_model::{BuiltInRole, NodeId, TenantId};
+use portcullis_model::{BuiltInRole, NodeId, Permission, PermissionPattern, Right, RoleId, TenantId};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -59,6 +59,7 @@ impl Node {
             }
         }
         self.make_built_in_roles().await;
+        self.make_writer_role().await;
     }
 
     /// Returns the newest version that each node outside the root supports, if the active one can still rise.
@@ -98,6 +99,32 @@ impl Node {
                 tracing::warn!(%error, role = %role.id(), "cannot create a built-in role yet");
                 return;
             }
+        }
+    }
+
+    /// Creates the role `writer` if it is missing. It is an ordinary role, because an older cluster may have its own of that name.
+    async fn make_writer_role(&self) {
+        if self.active_version().is_none_or(|active| active < since::CUSTOM_ROLES) {
+            return;
+        }
+        let id = RoleId::new("writer").expect("INVARIANT: the name matches the grammar");
+        let system = TenantId::system();
+        // An entitlement outlives its role, and must not begin to give rights that its author did not choose.
+        let is_unused = self.reader.present().is_ok_and(|present| {
+            present.role(&system, &id).is_ok_and(|found| found.is_none())
+                && present
+                    .entitlements(&system, None, usize::MAX)
+                    .is_ok_and(|all| all.items.iter().all(|entitlement| entitlement.policy.role != id))
+        });
+        if !is_unused {
+            return;
+        }
+        let permissions = [Right::Check, Right::Read, Right::Write].map(|right| {
+            PermissionPattern::One(Permission { object_type: Right::object_type(), name: right.permission() })
+        });
+        let role = CreateRole { id, permissions: permissions.into(), inherits: BTreeSet::new() };
+        if let Err(error) = self.writes().write_internal(role, Instant::now() + RAISE_TIMEOUT).await {
+            tracing::warn!(%error, "cannot create the role `writer` yet");
         }
     }
 

@@ -304,6 +304,7 @@ fn fact_after(previous: Option<&Fact>) -> Option<Fact> {
         Some(Fact::ActiveUser(..)) => {
             Some(Fact::Permissions("r".parse().unwrap(), ["doc#view".parse().unwrap()].into()))
         }
-        Some(Fact::Permissions(..)) => None,
+        Some(Fact::Permissions(..)) => Some(Fact::CustomRoles(["r".parse().unwrap()].into())),
+        Some(Fact::CustomRoles(_)) => None,
     }
 }

@@ -15,6 +15,7 @@ use crate::command::relationships::schemaless::MEMBER;
 use crate::elevation::effective_permissions;
 use crate::idp::{Kind, Owner, ScimSettings};
 use crate::invariant::administrators::{KEY_TYPE, is_key, key_of_secret};
+use crate::invariant::custom_roles;
 use crate::{Read, State, VERSION_SUPPORTED, since};
 
 /// The maximum number of members or scopes that are followed. Beyond it, an administrator is assumed to be among them.
@@ -40,6 +41,8 @@ pub enum Fact {
     ActiveUser(Label, BTreeSet<Object>),
     /// A role has exactly these permissions, including inherited ones.
     Permissions(RoleId, BTreeSet<PermissionPattern>),
+    /// The right `define_roles` covers these roles.
+    CustomRoles(BTreeSet<RoleId>),
 }
 
 impl Observed {
@@ -57,6 +60,7 @@ impl Observed {
             Fact::NoAdministrator(target) => !suspends_administrator(state, version, tenant, target)?,
             Fact::NoLock(id) => state.lock(tenant, id)?.is_none(),
             Fact::Permissions(role, known) => effective_permissions(role, |role| state.role(tenant, role))? == *known,
+            Fact::CustomRoles(roles) => custom_roles::are_independent(state, tenant, roles)?,
             Fact::ActiveUser(id, names) => {
                 for name in names {
                     if Owner::of(state, tenant, name)? == Some(Owner::Caller) {

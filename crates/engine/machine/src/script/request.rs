@@ -255,6 +255,7 @@ fn fact(words: &[&str]) -> Result<Fact, LineError> {
         ["role", id, "has", permissions @ ..] => {
             Fact::Permissions(id.parse()?, permissions.iter().map(|one| one.parse()).collect::<Result<_, _>>()?)
         }
+        ["custom-role", id] => Fact::CustomRoles([id.parse()?].into()),
         ["no-scim"] => Fact::ScimSettings(None),
         ["no-risk", subject] => Fact::Risk(subject.parse()?, None),
         ["no-administrator", target] => Fact::NoAdministrator(target.parse()?),
