@@ -10,11 +10,17 @@ use portcullis_schema::compile;
 use portcullis_wire as wire;
 
 use super::sandbox::Sandbox;
-use super::{Configuration, Entitlement, Separation, stepwise};
+use super::{Configuration, Entitlement, Separation, stepwise, unmanaged};
 
 /// Returns what a tenant has once `declared` is applied to `stored`. A schema cannot be deleted.
 pub(super) fn target(stored: &Configuration, declared: Configuration, prune: bool) -> Configuration {
-    let mut target = if prune { Configuration::default() } else { stored.clone() };
+    let mut target = stored.clone();
+    if prune {
+        unmanaged::retain(&mut target.roles, &declared.unmanaged);
+        unmanaged::retain(&mut target.entitlements, &declared.unmanaged);
+        unmanaged::retain(&mut target.separations, &declared.unmanaged);
+        unmanaged::retain(&mut target.routes, &declared.unmanaged);
+    }
     // An interrupted run of separate writes leaves it behind.
     target.separations.remove(&stepwise::replacement());
     let is_stored = |text: &String| stored.schema.as_ref().is_some_and(|old| compile(old).ok() == compile(text).ok());

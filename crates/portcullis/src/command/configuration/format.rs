@@ -20,6 +20,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Configuration;
+use super::unmanaged::Prefix;
 use crate::command::grants::wire_duration;
 use crate::command::yaml;
 use json_schema::Grammar;
@@ -49,12 +50,16 @@ pub(in crate::command) struct Document {
     /// The route rules of gateways, by id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::command) routes: Routes,
+    /// Prefixes of ids, such as `custom/`. Such items are made at run time, and `--prune` spares them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::command) unmanaged: Unmanaged,
 }
 
 pub(in crate::command) type Roles = BTreeMap<Text<RoleId>, Role>;
 pub(in crate::command) type Entitlements = BTreeMap<Text<EntitlementId>, Entitlement>;
 pub(in crate::command) type Separations = BTreeMap<Text<SeparationId>, Separation>;
 pub(in crate::command) type Routes = BTreeMap<Text<RouteId>, Route>;
+pub(in crate::command) type Unmanaged = Vec<Text<Prefix>>;
 
 /// A named set of permissions.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
@@ -250,6 +255,7 @@ impl From<&Configuration> for Document {
             entitlements: each(&given.entitlements),
             separations: each(&given.separations),
             routes: each(&given.routes),
+            unmanaged: texts(&given.unmanaged),
         }
     }
 }

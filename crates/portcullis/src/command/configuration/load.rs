@@ -14,7 +14,7 @@ use crate::command::validation_file::{BYTES_MAX, schema_source};
 use crate::command::yaml;
 
 /// How deep folders may be nested. It also ends a loop of symbolic links.
-const DEPTH_MAX: usize = 16;
+pub(in crate::command) const DEPTH_MAX: usize = 16;
 
 /// Merges documents, of which no two may declare the same item.
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Loader {
     /// Adds a document of `file`.
     pub(in crate::command) fn add(&mut self, file: &Path, document: Document) -> anyhow::Result<()> {
         output::warnings(&document.warnings());
-        let Document { schema, schema_file, roles, entitlements, separations, routes } = document;
+        let Document { schema, schema_file, roles, entitlements, separations, routes, unmanaged } = document;
         if let Some(source) = schema_source(file, schema.as_deref(), schema_file.as_deref())? {
             self.declare(file, "the schema".to_owned())?;
             // A truncated file would remove every condition that the schema puts on grants.
@@ -87,6 +87,25 @@ impl Loader {
             let route = route.parse(&id.0).context(name)?;
             self.configuration.routes.insert(id.0, route);
         }
+        self.configuration.unmanaged.extend(unmanaged.into_iter().map(|prefix| prefix.0));
+        self.refuse_unmanaged()
+    }
+
+    /// Refuses an item that is both declared and unmanaged, because applying it would undo the application's changes.
+    fn refuse_unmanaged(&self) -> anyhow::Result<()> {
+        for prefix in &self.configuration.unmanaged {
+            for kind in ["role", "entitlement", "separation", "route rule"] {
+                let start = format!("{kind} `{prefix}");
+                if let Some((name, file)) = self.origins.range(start.clone()..).next()
+                    && name.starts_with(&start)
+                {
+                    bail!(
+                        "{name} is declared in `{}`, but `{prefix}` is `unmanaged`: remove or rename it",
+                        file.display()
+                    );
+                }
+            }
+        }
         Ok(())
     }
 
@@ -107,7 +126,7 @@ fn refuse_empty(path: &str, value: &Value) -> anyhow::Result<()> {
 }
 
 /// Collects the YAML files in the order of their names. Hidden entries are skipped: editors and Kubernetes keep copies in them.
-fn find(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+pub(in crate::command) fn find(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     ensure!(depth > 0, "`{}` is nested more than {DEPTH_MAX} folders deep: remove a link", folder.display());
     let list = || folder.read_dir()?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>();
     let mut paths = list().with_context(|| format!("cannot read `{}`", folder.display()))?;

@@ -5,6 +5,8 @@ use portcullis_model::{
 };
 use serde_json::{Map, Value, json};
 
+use crate::command::configuration::unmanaged::Prefix;
+
 const SLUG: &str = "[A-Za-z0-9][A-Za-z0-9_./-]{0,127}";
 const TYPE: &str = "[a-z][a-z0-9_]*(/[a-z][a-z0-9_]*)*";
 const NAME: &str = "[a-z][a-z0-9_]{0,63}";
@@ -28,7 +30,7 @@ macro_rules! slugs {
     )+};
 }
 
-slugs!(RoleId, EntitlementId, SeparationId, RouteId);
+slugs!(RoleId, EntitlementId, SeparationId, RouteId, Prefix);
 
 impl Grammar for Object {
     fn pattern() -> String {

@@ -1,0 +1,36 @@
+//! The ids that files leave to an application, which creates such items at run time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display};
+use std::str::FromStr;
+
+use anyhow::ensure;
+use portcullis_model::RoleId;
+
+/// The beginning of an id.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::command) struct Prefix(String);
+
+/// Removes the items whose ids have none of the prefixes.
+pub(super) fn retain<K: Display + Ord, V>(items: &mut BTreeMap<K, V>, prefixes: &BTreeSet<Prefix>) {
+    items.retain(|id, _| prefixes.iter().any(|prefix| id.to_string().starts_with(&prefix.0)));
+}
+
+impl FromStr for Prefix {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        // All kinds of item have this grammar, and it accepts every beginning of an id.
+        ensure!(
+            RoleId::new(text).is_ok(),
+            "no id begins with `{text}`: give a prefix without wildcards, such as `custom/`"
+        );
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl Display for Prefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
