@@ -22,6 +22,7 @@ type Client struct {
 	identity       *clusterIdentity
 	tenant         string
 	lacksTenant    bool
+	actingFor      *Ref
 	timeout        time.Duration
 	removalTimeout time.Duration
 	maxDecisionAge time.Duration
@@ -69,6 +70,14 @@ func (c *Client) ForTenant(tenant string) *Client {
 	return &other
 }
 
+// ActingFor returns a client whose calls have that subject's identity and rights. It needs the right `impersonate`. If the
+// subject is empty, its calls fail with [ErrInvalid].
+func (c *Client) ActingFor(subject Ref) *Client {
+	other := *c
+	other.actingFor = &subject
+	return &other
+}
+
 // Tenant returns the tenant of calls that name none.
 func (c *Client) Tenant() string {
 	return c.tenant
@@ -93,6 +102,12 @@ func (c *Client) outgoingMetadata(ctx context.Context) (metadata.MD, error) {
 	outgoing, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {
 		outgoing = metadata.MD{}
+	}
+	if c.actingFor != nil {
+		if !isToken(string(*c.actingFor)) {
+			return nil, invalid("cannot act for `%s`: build the subject with Object", *c.actingFor)
+		}
+		outgoing.Set("portcullis-as", string(*c.actingFor))
 	}
 	hasCredential := len(outgoing.Get("authorization")) > 0
 	if hasCredential && !c.isSecure {

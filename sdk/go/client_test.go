@@ -104,8 +104,6 @@ func TestAGrantAllowsUntilItIsRevoked(t *testing.T) {
 	equal(t, decision.Allowed() && decision.GrantID == grant.Id, true)
 
 	lookup := portcullis.ResourceLookup{Subject: "user:alice", Permission: "view", ResourceType: "document"}
-	fails(t, errorOf(collect(client.LookupResources(ctx, lookup))), portcullis.ErrRefused, "TYPE_NOT_FOUND")
-	lookup.NotStrict = true
 	equal(t, must(collect(client.LookupResources(ctx, lookup)))(t), []portcullis.FoundResource{{Resource: "document:plan"}})
 
 	equal(t, client.Revoke(ctx, grant.Id), nil)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"math"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -34,8 +35,8 @@ type ResourceLookup struct {
 	Context map[string]any
 	// IncludeConditional adds the results that depend on missing caveat parameters, which are not allowed yet.
 	IncludeConditional bool
-	// NotStrict makes a type that the schema lacks give no results instead of `TYPE_NOT_FOUND`. A tenant without a schema
-	// needs it.
+	// NotStrict makes a type that the schema lacks give no results instead of `TYPE_NOT_FOUND`. In a tenant without a
+	// schema, it saves a round trip.
 	NotStrict bool
 }
 
@@ -74,52 +75,95 @@ type FoundSubject struct {
 	Excluded []FoundSubject
 }
 
+// PageRequest selects a page of a lookup.
+type PageRequest struct {
+	// Size is the most results, not counting a wildcard. It is required.
+	Size int
+	// Token is the NextToken of the previous page of the same lookup, or empty for the first.
+	Token string
+}
+
+// Page is a page of a lookup. Any page can be short or empty, and only the last has an empty NextToken.
+type Page[Result any] struct {
+	Items     []Result
+	NextToken string
+}
+
+// lookupCursor has the fields of a request that change when a lookup is opened again. A Size of 0 is no limit.
+type lookupCursor struct {
+	PageRequest
+	consistency *pb.Consistency
+	isStrict    bool
+}
+
 // LookupResources yields resources in the order of their IDs. If its stream fails, it resumes without gaps or duplicates.
 // An error ends the iteration, and means that the list is incomplete.
 func (c *Client) LookupResources(ctx context.Context, lookup ResourceLookup, options ...ReadOption) iter.Seq2[FoundResource, error] {
-	encoded, err := encodeContext(lookup.Context)
-	if err := cmp.Or(err, refuseEmpty("scope", lookup.Within)); err != nil {
-		return failing[FoundResource](err)
-	}
-	read := readOptionsOf(options)
-	open := func(ctx context.Context, token string, consistency *pb.Consistency) (grpc.ServerStreamingClient[pb.LookupResourcesResponse], error) {
-		return pb.NewLookupsClient(c).ListResources(ctx, &pb.ListResourcesRequest{
-			Subject: string(lookup.Subject), Permission: lookup.Permission, ResourceType: lookup.ResourceType,
-			Within: string(lookup.Within), Context: encoded, Strict: !lookup.NotStrict, PageToken: token, Consistency: consistency,
-			Relationships: read.relationships,
-		})
-	}
-	return resumable(ctx, read.consistency, open, func(message *pb.LookupResourcesResponse) (results []FoundResource, token string) {
-		for _, found := range message.Resources {
-			if lookup.IncludeConditional || len(found.Missing) == 0 {
-				results = append(results, FoundResource{Resource: Ref(found.Resource), Missing: found.Missing})
-			}
-		}
-		return results, message.NextPageToken
-	})
+	return itemsOf(c.resources(ctx, lookup, PageRequest{}, options))
 }
 
 // LookupSubjects yields subjects like [Client.LookupResources]. A wildcard comes last, with its exclusions.
 func (c *Client) LookupSubjects(ctx context.Context, lookup SubjectLookup, options ...ReadOption) iter.Seq2[FoundSubject, error] {
+	return itemsOf(c.subjects(ctx, lookup, PageRequest{}, options))
+}
+
+// LookupResourcesPage returns one page of [Client.LookupResources].
+func (c *Client) LookupResourcesPage(ctx context.Context, lookup ResourceLookup, page PageRequest, options ...ReadOption) (Page[FoundResource], error) {
+	return pageOf(page, c.resources(ctx, lookup, page, options))
+}
+
+// LookupSubjectsPage returns one page of [Client.LookupSubjects].
+func (c *Client) LookupSubjectsPage(ctx context.Context, lookup SubjectLookup, page PageRequest, options ...ReadOption) (Page[FoundSubject], error) {
+	return pageOf(page, c.subjects(ctx, lookup, page, options))
+}
+
+func (c *Client) resources(ctx context.Context, lookup ResourceLookup, page PageRequest, options []ReadOption) iter.Seq2[Page[FoundResource], error] {
 	encoded, err := encodeContext(lookup.Context)
-	if err != nil {
-		return failing[FoundSubject](err)
+	if err := cmp.Or(err, refuseEmpty("scope", lookup.Within)); err != nil {
+		return failing[Page[FoundResource]](err)
 	}
 	read := readOptionsOf(options)
-	open := func(ctx context.Context, token string, consistency *pb.Consistency) (grpc.ServerStreamingClient[pb.LookupSubjectsResponse], error) {
-		return pb.NewLookupsClient(c).ListSubjects(ctx, &pb.ListSubjectsRequest{
-			Resource: string(lookup.Resource), Permission: lookup.Permission, SubjectType: lookup.SubjectType,
-			Context: encoded, Strict: !lookup.NotStrict, PageToken: token, Consistency: consistency,
-			Relationships: read.relationships,
+	open := func(ctx context.Context, at lookupCursor) (grpc.ServerStreamingClient[pb.LookupResourcesResponse], error) {
+		return pb.NewLookupsClient(c).ListResources(ctx, &pb.ListResourcesRequest{
+			Subject: string(lookup.Subject), Permission: lookup.Permission, ResourceType: lookup.ResourceType, Within: string(lookup.Within),
+			Context: encoded, Relationships: read.relationships,
+			Strict: at.isStrict, PageSize: uint32(at.Size), PageToken: at.Token, Consistency: at.consistency,
 		})
 	}
-	return resumable(ctx, read.consistency, open, func(message *pb.LookupSubjectsResponse) (results []FoundSubject, token string) {
-		for _, found := range message.Subjects {
+	first := lookupCursor{PageRequest: page, consistency: read.consistency, isStrict: !lookup.NotStrict}
+	return resumable(ctx, first, open, func(message *pb.LookupResourcesResponse) (Page[FoundResource], int) {
+		part := Page[FoundResource]{NextToken: message.NextPageToken}
+		for _, found := range message.Resources {
 			if lookup.IncludeConditional || len(found.Missing) == 0 {
-				results = append(results, foundSubject(found))
+				part.Items = append(part.Items, FoundResource{Resource: Ref(found.Resource), Missing: found.Missing})
 			}
 		}
-		return results, message.NextPageToken
+		return part, len(message.Resources)
+	})
+}
+
+func (c *Client) subjects(ctx context.Context, lookup SubjectLookup, page PageRequest, options []ReadOption) iter.Seq2[Page[FoundSubject], error] {
+	encoded, err := encodeContext(lookup.Context)
+	if err != nil {
+		return failing[Page[FoundSubject]](err)
+	}
+	read := readOptionsOf(options)
+	open := func(ctx context.Context, at lookupCursor) (grpc.ServerStreamingClient[pb.LookupSubjectsResponse], error) {
+		return pb.NewLookupsClient(c).ListSubjects(ctx, &pb.ListSubjectsRequest{
+			Resource: string(lookup.Resource), Permission: lookup.Permission, SubjectType: lookup.SubjectType,
+			Context: encoded, Relationships: read.relationships,
+			Strict: at.isStrict, PageSize: uint32(at.Size), PageToken: at.Token, Consistency: at.consistency,
+		})
+	}
+	first := lookupCursor{PageRequest: page, consistency: read.consistency, isStrict: !lookup.NotStrict}
+	return resumable(ctx, first, open, func(message *pb.LookupSubjectsResponse) (Page[FoundSubject], int) {
+		part := Page[FoundSubject]{NextToken: message.NextPageToken}
+		for _, found := range message.Subjects {
+			if lookup.IncludeConditional || len(found.Missing) == 0 {
+				part.Items = append(part.Items, foundSubject(found))
+			}
+		}
+		return part, len(message.Subjects)
 	})
 }
 
@@ -131,44 +175,84 @@ func foundSubject(found *pb.FoundSubject) FoundSubject {
 	return result
 }
 
-// resumable yields the results of a lookup, and opens it again from the last page token after a transient error.
+func itemsOf[Result any](parts iter.Seq2[Page[Result], error]) iter.Seq2[Result, error] {
+	return func(yield func(Result, error) bool) {
+		for part, err := range parts {
+			if err != nil {
+				failing[Result](err)(yield)
+				return
+			}
+			for _, item := range part.Items {
+				if !yield(item, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func pageOf[Result any](request PageRequest, parts iter.Seq2[Page[Result], error]) (Page[Result], error) {
+	var page Page[Result]
+	if request.Size <= 0 || request.Size > math.MaxInt32 {
+		return page, invalid("the page size is %d: give a positive 32-bit integer", request.Size)
+	}
+	for part, err := range parts {
+		if err != nil {
+			return Page[Result]{}, err
+		}
+		page.Items = append(page.Items, part.Items...)
+		page.NextToken = part.NextToken
+	}
+	return page, nil
+}
+
+// resumable yields the messages of a lookup, and opens it again from the last page token after a transient error.
 func resumable[Message, Result any](
 	ctx context.Context,
-	consistency *pb.Consistency,
-	open func(ctx context.Context, token string, consistency *pb.Consistency) (grpc.ServerStreamingClient[Message], error),
-	unpack func(*Message) (results []Result, token string),
-) iter.Seq2[Result, error] {
-	return func(yield func(Result, error) bool) {
+	first lookupCursor,
+	open func(context.Context, lookupCursor) (grpc.ServerStreamingClient[Message], error),
+	unpack func(*Message) (part Page[Result], received int),
+) iter.Seq2[Page[Result], error] {
+	return func(yield func(Page[Result], error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		var none Result
-		token, resumptions := "", 0
-		stream, err := open(ctx, token, consistency)
-		for err == nil {
+		at, resumptions := first, 0
+		stream, err := open(ctx, at)
+		for {
+			if err != nil {
+				if !at.isStrict || fromGRPC(err).Metadata["schema"] != "missing" {
+					yield(Page[Result]{}, err)
+					return
+				}
+				at.isStrict = false
+				stream, err = open(ctx, at)
+				continue
+			}
 			message, failure := stream.Recv()
 			if failure == io.EOF {
 				return
 			}
 			if failure != nil {
-				if err = failure; resumes(fromGRPC(failure), resumptions, token) {
+				if err = failure; resumes(fromGRPC(failure), resumptions, at.Token) {
 					resumptions++
-					stream, err = open(ctx, token, resumedConsistency(consistency, token))
+					stream, err = open(ctx, at)
 				}
 				continue
 			}
-			results, next := unpack(message)
-			for _, result := range results {
-				if !yield(result, nil) {
-					return
-				}
+			part, received := unpack(message)
+			if !yield(part, nil) {
+				return
 			}
-			if token, resumptions = next, 0; token == "" {
+			resumptions = 0
+			at.Token = part.NextToken
+			at.Size = max(at.Size-received, 0)
+			at.consistency = resumedConsistency(first.consistency, at.Token)
+			if at.Token == "" || (first.Size > 0 && at.Size == 0) {
 				// The lookup is complete. Reading the status spares the node a cancellation.
 				stream.Recv()
 				return
 			}
 		}
-		yield(none, err)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	pb "portcullis.invalid/portcullis/portcullisv1"
@@ -105,5 +106,27 @@ func (c *Client) WriteSchema(ctx context.Context, schema string, options ...Writ
 // CreateRole creates a role with permissions such as `document#view`.
 func (c *Client) CreateRole(ctx context.Context, id string, permissions []string, options ...WriteOption) error {
 	_, err := pb.NewRolesClient(c).CreateRole(ctx, &pb.CreateRoleRequest{Id: id, Permissions: permissions, Options: writeOptions(options)})
+	return err
+}
+
+// UpdateRole replaces a role's permissions, which affects all of its grants. It keeps the roles that it inherits.
+func (c *Client) UpdateRole(ctx context.Context, id string, permissions []string, options ...WriteOption) error {
+	_, err := pb.NewRolesClient(c).EditRole(ctx, &pb.EditRoleRequest{
+		Id: id, Permissions: permissions, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"permissions"}}, Options: writeOptions(options),
+	})
+	return err
+}
+
+// SetInheritedRoles replaces the roles whose permissions a role also gives.
+func (c *Client) SetInheritedRoles(ctx context.Context, id string, inherits []string, options ...WriteOption) error {
+	_, err := pb.NewRolesClient(c).EditRole(ctx, &pb.EditRoleRequest{
+		Id: id, Inherits: inherits, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"inherits"}}, Options: writeOptions(options),
+	})
+	return err
+}
+
+// DeleteRole deletes a role that no live grant and no other role uses.
+func (c *Client) DeleteRole(ctx context.Context, id string, options ...WriteOption) error {
+	_, err := pb.NewRolesClient(c).DeleteRole(ctx, &pb.DeleteRoleRequest{Id: id, Options: writeOptions(options)})
 	return err
 }

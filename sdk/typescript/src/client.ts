@@ -12,7 +12,17 @@ import { known, list, optionalText, text } from "./arguments.js";
 import { Cluster } from "./cluster.js";
 import { type Decision, decisionOf, type FailedCheck, resultOf } from "./decisions.js";
 import { PortcullisError, usage } from "./errors.js";
-import { Authorization } from "./gen/portcullis/v1/authorization_pb.js";
+import {
+  type AccessRequest,
+  AccessRequests,
+  type ApprovalStatus,
+  Verdict,
+} from "./gen/portcullis/v1/access_requests_pb.js";
+import {
+  Authorization,
+  type LookupResourcesResponse,
+  type LookupSubjectsResponse,
+} from "./gen/portcullis/v1/authorization_pb.js";
 import type { Position } from "./gen/portcullis/v1/common_pb.js";
 import { ContextualAuthorization } from "./gen/portcullis/v1/contextual_pb.js";
 import { type CreateGrantRequest, Grants } from "./gen/portcullis/v1/grants_pb.js";
@@ -21,7 +31,7 @@ import { RelationshipUpdate_Operation as Operation, Relationships } from "./gen/
 import { Roles } from "./gen/portcullis/v1/roles_pb.js";
 import { Schemas } from "./gen/portcullis/v1/schemas_pb.js";
 import { type ChangeKind, WatchRequestSchema } from "./gen/portcullis/v1/watch_pb.js";
-import { lookUp } from "./lookups.js";
+import { lookUp, type Page, pageFields, pageOf, type PageOptions } from "./lookups.js";
 import { type ClientOptions, parseOptions } from "./options.js";
 import {
   BATCH_OPTIONS,
@@ -87,6 +97,14 @@ export interface GrantOptions extends WriteOptions {
   tags?: readonly string[];
 }
 
+export interface AccessRequestOptions extends WriteOptions {
+  /** A descendant of the entitlement's scope, to request less. `undefined` is an error. */
+  scope?: string;
+  /** Defaults to that of the entitlement. */
+  durationMs?: number;
+  ticket?: string;
+}
+
 /** Relationships such as `document:plan#viewer@user:alice`. They are applied in the order of these fields. */
 export interface RelationshipUpdates {
   /** Fails the write if one already exists. */
@@ -135,6 +153,13 @@ export class Client {
   forTenant(tenant: string): Client {
     const { cluster, settings } = this.#transport;
     return new Client(new ClusterTransport(cluster, { ...settings, tenant: text("tenant", tenant) }));
+  }
+
+  /** Returns a client whose calls have that subject's identity and rights. It needs the right `impersonate`. */
+  actingFor(subject: string): Client {
+    if (/[^!-~]/.test(text("subject", subject))) throw usage(`cannot act for \`${subject}\`: use \`objectRef\``);
+    const { cluster, settings } = this.#transport;
+    return new Client(new ClusterTransport(cluster, { ...settings, actingFor: subject }));
   }
 
   /** Returns the generated client of a service, with this client's tenant, credential, failover and errors. */
@@ -204,10 +229,8 @@ export class Client {
     if (Object.hasOwn(options, "within") && options.within === undefined) warnOfUndefinedScope();
     const within = optionalText("within", options.within);
     const request = { subject, permission, resourceType, within, ...lookupFields(options) };
-    for await (const { resources } of lookUp(this.#transport, Lookups.method.listResources, request, options.signal)) {
-      for (const { resource, missing } of resources) {
-        if (missing.length === 0 || options.includeConditional === true) yield { resource, missing };
-      }
+    for await (const message of lookUp(this.#transport, Lookups.method.listResources, request, options.signal)) {
+      yield* resourcesOf(message, options);
     }
   }
 
@@ -220,12 +243,36 @@ export class Client {
   ): AsyncGenerator<FoundSubject, void> {
     known(options, LOOKUP_OPTIONS);
     const request = { resource, permission, subjectType, ...lookupFields(options) };
-    for await (const { subjects } of lookUp(this.#transport, Lookups.method.listSubjects, request, options.signal)) {
-      for (const { subject, missing, excluded } of subjects) {
-        if (missing.length > 0 && options.includeConditional !== true) continue;
-        yield { subject, missing, excluded: excluded.map((exclusion) => exclusion.subject) };
-      }
+    for await (const message of lookUp(this.#transport, Lookups.method.listSubjects, request, options.signal)) {
+      yield* subjectsOf(message, options);
     }
+  }
+
+  /** Returns one page of {@link lookupResources}. For the next, repeat the call with its `nextPageToken`. */
+  async lookupResourcesPage(
+    subject: string,
+    permission: string,
+    resourceType: string,
+    options: PageOptions & { within?: string },
+  ): Promise<Page<FoundResource>> {
+    known(options, [...LOOKUP_OPTIONS, "pageSize", "pageToken", "within"]);
+    const within = "within" in options ? text("within", options.within) : "";
+    const request = { subject, permission, resourceType, within, ...lookupFields(options), ...pageFields(options) };
+    const messages = lookUp(this.#transport, Lookups.method.listResources, request, options.signal);
+    return pageOf(messages, (message) => resourcesOf(message, options));
+  }
+
+  /** Returns one page of {@link lookupSubjects}. */
+  async lookupSubjectsPage(
+    resource: string,
+    permission: string,
+    subjectType: string,
+    options: PageOptions,
+  ): Promise<Page<FoundSubject>> {
+    known(options, [...LOOKUP_OPTIONS, "pageSize", "pageToken"]);
+    const request = { resource, permission, subjectType, ...lookupFields(options), ...pageFields(options) };
+    const messages = lookUp(this.#transport, Lookups.method.listSubjects, request, options.signal);
+    return pageOf(messages, (message) => subjectsOf(message, options));
   }
 
   /** Grants a role on an object and its descendants, and returns the grant's ID. */
@@ -247,8 +294,7 @@ export class Client {
       options: toWriteOptions(options),
     };
     const { grant } = await this.#call(Grants.method.createGrant, request, options);
-    if (!grant) throw new PortcullisError("internal", "the response contains no grant");
-    return grant.id;
+    return present("grant", grant).id;
   }
 
   /** Revokes a grant. Once this returns, no node allows access through it. */
@@ -366,6 +412,80 @@ export class Client {
     return written(await this.#call(Roles.method.createRole, request, options));
   }
 
+  /** Replaces a role's permissions and, if given, the roles that it inherits. This affects all of its grants. */
+  async updateRole(
+    id: string,
+    permissions: readonly string[],
+    options: WriteOptions & { inherits?: readonly string[] } = {},
+  ): Promise<Written> {
+    known(options, [...WRITE_OPTIONS, "inherits"]);
+    const inherits = options.inherits === undefined ? undefined : list("inherits", options.inherits);
+    const updateMask = { paths: inherits ? ["permissions", "inherits"] : ["permissions"] };
+    const request = {
+      id,
+      updateMask,
+      permissions: list("permissions", permissions),
+      inherits,
+      options: toWriteOptions(options),
+    };
+    return written(await this.#call(Roles.method.editRole, request, options));
+  }
+
+  /** Deletes a role that no live grant and no other role uses. */
+  async deleteRole(id: string, options: WriteOptions = {}): Promise<Written> {
+    known(options, WRITE_OPTIONS);
+    return written(await this.#call(Roles.method.deleteRole, { id, options: toWriteOptions(options) }, options));
+  }
+
+  /** Requests an entitlement's role for the caller. */
+  async requestAccess(entitlement: string, options: AccessRequestOptions = {}): Promise<AccessRequest> {
+    known(options, [...WRITE_OPTIONS, "scope", "durationMs", "ticket"]);
+    const scope = "scope" in options ? text("scope", options.scope) : "";
+    const duration = options.durationMs === undefined ? undefined : toDuration("durationMs", options.durationMs);
+    const ticket = optionalText("ticket", options.ticket);
+    const request = { entitlement, scope, duration, ticket, options: toWriteOptions(options) };
+    return present("request", (await this.#call(AccessRequests.method.createAccessRequest, request, options)).request);
+  }
+
+  /** Returns an access request, with what a reviewer needs in order to approve it. */
+  async getRequest(id: string, options: CallOptions = {}): Promise<ApprovalStatus> {
+    known(options, ["signal"]);
+    return present("status", (await this.#call(AccessRequests.method.getApprovalStatus, { id }, options)).status);
+  }
+
+  /** Lists the access requests that await the caller's review. */
+  async *requestsToReview(options: CallOptions = {}): AsyncGenerator<ApprovalStatus, void> {
+    known(options, ["signal"]);
+    let pageToken = "";
+    do {
+      const page = await this.#call(AccessRequests.method.listApprovalStatuses, { toReview: true, pageToken }, options);
+      yield* page.statuses;
+      pageToken = page.nextPageToken;
+    } while (pageToken !== "");
+  }
+
+  /**
+   * Approves a request, optionally for a shorter duration. It stays pending if it needs more approvals. The digest is
+   * that of the status which the reviewer saw. If the role has changed since, the call fails.
+   */
+  async approveRequest(
+    id: string,
+    permissionsDigest: string,
+    options: WriteOptions & { durationMs?: number } = {},
+  ): Promise<AccessRequest> {
+    known(options, [...WRITE_OPTIONS, "durationMs"]);
+    const duration = options.durationMs === undefined ? undefined : toDuration("durationMs", options.durationMs);
+    const request = { id, permissionsDigest, duration, options: toWriteOptions(options) };
+    return present("request", (await this.#call(AccessRequests.method.approveAccessRequest, request, options)).request);
+  }
+
+  /** Denies a request. It stays pending if its entitlement needs more denials. */
+  async denyRequest(id: string, options: WriteOptions = {}): Promise<AccessRequest> {
+    known(options, WRITE_OPTIONS);
+    const request = { id, verdict: Verdict.DENY, options: toWriteOptions(options) };
+    return present("request", (await this.#call(AccessRequests.method.reviewAccessRequest, request, options)).request);
+  }
+
   async #call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
@@ -379,16 +499,33 @@ function lookupFields(options: LookupOptions): {
   consistency: ReturnType<typeof toConsistency>;
   context: string;
   relationships: string[];
-  strict: boolean;
+  strict: boolean | undefined;
 } {
-  const { consistency, context, strict = true } = options;
-  if (typeof strict !== "boolean") throw usage("`strict` must be true or false");
+  const { consistency, context, strict } = options;
+  if (strict !== undefined && typeof strict !== "boolean") throw usage("`strict` must be true or false");
   return {
     consistency: toConsistency(consistency),
     context: toJson("context", context),
     relationships: toRelationships(options),
     strict,
   };
+}
+
+function resourcesOf({ resources }: LookupResourcesResponse, options: LookupOptions): FoundResource[] {
+  return resources
+    .filter(({ missing }) => missing.length === 0 || options.includeConditional === true)
+    .map(({ resource, missing }) => ({ resource, missing }));
+}
+
+function subjectsOf({ subjects }: LookupSubjectsResponse, options: LookupOptions): FoundSubject[] {
+  return subjects
+    .filter(({ missing }) => missing.length === 0 || options.includeConditional === true)
+    .map(({ subject, missing, excluded }) => ({ subject, missing, excluded: excluded.map((one) => one.subject) }));
+}
+
+function present<T>(name: string, field: T | undefined): T {
+  if (field === undefined) throw new PortcullisError("internal", `the response contains no ${name}`);
+  return field;
 }
 
 function until({ end, durationMs }: GrantOptions): CreateGrantRequest["until"] {

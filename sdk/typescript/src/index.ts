@@ -1,6 +1,7 @@
 export { Code } from "@connectrpc/connect";
 export { Client } from "./client.js";
 export type {
+  AccessRequestOptions,
   Check,
   FoundResource,
   FoundSubject,
@@ -11,8 +12,14 @@ export type {
 } from "./client.js";
 export type { Decision, FailedCheck } from "./decisions.js";
 export { type ErrorKind, PortcullisError } from "./errors.js";
+export {
+  type AccessRequest,
+  AccessRequest_State as RequestState,
+  type ApprovalStatus,
+} from "./gen/portcullis/v1/access_requests_pb.js";
 export { ChangeKind } from "./gen/portcullis/v1/watch_pb.js";
 export { escapeId, type Id, objectRef, parseObjectRef } from "./ids.js";
+export type { Page, PageOptions } from "./lookups.js";
 export type { ClientOptions } from "./options.js";
 export type {
   BatchOptions,

@@ -42,6 +42,7 @@ export interface Settings {
   targets: readonly Target[];
   isSecure: boolean;
   tenant: string;
+  actingFor?: string;
   timeoutMs: number;
   removalTimeoutMs: number;
   maxDecisionAgeMs: number;

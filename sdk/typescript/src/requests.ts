@@ -41,7 +41,7 @@ export interface CheckOptions extends BatchOptions {
 }
 
 export interface LookupOptions extends CheckOptions {
-  /** Whether a type that the schema lacks is an error. Defaults to true. A tenant without a schema needs false. */
+  /** Whether a type that the schema lacks is an error. By default it is, if the tenant has a schema. True requires one. */
   strict?: boolean;
   /** Whether to include the results that depend on missing caveat parameters. They are not allowed until a check says so. */
   includeConditional?: boolean;

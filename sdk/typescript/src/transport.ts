@@ -240,7 +240,8 @@ export class ClusterTransport implements Transport {
     if (headers.has("authorization") && !this.settings.isSecure)
       throw usage("a credential is sent over TLS only: give `caFile`");
     const resolved = this.cluster.resolve(timeoutMs * LOOKUP_SHARE);
-    const { token } = this.settings;
+    const { token, actingFor } = this.settings;
+    if (actingFor !== undefined) headers.set("portcullis-as", actingFor);
     if (token && !headers.has("authorization")) {
       let value;
       try {

@@ -2,10 +2,11 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, test } from "node:test";
 import express from "express";
-import { ChangeKind, Code, objectRef } from "Portcullis-SDK";
+import { ChangeKind, Code, objectRef, RequestState } from "Portcullis-SDK";
 import { guard } from "Portcullis-SDK/express";
 import { startTestServer } from "Portcullis-SDK/testing";
 import { Authorization, Decision } from "Portcullis-SDK/v1/authorization";
+import { Entitlements } from "Portcullis-SDK/v1/entitlements";
 import { Grants } from "Portcullis-SDK/v1/grants";
 import { Relationships } from "Portcullis-SDK/v1/relationships";
 import { Tenants } from "Portcullis-SDK/v1/tenants";
@@ -69,13 +70,16 @@ test("a read at an exact token sees the past", async (t) => {
   );
 });
 
-test("lookups are strict by default", async (t) => {
+test("lookups are strict by default, if there is a schema", async (t) => {
   const client = await tenantWith(t);
   await assert.rejects(all(client.lookupResources("usr:a", "view", "document")), { reason: "TYPE_NOT_FOUND" });
   const { client: bare } = await server.createTenant();
   await bare.createRole("reader", ["document#view"]);
   await bare.grant("user:a", "reader", "document:d");
-  await assert.rejects(all(bare.lookupResources("user:a", "view", "document")), { message: /schema/ });
+  await assert.rejects(all(bare.lookupResources("user:a", "view", "document", { strict: true })), {
+    message: /schema/,
+  });
+  assert.equal((await all(bare.lookupResources("user:a", "view", "document"))).length, 1);
   assert.equal((await all(bare.lookupResources("user:a", "view", "document", { strict: false }))).length, 1);
 });
 
@@ -218,4 +222,64 @@ test("an empty option is refused, and an undefined scope is deprecated", async (
   const warning = once(process, "warning");
   assert.equal((await all(client.lookupResources("user:a", "view", "document", { within: undefined }))).length, 1);
   assert.match((await warning)[0].message, /within: undefined/);
+});
+
+test("pages span messages, and have every result once", async (t) => {
+  const documents = Array.from({ length: 700 }, (_, n) => `document:${1000 + n}`);
+  const client = await tenantWith(t, ...documents.map((one) => `${one}#viewer@user:a`), "document:1000#viewer@user:b");
+  let pageToken;
+  for (const start of [0, 300, 600]) {
+    const page = await client.lookupResourcesPage("user:a", "view", "document", { pageSize: 300, pageToken });
+    assert.deepEqual(
+      page.items.map((one) => one.resource),
+      documents.slice(start, start + 300),
+    );
+    pageToken = page.nextPageToken;
+  }
+  assert.equal(pageToken, undefined);
+  for (const subject of ["user:a", "user:b"]) {
+    const page = await client.lookupSubjectsPage("document:1000", "view", "user", { pageSize: 1, pageToken });
+    assert.deepEqual(page.items, [{ subject, missing: [], excluded: [] }]);
+    pageToken = page.nextPageToken;
+  }
+  for (const wrong of [{}, { pageSize: 0 }, { pageSize: 1, pageToken: "" }, { pageSize: 1, within: undefined }]) {
+    await assert.rejects(client.lookupResourcesPage("user:a", "view", "document", wrong), { kind: "usage" });
+  }
+});
+
+test("an update keeps inherited roles unless they are given", async () => {
+  const { client } = await server.createTenant();
+  await client.createRole("base", ["document#view"]);
+  await client.createRole("custom/a", ["document#edit"], { inherits: ["base"] });
+  const grant = await client.grant("user:a", "custom/a", "document:d");
+  const held = () => Promise.all(["view", "edit", "share"].map((one) => client.isAllowed("user:a", one, "document:d")));
+  await client.updateRole("custom/a", ["document#share"]);
+  assert.deepEqual(await held(), [true, false, true]);
+  await client.updateRole("custom/a", [], { inherits: [] });
+  assert.deepEqual(await held(), [false, false, false]);
+  await client.revoke(grant);
+  await client.deleteRole("custom/a");
+  await assert.rejects(client.updateRole("custom/a", []), { reason: "ROLE_NOT_FOUND" });
+});
+
+test("access is requested and reviewed", async () => {
+  const { client } = await server.createTenant();
+  await client.createRole("support", ["org#view"]);
+  const steps = [{ alternatives: [{ approvals: 1, reviewers: ["user:lena"] }] }];
+  const entitlement = { id: "help", role: "support", scope: "org:a", who: ["user:sam"], steps };
+  await client.stub(Entitlements).createEntitlement({ entitlement });
+  const [sam, lena] = [client.actingFor("user:sam"), client.actingFor("user:lena")];
+  const denied = await lena.denyRequest((await sam.requestAccess("help")).id, { reason: "no" });
+  assert.equal(denied.state, RequestState.DENIED);
+
+  const { id } = await sam.requestAccess("help", { scope: "org:a", durationMs: 600_000, ticket: "T-1" });
+  const [shown] = await all(lena.requestsToReview());
+  assert.deepEqual([shown.request.id, shown.request.ticket, shown.request.duration.seconds], [id, "T-1", 600n]);
+  await client.updateRole("support", ["org#view", "org#edit"]);
+  await assert.rejects(lena.approveRequest(id, shown.permissionsDigest), { reason: "PERMISSIONS_CHANGED" });
+  const { permissionsDigest } = await lena.getRequest(id);
+  assert.equal((await lena.approveRequest(id, permissionsDigest, { durationMs: 300_000 })).duration.seconds, 300n);
+  assert.equal(await client.isAllowed("user:sam", "view", "org:a"), true);
+  assert.throws(() => client.actingFor(undefined), { kind: "usage" });
+  await assert.rejects(sam.requestAccess("help", { scope: undefined }), { kind: "usage" });
 });

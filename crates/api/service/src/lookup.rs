@@ -218,7 +218,9 @@ impl ActiveLookup {
                 "tenant `{}` has no schema to validate types with: write one, or turn `strict` off",
                 self.tenant
             );
-            return Err(reason::TYPE_NOT_FOUND.error(message));
+            // By default, the clients repeat such a lookup without `strict`.
+            let metadata = [("schema".to_owned(), "missing".to_owned())].into();
+            return Err(reason::TYPE_NOT_FOUND.error(message).with(|details| details.metadata = metadata));
         };
         let require = |object_type: &TypeName, relation: Option<&RelationName>| {
             let definition = schema.definition(object_type).ok_or_else(|| error::type_unknown(object_type))?;

@@ -17,7 +17,7 @@ from ._errors import (
 )
 from ._objects import object_ref, parse_object
 from ._requests import Check, WriteOptions
-from ._results import Decision, FoundResource, FoundSubject, Outcome
+from ._results import Decision, FoundResource, FoundSubject, Outcome, Page
 
 __all__ = [
     "AlreadyExistsError",
@@ -34,6 +34,7 @@ __all__ = [
     "NotFoundError",
     "Outcome",
     "OutcomeUnknownError",
+    "Page",
     "RefusedError",
     "ResourceExhaustedError",
     "UnavailableError",

@@ -5,18 +5,21 @@ from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
 from datetime import datetime
 from types import EllipsisType
-from typing import Self, Unpack, cast
+from typing import Any, Self, Unpack, cast
 
 import grpc
 
 from . import _requests as requests
 from . import _results as results
 from ._channel import Channel
+from ._cursors import LookupCursor
+from ._errors import Error
 from ._requests import Check, Json, Selector, WriteOptions
-from ._results import Decision, FoundResource, FoundSubject
+from ._results import Decision, FoundResource, FoundSubject, Page
 from ._security import File
 from ._settings import Seconds, Settings
 from ._transport import Transport
+from .v1.access_requests_pb2 import AccessRequest, ApprovalStatus
 from .v1.common_pb2 import Consistency, Grant, Position, RelationshipFilter, Role
 from .v1.grants_pb2 import RevokeGrantsResponse
 from .v1.relationships_pb2 import (
@@ -88,6 +91,12 @@ class Client:
         other._settings = self._settings.for_tenant(tenant)
         return other
 
+    def acting_for(self, subject: str) -> Self:
+        """Returns a client whose calls have that subject's identity and rights. It needs the right `impersonate`."""
+        other = copy.copy(self)
+        other._settings = self._settings.acting_for(subject)
+        return other
+
     @property
     def channel(self) -> grpc.Channel:
         """The channel for the stubs in `portcullis_client.v1`, with this client's tenant, credential, failover and errors.
@@ -140,13 +149,13 @@ class Client:
         context: Json | None = None,
         relationships: Iterable[str] = (),
         include_conditional: bool = False,
-        strict: bool = True,
+        strict: bool | None = None,
         consistency: Consistency | None = None,
     ) -> Generator[FoundResource, None, None]:
         """Yields the resources on which the subject has the permission, in ID order, and resumes if a node fails.
 
-        `within` limits them to an object and its descendants. With `strict`, a type that the schema lacks is an error, so
-        a tenant without a schema needs `strict=False`.
+        `within` limits them to an object and its descendants. A type that the schema lacks is an error, unless `strict`
+        is false. If it is true, a tenant without a schema is an error too.
         """
         cursor = requests.lookup_resources(
             self._settings.tenant,
@@ -159,7 +168,7 @@ class Client:
             strict=strict,
             consistency=consistency,
         )
-        with closing(self._transport.stream(self._settings, cursor)) as messages:
+        with closing(self._look_up(cursor)) as messages:
             for message in messages:
                 yield from results.resources(message, include_conditional)
 
@@ -172,7 +181,7 @@ class Client:
         context: Json | None = None,
         relationships: Iterable[str] = (),
         include_conditional: bool = False,
-        strict: bool = True,
+        strict: bool | None = None,
         consistency: Consistency | None = None,
     ) -> Generator[FoundSubject, None, None]:
         """Like `lookup_resources`, for the subjects of a type such as `user` or `group#member`. A wildcard comes last."""
@@ -186,9 +195,75 @@ class Client:
             strict=strict,
             consistency=consistency,
         )
-        with closing(self._transport.stream(self._settings, cursor)) as messages:
+        with closing(self._look_up(cursor)) as messages:
             for message in messages:
                 yield from results.subjects(message, include_conditional)
+
+    def lookup_resources_page(
+        self,
+        subject: str,
+        permission: str,
+        resource_type: str,
+        *,
+        page_size: int,
+        page_token: str | None = None,
+        within: str | EllipsisType = ...,
+        context: Json | None = None,
+        relationships: Iterable[str] = (),
+        include_conditional: bool = False,
+        strict: bool | None = None,
+        consistency: Consistency | None = None,
+    ) -> Page[FoundResource]:
+        """Returns one page of `lookup_resources`. For the next, repeat the call with its `next_page_token`."""
+        cursor = requests.lookup_resources(
+            self._settings.tenant,
+            requests.narrowing("within", within) or ...,
+            context,
+            relationships,
+            subject=subject,
+            permission=permission,
+            resource_type=resource_type,
+            strict=strict,
+            consistency=consistency,
+            **requests.page(page_size, page_token),
+        )
+        items, token = [], None
+        for message in self._look_up(cursor):
+            items += results.resources(message, include_conditional)
+            token = message.next_page_token or None
+        return Page(items, token)
+
+    def lookup_subjects_page(
+        self,
+        resource: str,
+        permission: str,
+        subject_type: str,
+        *,
+        page_size: int,
+        page_token: str | None = None,
+        context: Json | None = None,
+        relationships: Iterable[str] = (),
+        include_conditional: bool = False,
+        strict: bool | None = None,
+        consistency: Consistency | None = None,
+    ) -> Page[FoundSubject]:
+        """Returns one page of `lookup_subjects`. For the next, repeat the call with its `next_page_token`."""
+        cursor = requests.lookup_subjects(
+            self._settings.tenant,
+            context,
+            relationships,
+            resource=resource,
+            permission=permission,
+            subject_type=subject_type,
+            strict=strict,
+            consistency=consistency,
+            **requests.page(page_size, page_token),
+        )
+        items, token = [], None
+        for message in self._look_up(cursor):
+            items += results.subjects(message, include_conditional)
+            token = message.next_page_token or None
+        return Page(items, token)
 
     def grant(
         self,
@@ -305,3 +380,75 @@ class Client:
         request = requests.create_role(id, permissions, inherits, options)
         response = self._transport.unary(self._settings, *request)
         return cast(Role, response.role)
+
+    def update_role(
+        self,
+        id: str,
+        permissions: Iterable[str],
+        *,
+        inherits: Iterable[str] | EllipsisType = ...,
+        **options: Unpack[WriteOptions],
+    ) -> Role:
+        """Replaces a role's permissions and, if given, the roles that it inherits. This affects all of its grants."""
+        request = requests.update_role(id, permissions, inherits, options)
+        response = self._transport.unary(self._settings, *request)
+        return cast(Role, response.role)
+
+    def delete_role(self, id: str, **options: Unpack[WriteOptions]) -> Position:
+        """Deletes a role that no live grant and no other role uses."""
+        response = self._transport.unary(self._settings, *requests.delete_role(id, options))
+        return cast(Position, response.position)
+
+    def request_access(
+        self,
+        entitlement: str,
+        *,
+        scope: str | EllipsisType = ...,
+        duration: Seconds | None = None,
+        ticket: str | None = None,
+        **options: Unpack[WriteOptions],
+    ) -> AccessRequest:
+        """Requests an entitlement's role for the caller. `scope` and `duration` default to those of the entitlement."""
+        request = requests.request_access(entitlement, scope, duration, ticket, options)
+        response = self._transport.unary(self._settings, *request)
+        return cast(AccessRequest, response.request)
+
+    def get_request(self, id: str) -> ApprovalStatus:
+        """Returns an access request, with what a reviewer needs in order to approve it."""
+        response = self._transport.unary(self._settings, *requests.get_request(id))
+        return cast(ApprovalStatus, response.status)
+
+    def requests_to_review(self) -> Generator[ApprovalStatus, None, None]:
+        """Yields the access requests that the caller's review."""
+        method, request = requests.requests_to_review()
+        while True:
+            page = self._transport.unary(self._settings, method, request)
+            yield from page.statuses
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    def approve_request(
+        self, id: str, permissions_digest: str, *, duration: Seconds | None = None, **options: Unpack[WriteOptions]
+    ) -> AccessRequest:
+        """Approves a request, optionally for a shorter `duration`. It stays pending if it needs more approvals.
+
+        The digest is that of the status which the reviewer saw. If the role has changed since, the call fails.
+        """
+        request = requests.approve_request(id, permissions_digest, duration, options)
+        response = self._transport.unary(self._settings, *request)
+        return cast(AccessRequest, response.request)
+
+    def deny_request(self, id: str, **options: Unpack[WriteOptions]) -> AccessRequest:
+        """Denies a request. It stays pending if its entitlement needs more denials."""
+        response = self._transport.unary(self._settings, *requests.deny_request(id, options))
+        return cast(AccessRequest, response.request)
+
+    def _look_up(self, cursor: LookupCursor) -> Generator[Any, None, None]:
+        while not cursor.is_complete:
+            try:
+                with closing(self._transport.stream(self._settings, cursor)) as messages:
+                    yield from messages
+            except Error as error:
+                if not cursor.relax(error):
+                    raise

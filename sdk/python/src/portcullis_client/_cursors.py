@@ -3,6 +3,7 @@
 import time
 from typing import Any
 
+from ._errors import Error
 from ._failure import Failure
 from ._methods import Method
 from .v1.watch_pb2 import Change
@@ -45,6 +46,18 @@ class Cursor:
 
 
 class LookupCursor(Cursor):
+    def __init__(self, method: Method, request: Any, strict: bool | None) -> None:
+        super().__init__(method, request)
+        request.strict = strict is None or strict
+        self._needs_schema = bool(strict)
+
+    def relax(self, error: Error) -> bool:
+        """Turns the default of `strict` off if the error says that there is no schema. Returns whether it did."""
+        if self._needs_schema or not self.request.strict or error.metadata.get("schema") != "missing":
+            return False
+        self.request.strict = False
+        return True
+
     def advance(self, message: Any) -> Any:
         token = message.next_page_token
         is_exact = self.request.consistency.WhichOneof("mode") in ("at_exact", "at_exact_time")
@@ -52,6 +65,10 @@ class LookupCursor(Cursor):
             self.request.ClearField("consistency")
         self.request.page_token = token
         self.is_complete = not token
+        if self.request.page_size:
+            found = message.resources if hasattr(message, "resources") else message.subjects
+            self.request.page_size = max(self.request.page_size - len(found), 0)
+            self.is_complete |= self.request.page_size == 0
         self._resumptions_left = RESUMPTIONS_MAX
         return message
 

@@ -13,6 +13,7 @@ from ._methods import Method, method_at
 from ._objects import parse_object
 from ._settings import Seconds, unless_empty
 from .v1 import (
+    access_requests_pb2,
     authorization_pb2,
     common_pb2,
     contextual_pb2,
@@ -67,18 +68,39 @@ def check_batch(checks: Iterable[Check], relationships: Iterable[str], consisten
 
 
 def lookup_resources(
-    tenant: str, within: Selector, context: Json | None, relationships: Iterable[str], **fields: Any
-) -> Cursor:
+    tenant: str,
+    within: Selector,
+    context: Json | None,
+    relationships: Iterable[str],
+    strict: bool | None,
+    **fields: Any,
+) -> LookupCursor:
     scope = unless_empty("within", _selected("within", within))
     fields["relationships"] = _list("relationships", relationships)
     request = lookups_pb2.ListResourcesRequest(tenant=tenant, within=scope, context=_json(context), **fields)
-    return LookupCursor(_method("Lookups/ListResources"), request)
+    return LookupCursor(_method("Lookups/ListResources"), request, strict)
 
 
-def lookup_subjects(tenant: str, context: Json | None, relationships: Iterable[str], **fields: Any) -> Cursor:
+def lookup_subjects(
+    tenant: str, context: Json | None, relationships: Iterable[str], strict: bool | None, **fields: Any
+) -> LookupCursor:
     fields["relationships"] = _list("relationships", relationships)
     request = lookups_pb2.ListSubjectsRequest(tenant=tenant, context=_json(context), **fields)
-    return LookupCursor(_method("Lookups/ListSubjects"), request)
+    return LookupCursor(_method("Lookups/ListSubjects"), request, strict)
+
+
+def page(size: int, token: str | None) -> dict[str, Any]:
+    # A node takes 0 for no limit.
+    if not isinstance(size, int) or not 0 < size < 2**32:
+        raise UsageError(f"`page_size` is `{size!r}`: give a positive 32-bit integer")
+    return {"page_size": size, "page_token": unless_empty("page_token", token)}
+
+
+def narrowing(name: str, value: str | EllipsisType) -> str:
+    """Returns the field for an argument without which a call covers more, so that `None` must not stand for it."""
+    if value is None:
+        raise UsageError(f"`{name}` is `None`: give a value, or leave it out")
+    return "" if value is ... else unless_empty(name, value)
 
 
 def grant(
@@ -95,7 +117,7 @@ def grant(
     if duration is not None and end is not None:
         raise UsageError("give either `duration` or `end`")
     if duration is not None:
-        request.duration.FromTimedelta(duration if isinstance(duration, timedelta) else timedelta(seconds=duration))
+        request.duration.FromTimedelta(_timedelta(duration))
     for name, moment in [("start", start), ("end", end)]:
         if moment is not None:
             if moment.utcoffset() is None:
@@ -183,6 +205,65 @@ def create_role(id: str, permissions: Iterable[str], inherits: Iterable[str], op
         options=_options(**options),
     )
     return _method("Roles/CreateRole"), request
+
+
+def update_role(
+    id: str, permissions: Iterable[str], inherits: Iterable[str] | EllipsisType, options: WriteOptions
+) -> Request:
+    request = roles_pb2.EditRoleRequest(
+        id=id, permissions=_list("permissions", permissions), options=_options(**options)
+    )
+    request.update_mask.paths.append("permissions")
+    if inherits is not ...:
+        request.inherits.extend(_list("inherits", inherits))
+        request.update_mask.paths.append("inherits")
+    return _method("Roles/EditRole"), request
+
+
+def delete_role(id: str, options: WriteOptions) -> Request:
+    return _method("Roles/DeleteRole"), roles_pb2.DeleteRoleRequest(id=id, options=_options(**options))
+
+
+def request_access(
+    entitlement: str, scope: str | EllipsisType, duration: Seconds | None, ticket: str | None, options: WriteOptions
+) -> Request:
+    request = access_requests_pb2.CreateAccessRequestRequest(
+        entitlement=entitlement,
+        scope=narrowing("scope", scope),
+        ticket=unless_empty("ticket", ticket),
+        options=_options(**options),
+    )
+    if duration is not None:
+        request.duration.FromTimedelta(_timedelta(duration))
+    return _method("AccessRequests/CreateAccessRequest"), request
+
+
+def get_request(id: str) -> Request:
+    return _method("AccessRequests/GetApprovalStatus"), access_requests_pb2.GetAccessRequestRequest(id=id)
+
+
+def requests_to_review() -> Request:
+    return _method("AccessRequests/ListApprovalStatuses"), access_requests_pb2.ListAccessRequestsRequest(to_review=True)
+
+
+def approve_request(id: str, digest: str, duration: Seconds | None, options: WriteOptions) -> Request:
+    request = access_requests_pb2.ApproveAccessRequestRequest(
+        id=id, permissions_digest=digest, options=_options(**options)
+    )
+    if duration is not None:
+        request.duration.FromTimedelta(_timedelta(duration))
+    return _method("AccessRequests/ApproveAccessRequest"), request
+
+
+def deny_request(id: str, options: WriteOptions) -> Request:
+    request = access_requests_pb2.ReviewAccessRequestRequest(
+        id=id, verdict=access_requests_pb2.VERDICT_DENY, options=_options(**options)
+    )
+    return _method("AccessRequests/ReviewAccessRequest"), request
+
+
+def _timedelta(duration: Seconds) -> timedelta:
+    return duration if isinstance(duration, timedelta) else timedelta(seconds=duration)
 
 
 def _method(name: str) -> Method:

@@ -2,10 +2,13 @@
 
 import enum
 from dataclasses import dataclass
+from typing import Generic, TypeVar
 
 from ._errors import Error, InternalError
 from ._objects import parse_object
 from .v1 import authorization_pb2 as pb
+
+T = TypeVar("T")
 
 
 class Outcome(enum.Enum):
@@ -70,6 +73,14 @@ class FoundSubject:
     def id(self) -> str:
         """The application's ID, unescaped. For a userset, it is that of the group. A wildcard raises `UsageError`."""
         return parse_object(self.subject.partition("#")[0])[1]
+
+
+@dataclass(frozen=True)
+class Page(Generic[T]):
+    """A page of a lookup. Any page can be short or empty, and only the last has no `next_page_token`."""
+
+    items: list[T]
+    next_page_token: str | None
 
 
 OUTCOMES = {

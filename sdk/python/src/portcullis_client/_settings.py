@@ -105,6 +105,12 @@ class Settings:
             raise UsageError("the tenant is empty: give its ID")
         return replace(self, tenant=tenant)
 
+    def acting_for(self, subject: str) -> Self:
+        if not subject or not all("!" <= character <= "~" for character in subject):
+            raise UsageError(f"cannot act for `{subject}`: build the subject with `object_ref`")
+        others = (pair for pair in self.metadata if pair[0] != "portcullis-as")
+        return replace(self, metadata=(*others, ("portcullis-as", subject)))
+
     def channel_arguments(self, node: Node) -> tuple[str, list[tuple[str, int | str]]]:
         """Returns the target and the options of a channel."""
         address = node.address
