@@ -13,7 +13,8 @@ HERE = Path(__file__).resolve().parent
 RECORDER = HERE.parent.parent / 'crates/cluster/storage/src/state/tests/releases/recorder.rs'
 # The enums of which every variant has to appear in a log.
 KINDS = ('Command', 'Elevation', 'Refusal', 'Elevation/Refusal', 'AccessReview/Refusal', 'Witnessed/Refusal', 'ParametersError',
-         'IdpStep', 'IdpRefusal', 'ShardStep', 'ShardChange', 'MoveStep', 'ShardReconcile', 'ShardRefusal', 'OpenFgaRefusal')
+         'IdpStep', 'IdpRefusal', 'ShardStep', 'ShardChange', 'MoveStep', 'ShardReconcile', 'ShardRefusal', 'OpenFgaRefusal',
+         'Configuration/Refusal')
 # The features of `cargo xtask test`, so that its build is reused.
 FEATURES = ('portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants,portcullis-machine/test-support,'
             'portcullis-eval/test-support,portcullis-storage/test-support')
@@ -165,6 +166,14 @@ def language_script(checkout, inputs):
     return START + '\n'.join(lines) + '\n'
 
 
+def configuration_limits_script() -> str:
+    """Returns a script whose changes have too many items, and too many patterns."""
+    roles = (f'create-role r{n} doc#view' for n in range(10_001))
+    entitlements = (f'create-entitlement e{n} viewer doc:a user:ann justify ticket:T{n}' for n in range(101))
+    changes = (f'apply-configuration {" && ".join(parts)}\n' for parts in (roles, entitlements))
+    return START + 'create-role viewer doc#view\n' + ''.join(changes)
+
+
 def record_logs(checkout, out, scratch):
     """Has the release's own crates apply its scripts, which reach commands and refusals that no client can."""
     inputs, recordings = scratch / 'inputs', scratch / 'recordings'
@@ -174,6 +183,7 @@ def record_logs(checkout, out, scratch):
     scripts['limits'] = scripts['limits'].split('# Relationships that one filter deletes.')[0]
     scripts['extra'], *others = re.split(r'^# Log (\w+)\.', (HERE / 'extra-script.txt').read_text(), flags=re.M)
     scripts |= {f'extra_{name}': '#' + script for name, script in zip(others[::2], others[1::2])}
+    scripts['configuration_limits'] = configuration_limits_script()
     scripts['language'] = language_script(checkout, inputs)
     for name, script in scripts.items():
         (inputs / f'{name}.script').write_text(script)
@@ -192,8 +202,7 @@ fn main() {
 }
 ''')
         built = subprocess.run(['cargo', 'build', '--locked', '--workspace', '--features', FEATURES, '--bin', 'record-logs',
-                                '--test', 'black_box',
-                                '--message-format=json-render-diagnostics'], cwd=checkout, check=True, stdout=subprocess.PIPE)
+                                '--examples', '--message-format=json-render-diagnostics'], cwd=checkout, check=True, stdout=subprocess.PIPE)
     finally:
         shutil.rmtree(program)
     executables = filter(None, (json.loads(line).get('executable') for line in built.stdout.splitlines()))
@@ -567,7 +576,7 @@ def record_names(checkout, out):
     }
     calls = source('crates/client/src/calls.rs') + source('crates/client/src/calls/*.rs')
     functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+,', calls, re.M)]
-    functions += ['portcullis_client::OpenFga::' + name for name in re.findall(r'^        (\w+): \w+Request => \w+;', calls, re.M)]
+    functions += ['portcullis_client::OpenFga::' + name for name in re.findall(r'^        (\w+): \w+Request => ', calls, re.M)]
     for crate in ('client', 'model'):
         for of, body in re.findall(r'^impl (\w+) \{\n(.*?)^\}', source(f'crates/{crate}/src/**/*.rs'), re.M | re.S):
             if of in imports[crate]:

@@ -8,12 +8,16 @@ mod shards;
 
 #[path = "../../releases/1439a51e/names.rs"]
 mod names_1439a51e;
+#[path = "../../releases/3bd89b92/names.rs"]
+mod names_3bd89b92;
 #[path = "../../releases/7b660416/names.rs"]
 mod names_7b660416;
 #[path = "../../releases/8c7dcba/names.rs"]
 mod names_8c7dcba;
 #[path = "../../releases/1439a51e/program.rs"]
 mod program_1439a51e;
+#[path = "../../releases/3bd89b92/program.rs"]
+mod program_3bd89b92;
 #[path = "../../releases/7b660416/program.rs"]
 mod program_7b660416;
 #[path = "../../releases/8c7dcba/program.rs"]
@@ -53,6 +57,13 @@ async fn a_program_written_against_7b660416_works() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let server = server::Server::initialised(folder.path()).await?;
     program_7b660416::run(&server.endpoint).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_written_against_3bd89b92_works() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = server::Server::initialised(folder.path()).await?;
+    program_3bd89b92::run(&server.endpoint).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

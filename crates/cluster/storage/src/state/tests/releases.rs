@@ -139,6 +139,7 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
         Refusal::Idp(refusal) => covered.extend([kind("IdpRefusal", refusal)]),
         Refusal::Shard(refusal) => covered.extend([kind("ShardRefusal", refusal)]),
         Refusal::OpenFga(refusal) => covered.extend([kind("OpenFgaRefusal", refusal)]),
+        Refusal::Configuration(refusal) => covered.extend([kind("Configuration/Refusal", refusal)]),
         Refusal::Elevation(refusal) => {
             covered.insert(kind("Elevation/Refusal", refusal));
             if let elevation::Refusal::AccessReview(refusal) = &**refusal {
