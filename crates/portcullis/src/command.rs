@@ -47,7 +47,6 @@ mod reset_time;
 mod restore;
 pub(crate) mod risk;
 pub(crate) mod role;
-mod role_warnings;
 pub(crate) mod route;
 pub(crate) mod schema;
 mod schema_file;
@@ -62,6 +61,7 @@ pub(crate) mod transmitter;
 mod validate;
 mod validation_file;
 pub(crate) mod verify;
+mod warnings;
 mod watch;
 pub(crate) mod webhook;
 pub(crate) mod who;
@@ -222,7 +222,7 @@ pub(crate) enum Command {
     Webhook(webhook::Command),
     /// Run validation files without a server: schema, roles, relationships, grants, assertions and expected relations.
     Validate {
-        /// Validation files in SpiceDB's format, schema files, or configuration files or folders; `-` is standard input.
+        /// Validation files in SpiceDB's format, schema files, configuration files, or folders to search; `-` is standard input.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
@@ -289,7 +289,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Backup(command) => return backup::run(global, command).await,
         Command::Node(command) => return node::run(output, &command).await.map(|()| ExitCode::SUCCESS),
         Command::Id(command) => return id::run(output, command).map(|()| ExitCode::SUCCESS),
-        Command::Validate { files } => return validate::run(output, &files, now()),
+        Command::Validate { files } => return validate::run(output, &files, now()).await,
         command => command,
     };
     let is_slow = matches!(&command, Command::Shard(command) if command.is_slow())

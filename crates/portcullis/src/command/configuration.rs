@@ -9,8 +9,9 @@ pub(super) mod load;
 mod report;
 pub(super) mod sandbox;
 mod stepwise;
+mod unmanaged;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
 use portcullis_cli::Global;
@@ -23,6 +24,7 @@ use portcullis_schema::Schema;
 use portcullis_wire as wire;
 
 use super::pages::all_pages;
+use super::warnings::Warnings;
 
 /// What files declare, or what a tenant has. Defaults are filled in, so equal values mean the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub(super) struct Configuration {
     pub(super) entitlements: BTreeMap<EntitlementId, Entitlement>,
     pub(super) separations: BTreeMap<SeparationId, Separation>,
     pub(super) routes: BTreeMap<RouteId, Route>,
+    /// The prefixes of the ids that pruning spares. Only files have them.
+    pub(super) unmanaged: BTreeSet<unmanaged::Prefix>,
 }
 
 /// A tenant's configuration, as it was read from the cluster.
@@ -43,11 +47,18 @@ struct Stored {
 }
 
 impl Configuration {
-    /// Warns of roles that do not fit the schema.
-    pub(super) fn warn_about_roles(&self, schema: &Schema) {
+    /// Examines the roles and entitlements under a schema.
+    pub(super) fn warnings<'a>(&self, schema: &'a Schema) -> Warnings<'a> {
+        let mut warnings = Warnings::new(schema);
         for (id, role) in &self.roles {
-            super::role_warnings::warn(schema, id.as_str(), role.permissions.iter().cloned());
+            let permissions = change::texts(&role.permissions);
+            let inherits = change::texts(&role.inherits);
+            warnings.add_role(v1::Role { id: id.to_string(), permissions, inherits, ..v1::Role::default() });
         }
+        for Entitlement { policy, .. } in self.entitlements.values() {
+            warnings.add_grant(policy.role.as_str(), &policy.scope);
+        }
+        warnings
     }
 
     /// Returns the roles as the evaluator takes them.

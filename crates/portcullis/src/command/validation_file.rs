@@ -5,8 +5,9 @@ use std::mem::take;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use portcullis_model::{Object, RoleId, Subject};
+use portcullis_model::{LockTarget, Object, PermissionName, RoleId, Subject, Timestamp};
 use serde::Deserialize;
+use serde_saphyr::Spanned;
 
 use super::configuration::Configuration;
 use super::configuration::format::{self, Document, Text};
@@ -16,8 +17,10 @@ use super::schema_file::Source;
 /// The size limit of a validation file, which is read whole.
 pub(super) const BYTES_MAX: usize = 64 * 1_024 * 1_024;
 const NO_SCHEMA: &str = "the file has no schema: add `schema`, or `schemaFile` with a path relative to this file";
-const KEYS: [&str; 8] =
-    ["schema", "schemaFile", "config", "roles", "relationships", "grants", "assertions", "validation"];
+/// The keys that a configuration file cannot have.
+pub(super) const TEST_KEYS: [&str; 8] =
+    ["config", "now", "relationships", "grants", "locks", "assertions", "lookups", "validation"];
+const CONFIGURATION_KEYS: [&str; 3] = ["schema", "schemaFile", "roles"];
 
 /// A validation file. A misspelt or misplaced key is an error, because its assertions would never run.
 #[derive(Debug, Default, Deserialize)]
@@ -33,12 +36,20 @@ pub(super) struct ValidationFile {
     entitlements: format::Entitlements,
     separations: format::Separations,
     routes: format::Routes,
+    unmanaged: format::Unmanaged,
     relationships: Option<String>,
-    pub(super) grants: Vec<Grant>,
+    /// The time at which everything is evaluated.
+    #[serde(deserialize_with = "not_null")]
+    pub(super) now: Option<Text<Timestamp>>,
+    pub(super) grants: Vec<Spanned<Grant>>,
+    pub(super) locks: Vec<Spanned<Text<LockTarget>>>,
+    pub(super) lookups: Vec<Spanned<Lookup>>,
     pub(super) assertions: Option<Assertions>,
     /// Expected relations: the subjects of each, and the relations that they come from.
-    pub(super) validation: Option<BTreeMap<String, Option<Vec<String>>>>,
+    pub(super) validation: Option<BTreeMap<String, Spanned<ExpectedSubjects>>>,
 }
+
+type ExpectedSubjects = Option<Vec<String>>;
 
 /// A grant without an end.
 #[derive(Debug, Deserialize)]
@@ -49,16 +60,32 @@ pub(super) struct Grant {
     pub(super) scope: Text<Object>,
 }
 
+/// A lookup of the resources of a `subject`, or of the subjects of a `resource`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Lookup {
+    pub(super) subject: Option<Text<Subject>>,
+    pub(super) resource: Option<Text<Object>>,
+    pub(super) permission: Text<PermissionName>,
+    #[serde(rename = "type")]
+    pub(super) result_type: String,
+    #[serde(default, deserialize_with = "not_null")]
+    pub(super) within: Option<Text<Object>>,
+    pub(super) context: Option<serde_json::Map<String, serde_json::Value>>,
+    /// The whole result in any order, as `portcullis lookup` prints it.
+    pub(super) expect: Option<Vec<String>>,
+}
+
 /// The assertions by their expected result. An empty item is skipped, as `zed` does.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Assertions {
     #[serde(rename = "assertTrue")]
-    pub(super) allowed: Option<Vec<Option<String>>>,
+    pub(super) allowed: Option<Vec<Option<Spanned<String>>>>,
     #[serde(rename = "assertFalse")]
-    pub(super) denied: Option<Vec<Option<String>>>,
+    pub(super) denied: Option<Vec<Option<Spanned<String>>>>,
     #[serde(rename = "assertCaveated")]
-    pub(super) conditional: Option<Vec<Option<String>>>,
+    pub(super) conditional: Option<Vec<Option<Spanned<String>>>>,
 }
 
 /// Reads a file that may be a schema or a validation file.
@@ -78,7 +105,8 @@ pub(super) fn is_one(path: &Path, text: &str) -> bool {
 /// Returns whether a line can begin a validation file, and can be neither a relationship nor part of a schema.
 pub(super) fn begins_one(line: &str) -> bool {
     let word = line.split_whitespace().next().unwrap_or_default();
-    matches!(word, "---" | "%YAML") || word.strip_suffix(':').is_some_and(|key| KEYS.contains(&key))
+    matches!(word, "---" | "%YAML")
+        || word.strip_suffix(':').is_some_and(|key| TEST_KEYS.contains(&key) || CONFIGURATION_KEYS.contains(&key))
 }
 
 /// Reads the schema of a schema file or a validation file.
@@ -120,6 +148,7 @@ impl ValidationFile {
             entitlements: take(&mut self.entitlements),
             separations: take(&mut self.separations),
             routes: take(&mut self.routes),
+            unmanaged: take(&mut self.unmanaged),
         };
         loader.add(path, document)?;
         let configuration = loader.finish();
@@ -131,7 +160,7 @@ impl ValidationFile {
     pub(super) fn note_unused_keys(&self) {
         let counts =
             [self.roles.len(), self.entitlements.len(), self.separations.len(), self.routes.len(), self.grants.len()];
-        if self.config.is_some() || counts.iter().any(|count| *count > 0) {
+        if self.config.is_some() || !self.locks.is_empty() || counts.iter().any(|count| *count > 0) {
             eprintln!(
                 "note: the file's roles, grants and other configuration are not used: see `apply` and `grants import`"
             );
@@ -161,6 +190,11 @@ pub(super) fn schema_source(path: &Path, text: Option<&str>, name: Option<&str>)
         (Some(_), Some(_)) => bail!("the file has both `schema` and `schemaFile`: remove one"),
         (None, None) => Ok(None),
     }
+}
+
+/// Refuses a key without a value, as a template leaves it whose variable is unset.
+fn not_null<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 fn given(value: Option<&str>) -> Option<&str> {

@@ -25,6 +25,7 @@ use super::{Configuration, Stored, change, stepwise};
 use crate::args::Annotations;
 use crate::command::request::may_be_unknown_method;
 use crate::command::route;
+use crate::command::warnings::{Change, Remote};
 
 /// The most relationships, restrictions, and live grants with their requests, of a tenant that are copied.
 const COPIED_MAX: usize = 200_000;
@@ -43,7 +44,7 @@ pub(crate) struct Flags {
     /// Print the changes, and who would gain or lose access, without writing.
     #[arg(long)]
     dry_run: bool,
-    /// Also delete the roles, entitlements, separations and route rules that the files lack.
+    /// Also delete the roles, entitlements, separations and route rules that the files lack, unless they are `unmanaged`.
     #[arg(long)]
     prune: bool,
     /// Write only if the tenant and the files are as they were in the dry run that printed this digest.
@@ -60,7 +61,7 @@ pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     let (stored, expected_digest) = read(client, global).await?;
     let old = &stored.configuration;
     let new = change::target(old, declared.clone(), flags.prune);
-    warn(&new, &change::target(&new, declared, true))?;
+    warn(client, &new, &change::target(&new, declared, true)).await?;
     let changes = differences(old, &new)?;
     let tenant = stored.tenant.to_string();
     let mut report = Report { tenant, dry_run: flags.dry_run, changes, digest: None, access: None };
@@ -177,10 +178,10 @@ async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomi
 }
 
 /// Warns of likely mistakes in `new`, and of its items that `pruned` lacks.
-fn warn(new: &Configuration, pruned: &Configuration) -> anyhow::Result<()> {
+async fn warn(client: &Client, new: &Configuration, pruned: &Configuration) -> anyhow::Result<()> {
     let schema = new.schema.as_ref().and_then(|text| portcullis_schema::compile(text).ok());
     if let Some(schema) = &schema {
-        new.warn_about_roles(schema);
+        output::warnings(&new.warnings(schema).about(&Remote(client), Change::Configuration).await);
     }
     route::warn_about_all(&new.routes.values().cloned().collect::<Vec<_>>(), schema.as_ref());
     let kept: Vec<String> = differences(new, pruned)?.iter().map(|one| format!("{} `{}`", one.kind, one.id)).collect();
