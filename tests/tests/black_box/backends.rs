@@ -108,6 +108,9 @@ async fn a_backend_defines_and_grants_only_custom_roles() -> anyhow::Result<()> 
     for line in ["role create custom/b --permission tenant#*", "grant service:all custom/all tenant:default"] {
         node.run(&everywhere, &format!("--tenant system {line}")).await?.assert_refused(&["`escalate`"]);
     }
+    node.set_up("--tenant system grant user:tim backend tenant:default --for 10m").await?;
+    let temporary = node.key("user:tim").await?;
+    node.run(&temporary, "grant user:tim custom/acme/editor document:a").await?.assert_refused(&["`escalate`"]);
     let granter = node.holder("user:gil", "granter", "default").await?;
     node.run(&granter, "grant user:gil custom/acme/editor document:a").await?.assert_refused(&["`escalate`"]);
     node.cluster.finish()
@@ -136,6 +139,7 @@ async fn a_backend_cannot_change_what_the_configuration_relies_on() -> anyhow::R
     for line in ["role create custom/heir --inherits custom/elevated", "grant user:ann custom/elevated document:a"] {
         node.run(&key, line).await?.assert_refused(&["elevated"]);
     }
+    node.run(&key, "grant user:ann custom/requested document:a").await?.assert_refused(&["`escalate`"]);
     node.set_up("role delete custom/requested").await?;
     node.run(&key, "role create custom/requested --permission document#*").await?.assert_refused(&["entitlement"]);
 
@@ -203,6 +207,8 @@ routes: {custom/r: {path: /a, permission: '@public'}}",
     let pruned = folder.run("apply -f config --prune").await?;
     assert!(pruned.stdout.ends_with("0 created, 0 updated, 1 deleted\n"), "{pruned:?}");
     assert_eq!(folder.run("apply -f config --prune --dry-run").await?.status, Some(0));
+    folder.write("test.yaml", "config: config\nschema: definition user {}\nroles: {custom/x: {}}")?;
+    assert_eq!(folder.run("validate test.yaml").await?.status, Some(0));
 
     for (text, why) in [
         ("unmanaged: ['custom/*']", "without wildcards"),
@@ -213,6 +219,19 @@ routes: {custom/r: {path: /a, permission: '@public'}}",
     ] {
         folder.write("config/c.yaml", text)?;
         folder.run("apply -f config --prune").await?.assert_refused(&[why]);
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_applies_plan_again() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    for round in 0..10 {
+        folder.write("a.yaml", format!("roles: {{viewer{round}: {{}}}}"))?;
+        folder.write("b.yaml", format!("roles: {{custom/r{round}: {{}}}}"))?;
+        let (first, second) = tokio::try_join!(folder.run("apply -f a.yaml"), folder.run("apply -f b.yaml"))?;
+        assert_eq!((first.status, second.status), (Some(0), Some(0)), "{first:?} {second:?}");
     }
     cluster.finish()
 }

@@ -37,10 +37,19 @@ async fn commands_warn_of_a_gap_until_the_suggested_line_is_added() -> anyhow::R
                 grants: [{subject: user:ann, role: base, scope: folder:q3}]";
     folder.write("test.yaml", test)?;
     folder.run("entitlement create read --role reader --scope doc:plan --who user:ann").await?.done();
+    // An entitlement without its role must not end the search.
+    for line in [
+        "role create gone --permission doc#view",
+        "entitlement create gone --role gone --scope doc:plan --who user:ann",
+        "role delete gone",
+    ] {
+        assert_eq!(folder.run(line).await?.status, Some(0), "{line}");
+    }
     let grant = "does not give `doc#view`";
     let lock = "does not cover `doc:plan`";
-    let commands: [(&str, &[&str]); 8] = [
+    let commands: [(&str, &[&str]); 9] = [
         ("grant user:ann reader folder:top", &[grant]),
+        ("role edit reader --add-permission folder#view", &[grant]),
         ("grants import grants.csv", &[grant]),
         ("entitlement edit read --scope folder:top", &[grant]),
         ("lock add folder:top --reason test", &[lock]),

@@ -2,9 +2,11 @@
 
 use futures::TryFutureExt;
 use maud::{Markup, html};
+use portcullis_schema::Schema;
 pub(crate) use portcullis_service::warnings::Change;
 use portcullis_service::warnings::{Read, Relationships, Tenant, Warnings};
 use portcullis_wire::v1;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::pages::schema;
 use crate::ui::{self, Tone};
@@ -18,9 +20,21 @@ pub(crate) async fn find(cx: &Context, change: Change<'_>) -> Vec<String> {
         && stored.version > 0
         && let Ok(Ok(schema)) = schema::compile(&stored.schema).await
     {
-        return Warnings::new(&schema).about(cx, change).await;
+        return under(cx, &schema, change).await;
     }
     Vec::new()
+}
+
+/// Returns the warnings under a schema. A large one takes long to search, so the worker's other tasks move to another thread.
+pub(crate) async fn under(cx: &Context, schema: &Schema, change: Change<'_>) -> Vec<String> {
+    let mut search = Box::pin(async move {
+        let warnings = Warnings::new(schema);
+        warnings.about(cx, change).await
+    });
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return search.await;
+    }
+    std::future::poll_fn(|task| tokio::task::block_in_place(|| search.as_mut().poll(task))).await
 }
 
 pub(crate) fn notices(warnings: &[String]) -> Markup {
@@ -45,7 +59,14 @@ impl Relationships for Context {
 impl Tenant for Context {
     fn role(&self, request: v1::GetRoleRequest) -> Read<'_, v1::GetRoleResponse> {
         let request = self.request(v1::GetRoleRequest { tenant: self.tenant.clone(), ..request });
-        Box::pin(self.service.get_role(request).map_err(|error| error.to_string()))
+        Box::pin(async move {
+            match self.service.get_role(request).await {
+                Err(error) if error.details().reason.as_deref() == Some("ROLE_NOT_FOUND") => {
+                    Ok(v1::GetRoleResponse::default())
+                }
+                read => read.map_err(|error| error.to_string()),
+            }
+        })
     }
 
     fn roles(&self, request: v1::ListRolesRequest) -> Read<'_, v1::ListRolesResponse> {

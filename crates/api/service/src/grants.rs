@@ -6,8 +6,8 @@ mod grant_holder;
 
 use portcullis_machine::command::{CreateGrant, End, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::{Ending, Extension, GrantLabelled, Group, RevokeLabelled};
-use portcullis_machine::{Operation, Proposal, is_custom_role, placeholder};
-use portcullis_model::{Grant, GrantId, Label, TenantId, Timestamp, limit};
+use portcullis_machine::{Fact, Observed, Operation, Proposal, is_custom_role, placeholder};
+use portcullis_model::{Grant, GrantId, Label, RoleId, Subject, TenantId, Timestamp, limit};
 use portcullis_node::{GrantSelection, Right, Source, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -288,17 +288,21 @@ async fn may_give<T: RequiresPermissions>(
     if call.has(&[Right::Grant, Right::Escalate], &over).await? {
         return call.needing(&[Right::Grant, Right::Escalate], &over).await;
     }
-    // `escalate` would also let a backend make itself the tenant's administrator.
-    let grants_custom = &[Right::Grant, Right::DefineRoles];
-    if is_custom_role(tenant, role.as_str()) && call.has_custom_roles() && call.has(grants_custom, tenant).await? {
-        return call.needing(grants_custom, tenant).await;
-    }
     let now = call.node.wall().latest();
     let end = match end {
         End::Never => END_OF_TIME,
         End::At(end) => *end,
         End::After(ms) => start.unwrap_or(now).max(now).plus_ms(ms.get()),
     };
+    // `escalate` would also let a backend make itself the tenant's administrator.
+    let grants_custom = &[Right::Grant, Right::DefineRoles];
+    if is_custom_role(tenant, role.as_str())
+        && call.has_custom_roles()
+        && call.has(grants_custom, tenant).await?
+        && Box::pin(controls_role(&call, tenant, role, end.min(END_OF_TIME))).await?
+    {
+        return call.needing(grants_custom, tenant).await;
+    }
     call.assume(Premise::Gives(RequestedGrant {
         tenant: tenant.clone(),
         role: role.clone(),
@@ -306,6 +310,26 @@ async fn may_give<T: RequiresPermissions>(
         end: end.min(END_OF_TIME),
     }));
     Ok(call)
+}
+
+/// Returns whether the caller could edit a custom role, has `define_roles` without end, and has `grant` until `end`.
+async fn controls_role(call: &CallContext, tenant: &TenantId, role: &RoleId, end: Timestamp) -> Result<bool, Error> {
+    let Subject::Object(who) = call.admission.actor.person() else { return Ok(false) };
+    for (right, until) in [(Right::DefineRoles, END_OF_TIME), (Right::Grant, end)] {
+        let holder = (who, call.admission.groups());
+        let lasts = call.node.auth().holds_right(holder, right, tenant, Some(until), call.deadline).await;
+        if !lasts.map_err(|problem| call.record_failure(error::decide(&problem)))? {
+            return Ok(false);
+        }
+    }
+    // The fact is read from the present state, which must not be stale.
+    call.source(None).await?;
+    let observed = Observed { tenant: tenant.clone(), fact: Fact::CustomRoles([role.clone()].into()) };
+    let is_independent = call.node.reads().is_true(&observed)?;
+    if is_independent {
+        call.rely_on(tenant, observed.fact);
+    }
+    Ok(is_independent)
 }
 
 fn create(message: &v1::CreateGrantRequest) -> Result<CreateGrant, FieldError> {

@@ -27,6 +27,7 @@ pub trait Relationships: Sync {
 
 /// The other data of one tenant. Requests leave the tenant's name to the implementation.
 pub trait Tenant: Relationships {
+    /// A missing role gives an empty response, because an entitlement outlives its role.
     fn role(&self, request: v1::GetRoleRequest) -> Read<'_, v1::GetRoleResponse>;
     fn roles(&self, request: v1::ListRolesRequest) -> Read<'_, v1::ListRolesResponse>;
     fn entitlements(&self, request: v1::ListEntitlementsRequest) -> Read<'_, v1::ListEntitlementsResponse>;
@@ -139,7 +140,12 @@ impl<'a> Warnings<'a> {
     async fn read(&mut self, tenant: &dyn Tenant, change: Change<'_>) -> Result<(), String> {
         let has_gaps = self.hierarchy.links().iter().any(|link| link.is_gap);
         match change {
-            Change::Role(role) => self.add_role(role.clone()),
+            Change::Role(role) => {
+                self.add_role(role.clone());
+                if has_gaps {
+                    self.read_uses(tenant, role).await?;
+                }
+            }
             Change::Schema => {
                 let mut request = v1::ListRolesRequest::default();
                 loop {
@@ -169,6 +175,23 @@ impl<'a> Warnings<'a> {
         Ok(())
     }
 
+    /// Examines a page of a role's grants and of the entitlements.
+    async fn read_uses(&mut self, tenant: &dyn Tenant, role: &v1::Role) -> Result<(), String> {
+        self.read_roles(tenant, role.inherits.clone()).await?;
+        let filter = Some(v1::GrantFilter { role: role.id.clone(), ..Default::default() });
+        for grant in
+            tenant.grants(v1::ListGrantsRequest { filter, active_only: true, ..Default::default() }).await?.grants
+        {
+            self.add_grant(&role.id, &parse(&grant.scope)?);
+        }
+        for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
+            if entitlement.role == role.id {
+                self.add_grant(&role.id, &parse(&entitlement.scope)?);
+            }
+        }
+        Ok(())
+    }
+
     /// One page holds all locks. A tenant may have millions of grants, of which a page is a sample.
     async fn read_locks_and_grants(&mut self, tenant: &dyn Tenant) -> Result<(), String> {
         for lock in tenant.locks(v1::ListLocksRequest::default()).await?.locks {
@@ -183,7 +206,12 @@ impl<'a> Warnings<'a> {
     }
 
     async fn read_grant(&mut self, tenant: &dyn Tenant, role: &str, scope: &str) -> Result<(), String> {
-        let mut waiting = vec![role.to_owned()];
+        self.read_roles(tenant, vec![role.to_owned()]).await?;
+        self.add_grant(role, &parse(scope)?);
+        Ok(())
+    }
+
+    async fn read_roles(&mut self, tenant: &dyn Tenant, mut waiting: Vec<String>) -> Result<(), String> {
         while let Some(id) = waiting.pop() {
             if self.roles.contains_key(&id) {
                 continue;
@@ -193,7 +221,6 @@ impl<'a> Warnings<'a> {
             waiting.extend(role.inherits.iter().cloned());
             self.roles.insert(id, role);
         }
-        self.add_grant(role, &parse(scope)?);
         Ok(())
     }
 }

@@ -14,6 +14,8 @@ use crate::schema::{Definition, Directive, Permission, Schema};
 
 /// The search for the sources of one permission ends once it has found this many.
 const SOURCES_MAX: usize = 200;
+/// With more restrictions or bans than this, no line is suggested.
+const RESTRICTIONS_MAX: usize = 32;
 
 /// A permission whose restrictions do not apply to the holders of grants.
 #[derive(Debug)]
@@ -41,20 +43,52 @@ impl Schema {
     pub fn bypassed_by<'a>(&'a self, pattern: &'a PermissionPattern) -> impl Iterator<Item = Bypass<'a>> {
         let object_type = pattern.object_type();
         self.listed_by(pattern).iter().filter_map(move |permission| {
-            if restrictions(&permission.expression).into_iter().any(Expression::names_granted) {
+            if self.restricts_grants_by_arrow(object_type, permission) {
                 return None;
             }
             let mut sources = self.sources(object_type, permission);
             // The author has placed grants beside this object's restrictions, but may not have thought of inherited ones.
-            sources.retain(|source| !(source.path.is_empty() && permission.expression.names_granted()));
+            if permission.expression.names_granted() {
+                sources.retain(|source| !source.path.is_empty());
+            }
             let mut found = Vec::new();
             for source in sources {
                 let operators = restrictions(&source.permission.expression).into_iter();
                 let operators = operators.filter(|it| source.is_contained || matches!(it, Expression::Exclusion(..)));
-                found.extend(operators.map(|operator| (source.clone(), operator)));
+                found.extend(operators.take(RESTRICTIONS_MAX + 1).map(|operator| (source.clone(), operator)));
+                if found.len() > RESTRICTIONS_MAX {
+                    break;
+                }
             }
             (!found.is_empty()).then_some(Bypass { schema: self, object_type, permission, restrictions: found })
         })
+    }
+
+    /// Returns whether `granted` is restricted by something that reaches another object, as an inherited restriction does.
+    fn restricts_grants_by_arrow(&self, object_type: &TypeName, permission: &Permission) -> bool {
+        let mut waiting: Vec<&Expression> = Vec::new();
+        for operator in restrictions(&permission.expression).into_iter().filter(|it| it.names_granted()) {
+            if let Expression::Exclusion(_, taken) = operator {
+                waiting.push(taken);
+            } else if let Expression::Intersection(sides) = operator {
+                waiting.extend(sides.iter().filter(|side| !side.names_granted()));
+            }
+        }
+        let mut seen = BTreeSet::new();
+        while let Some(side) = waiting.pop() {
+            for (leaf, _) in side.leaves() {
+                if matches!(leaf, Expression::Arrow(_)) {
+                    return true;
+                }
+                if let Expression::Computed(name) = leaf
+                    && seen.insert(name)
+                {
+                    let used = self.definition(object_type).and_then(|it| it.permission(name.as_str()));
+                    waiting.extend(used.map(|it| &it.expression));
+                }
+            }
+        }
+        false
     }
 
     /// Returns the permissions that an entry of a role names.
@@ -122,6 +156,43 @@ fn restrictions(expression: &Expression) -> Vec<&Expression> {
 }
 
 impl Bypass<'_> {
+    /// Returns another permission that gets subjects directly from this one.
+    fn dependent(&self) -> Option<String> {
+        let is_use = |from: &TypeName, leaf: (&Expression, bool)| match leaf {
+            (Expression::Computed(name), false) => from == self.object_type && *name == self.permission.name,
+            (Expression::Arrow(arrow), false) if arrow.target == self.permission.name => {
+                let mut types = BTreeSet::from([from]);
+                for step in &arrow.steps {
+                    types = types
+                        .into_iter()
+                        .flat_map(|it| self.schema.related(it, &step.relation))
+                        .map(Definition::name)
+                        .collect();
+                }
+                types.contains(self.object_type)
+            }
+            _ => false,
+        };
+        self.schema.definitions().find_map(|definition| {
+            let mut others = definition.permissions().iter().filter(|it| !std::ptr::eq(*it, self.permission));
+            let found =
+                others.find(|it| it.expression.leaves().into_iter().any(|leaf| is_use(definition.name(), leaf)))?;
+            Some(format!("{}#{}", definition.name(), found.name))
+        })
+    }
+
+    /// Returns whether a restricting permission inherits from itself, so that no chain of arrows reaches all of its bans.
+    fn is_nested(&self) -> bool {
+        let mut seen = BTreeSet::new();
+        self.restrictions.iter().any(|(source, _)| {
+            if !seen.insert((source.object_type, &source.permission.name)) {
+                return false;
+            }
+            let mut others = self.schema.sources(source.object_type, source.permission).into_iter().skip(1);
+            others.any(|other| std::ptr::eq(other.permission, source.permission))
+        })
+    }
+
     /// Returns the expression with the bans applied to grants, and with the same result for other subjects. There is none for an
     /// intersection, where only the author knows which operand a grant replaces.
     fn corrected(&self) -> Option<Expression> {
@@ -133,10 +204,16 @@ impl Bypass<'_> {
                 if !bans.contains(&ban) {
                     bans.push(ban);
                 }
+                if bans.len().max(self.restrictions.len()) > RESTRICTIONS_MAX {
+                    return None;
+                }
             }
         }
         let bans = Box::new(union(bans));
         Some(match &self.permission.expression {
+            whole if restrictions(whole).into_iter().any(Expression::names_granted) => {
+                replace_granted(whole, &Expression::Exclusion(Box::new(Expression::Granted), bans))
+            }
             Expression::Exclusion(base, taken) if *taken == bans => {
                 Expression::Exclusion(Box::new(union([operands(base), &[Expression::Granted]].concat())), bans)
             }
@@ -145,6 +222,17 @@ impl Bypass<'_> {
                 union(others.chain([Expression::Exclusion(Box::new(Expression::Granted), bans)]).collect())
             }
         })
+    }
+}
+
+fn replace_granted(expression: &Expression, with: &Expression) -> Expression {
+    let replace = |operand: &Expression| replace_granted(operand, with);
+    match expression {
+        Expression::Granted => with.clone(),
+        Expression::Nil | Expression::SelfObject | Expression::Computed(_) | Expression::Arrow(_) => expression.clone(),
+        Expression::Union(operands) => Expression::Union(operands.iter().map(replace).collect()),
+        Expression::Intersection(operands) => Expression::Intersection(operands.iter().map(replace).collect()),
+        Expression::Exclusion(base, taken) => Expression::Exclusion(Box::new(replace(base)), taken.clone()),
     }
 }
 
@@ -191,18 +279,19 @@ impl fmt::Display for Bypass<'_> {
         if !schema.directives().contains(&Directive::Grants) {
             f.write_str("add `use grants`, and ")?;
         }
-        // A ban on any ancestor counts, and no chain of arrows reaches them all.
-        let is_nested = restrictions.iter().any(|(source, _)| {
-            let mut others = schema.sources(source.object_type, source.permission).into_iter().skip(1);
-            others.any(|other| std::ptr::eq(other.permission, source.permission))
-        });
         match self.corrected() {
             Some(corrected) => {
                 write!(f, "write `permission {name} = {corrected}` in `{object_type}`")?;
-                f.write_str(if is_nested { ", and subtract the bans of higher ancestors too" } else { "" })
+                f.write_str(if self.is_nested() { ", and subtract the bans of higher ancestors too" } else { "" })
             }
             None => write!(f, "restrict `granted` in `{object_type}#{name}` too, as in `(viewer + granted) & member`"),
+        }?;
+        if !self.permission.expression.names_granted()
+            && let Some(dependent) = self.dependent()
+        {
+            write!(f, "; the grant then also gives the permissions that use `{name}`, such as `{dependent}`")?;
         }
+        Ok(())
     }
 }
 
@@ -226,6 +315,7 @@ mod tests {
     fn the_suggested_line_compiles_and_ends_the_warning() {
         for (view, corrected) in [
             ("viewer - banned", "(viewer + granted) - banned"),
+            ("(parent->view + granted) - banned", "(parent->view + (granted - parent->banned)) - banned"),
             ("edit", "edit + (granted - banned)"),
             ("granted + parent->view", "parent->view + (granted - parent->banned)"),
             ("parent->view + role->view", "parent->view + role->view + (granted - (parent->banned + role->banned))"),
@@ -244,5 +334,16 @@ mod tests {
         for view in ["viewer", "role->both", "granted + edit", "granted & parent->both"] {
             assert_eq!(warning(view), None, "{view}");
         }
+    }
+
+    #[test]
+    fn the_warning_names_a_permission_that_the_line_also_gives() {
+        assert!(warning("viewer - banned permission delete = view").unwrap().ends_with("such as `doc#delete`"));
+        assert!(!warning("viewer - banned").unwrap().contains("also gives"));
+    }
+
+    #[test]
+    fn a_wide_permission_gets_a_short_warning() {
+        assert!(warning(&vec!["(viewer - banned)"; 3_000].join(" + ")).unwrap().len() < 200);
     }
 }

@@ -5,7 +5,7 @@
 //! * those of a type that declares its containers
 //! * those that only the right side of a `-` follows
 //! * links to people, such as a report's submitter
-//! * links from a container back to its children
+//! * links from a declared container back to its children
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,6 +14,9 @@ use portcullis_model::{PermissionPattern, RelationName, TypeName};
 use crate::containers::CONTAINERS;
 use crate::expression::Expression;
 use crate::schema::{Definition, Permission, Schema, SubjectKind};
+
+/// The search below a type crosses at most this many gaps in a row.
+const GAPS_MAX: usize = 16;
 
 /// The links between the types of a schema.
 #[derive(Debug)]
@@ -34,27 +37,24 @@ pub struct Link<'a> {
 
 impl<'a> Hierarchy<'a> {
     pub fn new(schema: &'a Schema) -> Self {
-        let arrows = count_arrows(schema);
+        let arrows = followed_by_arrows(schema);
         let mut links = BTreeSet::new();
-        // Of two types that link to each other, the child is the one with the stronger link.
-        let mut strengths = BTreeMap::new();
+        let mut real_links = BTreeSet::new();
         for (child, _, declared) in schema.stored_relations() {
             let relation = schema.stored_name(declared.name.as_str());
             let is_gap = !schema.is_container(child, relation);
             for container in declared.subjects.iter().map(|subject| &subject.object_type) {
-                let strength = match arrows.get(&(child, &declared.name, container)) {
-                    _ if !is_gap => usize::MAX,
-                    Some(count) if !schema.declares_containers(child) => *count,
-                    Some(_) | None => continue,
-                };
-                let strongest = strengths.entry((child, container)).or_insert(0);
-                *strongest = strength.max(*strongest);
+                if !is_gap {
+                    real_links.insert((child, container));
+                } else if schema.declares_containers(child) || !arrows.contains(&(child, &declared.name, container)) {
+                    continue;
+                }
                 links.insert(Link { child, relation, container, is_gap });
             }
         }
         links.retain(|link| {
-            let leads_down =
-                strengths.get(&(link.container, link.child)) > strengths.get(&(link.child, link.container));
+            let leads_down = real_links.contains(&(link.container, link.child))
+                && !real_links.contains(&(link.child, link.container));
             !(link.is_gap && (leads_down || schema.definition(link.container).is_some_and(is_person)))
         });
         let mut links: Vec<Link<'a>> = links.into_iter().collect();
@@ -82,10 +82,10 @@ impl<'a> Hierarchy<'a> {
                 continue;
             }
             for link in self.links_to(object_type) {
-                if link.is_gap {
-                    waiting.push_back((link.child, [gaps.as_slice(), &[*link]].concat()));
-                } else {
+                if !link.is_gap {
                     waiting.push_front((link.child, gaps.clone()));
+                } else if gaps.len() < GAPS_MAX {
+                    waiting.push_back((link.child, [gaps.as_slice(), &[*link]].concat()));
                 }
             }
             reached.insert(object_type, gaps);
@@ -138,6 +138,16 @@ impl<'a> Hierarchy<'a> {
         } else {
             format!("add `permission {CONTAINERS} = {relation}` to `{child}`")
         };
+        // With both directions declared, a grant on one child would reach its siblings.
+        let back =
+            self.links_to(child).iter().find(|link| link.is_gap && link.child == *container && child != container);
+        let line = match back {
+            Some(back) => format!(
+                "{line} (`{container}#{}` links back: declare only the one that points to the container)",
+                back.relation
+            ),
+            None => line,
+        };
         // The declaration ends the warnings about the type, so this is the last chance to name its other gaps.
         let others = self.links.iter().filter(|link| link.is_gap && link.child == *child && link.relation != *relation);
         let others: BTreeSet<&str> = others.filter(|link| self.is_declarable(link)).map(|link| link.relation).collect();
@@ -153,9 +163,9 @@ impl<'a> Hierarchy<'a> {
     }
 }
 
-/// Counts the arrows that give access from one type through a relation to another.
-fn count_arrows(schema: &Schema) -> BTreeMap<(&TypeName, &RelationName, &TypeName), usize> {
-    let mut counts = BTreeMap::new();
+/// Returns the steps, from one type through a relation to another, of the arrows that give access.
+fn followed_by_arrows(schema: &Schema) -> BTreeSet<(&TypeName, &RelationName, &TypeName)> {
+    let mut followed = BTreeSet::new();
     for definition in schema.definitions() {
         for leaf in definition.permissions().iter().flat_map(|permission| permission.expression.leaves()) {
             let (Expression::Arrow(arrow), false) = leaf else { continue };
@@ -164,14 +174,14 @@ fn count_arrows(schema: &Schema) -> BTreeMap<(&TypeName, &RelationName, &TypeNam
                 let next = arrow.steps.get(index + 1).map_or(&arrow.target, |next| &next.relation);
                 for from in std::mem::take(&mut types) {
                     for to in schema.related(from, &step.relation).filter(|to| to.member(next.as_str()).is_some()) {
-                        *counts.entry((from, &step.relation, to.name())).or_default() += 1;
+                        followed.insert((from, &step.relation, to.name()));
                         types.insert(to.name());
                     }
                 }
             }
         }
     }
-    counts
+    followed
 }
 
 /// People are related only to other people. So is a container whose access comes from grants alone, but that names `granted`.
@@ -207,7 +217,8 @@ mod tests {
         for (members, says) in [
             (
                 "permission view = folder->view",
-                "= org` to `folder`; add `permission portcullis_parent = folder` to `doc`",
+                "= org` to `folder` (`org#child` links back: declare only the one that points to the container); \
+                 add `permission portcullis_parent = folder` to `doc`",
             ),
             ("permission view = folder->org->admin", "= folder` to `doc`"),
             ("relation org: org permission view = folder->view + org->admin", "any other container: `folder`"),
@@ -226,9 +237,28 @@ mod tests {
             ("permission view = folder->view permission portcullis_parent = nil", "doc#view", "folder"),
             ("permission view = folder->view relation parent: folder", "doc#view", "folder"),
             ("permission view = folder->own", "doc#view org#own", "org"),
-            ("", "org#list", "folder"),
         ] {
             assert_eq!(remedies(members, role, scope), "", "{members}");
         }
+    }
+
+    #[test]
+    fn only_a_declared_container_hides_the_link_back() {
+        for (declaration, expected) in [("", 2), ("permission portcullis_parent = org", 0)] {
+            let schema = compile(&format!(
+            "definition org {{ relation project: project permission list = project->org permission view = project->org }}
+                 definition project {{ relation org: org permission view = org->view {declaration} }}"
+)).unwrap();
+            assert_eq!(Hierarchy::new(&schema).links().iter().filter(|link| link.is_gap).count(), expected);
+        }
+    }
+
+    #[test]
+    fn the_search_stops_in_a_long_chain() {
+        let link = |n: usize| {
+            format!("definition type{n} {{ relation above: type{} permission view = above->view }}", (n + 1) % 50)
+        };
+        let schema = compile(&(0..50).map(link).collect::<Vec<_>>().join(" ")).unwrap();
+        assert_eq!(Hierarchy::new(&schema).below(&"type0".parse().unwrap()).len(), super::GAPS_MAX + 1);
     }
 }

@@ -41,7 +41,12 @@ impl Relationships for Remote<'_> {
 
 impl Tenant for Remote<'_> {
     fn role(&self, request: v1::GetRoleRequest) -> Read<'_, v1::GetRoleResponse> {
-        Box::pin(self.0.get_role(request).map_err(|error| error.to_string()))
+        Box::pin(async move {
+            match self.0.get_role(request).await {
+                Err(error) if error.reason() == "ROLE_NOT_FOUND" => Ok(v1::GetRoleResponse::default()),
+                read => read.map_err(|error| error.to_string()),
+            }
+        })
     }
 
     fn roles(&self, request: v1::ListRolesRequest) -> Read<'_, v1::ListRolesResponse> {

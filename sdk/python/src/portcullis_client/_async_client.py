@@ -426,7 +426,7 @@ class AsyncClient:
         return cast(ApprovalStatus, response.status)
 
     async def requests_to_review(self) -> AsyncGenerator[ApprovalStatus, None]:
-        """Yields the access requests that await the caller's review."""
+        """Yields the access requests that need the caller's review."""
         method, request = requests.requests_to_review()
         while True:
             page = await self._transport.unary(self._settings, method, request)

@@ -419,7 +419,7 @@ class Client:
         return cast(ApprovalStatus, response.status)
 
     def requests_to_review(self) -> Generator[ApprovalStatus, None, None]:
-        """Yields the access requests that the caller's review."""
+        """Yields the access requests that need the caller's review."""
         method, request = requests.requests_to_review()
         while True:
             page = self._transport.unary(self._settings, method, request)

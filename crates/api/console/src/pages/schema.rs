@@ -9,7 +9,6 @@ use maud::{Markup, html};
 use portcullis_machine::Refusal;
 use portcullis_schema::{Edition, Problems, Schema, Shared, diff};
 use portcullis_service::error::Cause;
-use portcullis_service::warnings::Warnings;
 use portcullis_service::{Code, Error};
 use portcullis_wire::v1;
 
@@ -116,7 +115,7 @@ async fn summary(
     let old = compile(&stored.schema)
         .await?
         .map_err(|problems| Error::without_reason(Code::Internal, problems.to_string()))?;
-    let warnings = warnings::notices(&Warnings::new(new).about(cx, Change::Schema).await);
+    let warnings = warnings::notices(&warnings::under(cx, new, Change::Schema).await);
     if stored.version > 0 && old == *new {
         let unchanged = ui::notice(Tone::Info, &html! { "Nothing would change." });
         return Ok(refused.map_or(html! { (unchanged) (warnings) }, |error| refusal(cx, error)));

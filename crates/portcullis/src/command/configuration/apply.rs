@@ -31,7 +31,9 @@ use crate::command::warnings::{Change, Remote};
 const COPIED_MAX: usize = 200_000;
 
 /// How often the configuration is read while others change it.
-const READS_MAX: usize = 3;
+const READS_MAX: usize = 10;
+/// How often a change is planned while others change the configuration.
+const ATTEMPTS_MAX: usize = 10;
 const DIGEST_BYTES: usize = 16;
 const UNCHANGED: &str = "nothing was written";
 
@@ -58,19 +60,47 @@ pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     let mut loader = Loader::default();
     flags.files.iter().try_for_each(|path| loader.add_path(path)).context(UNCHANGED)?;
     let declared = loader.finish();
+    let Flags { dry_run, prune, expect, annotations, .. } = flags;
+    let wanted = Wanted { declared, dry_run, prune, expect, options: annotations.into() };
+    let mut attempts = 1;
+    loop {
+        match Box::pin(attempt(client, global, &wanted, attempts == 1)).await {
+            // Without `--expect`, nobody has reviewed the plan that became stale.
+            Err(error) if wanted.expect.is_none() && attempts < ATTEMPTS_MAX && is_stale(&error) => attempts += 1,
+            outcome => return outcome,
+        }
+    }
+}
+
+/// What the files and the flags ask for.
+struct Wanted {
+    declared: Configuration,
+    dry_run: bool,
+    prune: bool,
+    expect: Option<String>,
+    options: v1::WriteOptions,
+}
+
+fn is_stale(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<portcullis_client::Error>().is_some_and(|error| error.reason() == "CONFIGURATION_CHANGED")
+}
+
+async fn attempt(client: &Client, global: &Global, wanted: &Wanted, is_first: bool) -> anyhow::Result<ExitCode> {
     let (stored, expected_digest) = read(client, global).await?;
     let old = &stored.configuration;
-    let new = change::target(old, declared.clone(), flags.prune);
-    warn(client, &new, &change::target(&new, declared, true)).await?;
+    let new = change::target(old, wanted.declared.clone(), wanted.prune);
+    if is_first {
+        warn(client, &new, &change::target(&new, wanted.declared.clone(), true)).await?;
+    }
     let changes = differences(old, &new)?;
     let tenant = stored.tenant.to_string();
-    let mut report = Report { tenant, dry_run: flags.dry_run, changes, digest: None, access: None };
+    let mut report = Report { tenant, dry_run: wanted.dry_run, changes, digest: None, access: None };
     if report.changes.is_empty() {
         report.print(global.output)?;
         return Ok(ExitCode::SUCCESS);
     }
     report.digest = expected_digest.as_deref().map(|stored| reviewed(stored, &report)).transpose()?;
-    match (&flags.expect, &report.digest) {
+    match (&wanted.expect, &report.digest) {
         (Some(_), None) => bail!("{UNCHANGED}: `--expect` needs cluster version 11: upgrade every node"),
         (Some(given), Some(digest)) if given != digest => bail!(
             "{UNCHANGED}: the tenant, the files or `--prune` differ from the dry run that printed `{given}`: review a new dry run"
@@ -89,12 +119,12 @@ pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
         );
     }
 
-    if flags.dry_run {
+    if wanted.dry_run {
         report.access = Some(compare(client, &stored, &new, is_atomic).await?);
         report.print(global.output)?;
         return Ok(ExitCode::from(output::DIFFERS));
     }
-    let options = flags.annotations.into();
+    let options = wanted.options.clone();
     if is_atomic {
         let applied =
             client.apply_configuration(v1::ApplyConfigurationRequest { options: Some(options), ..request }).await;

@@ -51,10 +51,11 @@ impl Loader {
         // With `--prune`, a file that was truncated by accident would delete its items.
         ensure!(!documents.is_empty(), "the file is empty: delete it, or write `{{}}` in it to declare nothing");
         yaml::documents(text)?.iter().try_for_each(|document| refuse_empty("", document))?;
-        documents.into_iter().try_for_each(|document| self.add(file, document))
+        documents.into_iter().try_for_each(|document| self.add(file, document))?;
+        self.refuse_unmanaged()
     }
 
-    /// Adds a document of `file`.
+    /// Adds a document of `file`. It may declare unmanaged items, as a validation file does to stand in for the application.
     pub(in crate::command) fn add(&mut self, file: &Path, document: Document) -> anyhow::Result<()> {
         output::warnings(&document.warnings());
         let Document { schema, schema_file, roles, entitlements, separations, routes, unmanaged } = document;
@@ -88,7 +89,7 @@ impl Loader {
             self.configuration.routes.insert(id.0, route);
         }
         self.configuration.unmanaged.extend(unmanaged.into_iter().map(|prefix| prefix.0));
-        self.refuse_unmanaged()
+        Ok(())
     }
 
     /// Refuses an item that is both declared and unmanaged, because applying it would undo the application's changes.

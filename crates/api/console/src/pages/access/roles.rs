@@ -11,6 +11,7 @@ use crate::ui::{self, Tone};
 use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page};
 
+const CUSTOM: &str = "custom/";
 const SAVE: &str = "/ui/access/role";
 
 pub(super) async fn list(cx: &Context) -> Outcome {
@@ -38,8 +39,12 @@ pub(super) async fn list(cx: &Context) -> Outcome {
         @else { (ui::card("", &ui::table("Roles", &["Role", "Permissions", "Inherits"], &rows))) }
         (ui::pager(cx, "page", &found.next_page_token))
     };
-    let actions = html! { @if cx.may("define") { a.button.primary href=(cx.url(SAVE, &[])) { "New role" } } };
+    let actions = html! { @if may_write(cx, CUSTOM) { a.button.primary href=(cx.url(SAVE, &[])) { "New role" } } };
     Ok(listing(cx, &body).actions(actions).into())
+}
+
+fn may_write(cx: &Context, id: &str) -> bool {
+    cx.may("define") || (cx.may("define_roles") && id.starts_with(CUSTOM) && cx.tenant != "system")
 }
 
 /// Shows the start of a list that may be long.
@@ -71,13 +76,13 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         ("Applies", html! { @if role.elevated_only { "Only when it was requested" } @else { "To every grant" } }),
     ]);
     let body = html! {
-        div.stack { (ui::card("Definition", &facts)) @if cx.may("define") { (ui::card("Edit", &form(cx, &role))) } }
+        div.stack { (ui::card("Definition", &facts)) @if may_write(cx, id) { (ui::card("Edit", &form(cx, &role))) } }
     };
     let question = format!("Delete the role {id}? This is refused while a live grant or another role uses it.");
     let fields = html! { (ui::hidden("id", id)) (reason_field()) };
     let actions = html! {
         a.button href=(cx.url(GRANTS, &[("role", id)])) { "Grants of this role" }
-        @if cx.may("define") { (ui::confirm(cx, "/ui/access/role/delete", "Delete", &question, &fields, Tone::Bad)) }
+        @if may_write(cx, id) { (ui::confirm(cx, "/ui/access/role/delete", "Delete", &question, &fields, Tone::Bad)) }
     };
     Ok(Page::new(format!("Role {id}"), body).back("Roles", back).actions(actions).into())
 }
