@@ -29,6 +29,7 @@ use crate::tasks::health::{Alarm, Health};
 use crate::tasks::replication::RaisedAlarms;
 use crate::time::Time;
 use crate::watch::Watchers;
+use crate::write::bulk_removals::BulkRemovals;
 use crate::write::fair_queue::FairQueue;
 use crate::write::write_budget::WriteBudget;
 
@@ -64,6 +65,7 @@ pub struct Node {
     pub(crate) writers: Arc<FairQueue>,
     /// The fair queue for testing whether a waiting write only narrows access.
     pub(crate) probes: Arc<FairQueue>,
+    pub(crate) bulk_removals: BulkRemovals,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
     /// The replication alarms, while this node leads.

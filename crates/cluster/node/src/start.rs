@@ -37,6 +37,7 @@ use crate::tasks::scheduler::run_scheduler;
 use crate::tasks::settle::settle_leases;
 use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::watch::Watchers;
+use crate::write::bulk_removals::BulkRemovals;
 use crate::write::fair_queue::FairQueue;
 use crate::write::precompile::precompile_entitlements;
 use crate::write::propose;
@@ -194,6 +195,7 @@ impl Node {
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
                 writers,
+                bulk_removals: BulkRemovals::new(propose::slot_limits(config.timing)),
                 probes: FairQueue::new(propose::PROBES),
                 write_budget: WriteBudget::new(),
                 replication_alarms: RaisedAlarms::default(),

@@ -1,5 +1,6 @@
 //! Writes: admission at the leader, stamping, and proposing to the Raft group.
 
+pub(crate) mod bulk_removals;
 mod dry_run;
 pub(crate) mod fair_queue;
 pub(crate) mod precompile;

@@ -30,8 +30,8 @@ use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
 use portcullis_machine::shard::moves::{Arrival, Transit};
 use portcullis_model::{
-    Grant, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant, TenantId, Timestamp, Tuple,
-    Webhook, WebhookId,
+    Grant, GrantId, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant, TenantId, Terms,
+    Timestamp, Tuple, Webhook, WebhookId,
 };
 use portcullis_schema::Schema;
 
@@ -68,6 +68,8 @@ pub struct Resident {
     /// The webhooks that the leader delivers events to. No decision depends on them. The map is copied when one is
     /// created or deleted.
     webhooks: Arc<Webhooks>,
+    /// The live grants in `system` that were made under an entitlement, which deleting a tenant may end.
+    requested_rights: Map<GrantId, ()>,
     transits: Map<TenantId, Arc<Transit>>,
     arrivals: Map<TenantId, Arrival>,
     withheld: Map<TenantId, ()>,
@@ -174,6 +176,15 @@ impl Resident {
     /// Adds or replaces an active grant. Removes a grant in any other state.
     pub fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) {
         self.change(tenant, |index| index.put_grant(grant));
+        if !grant.state.is_live() && self.requested_rights.contains_key(&grant.id) && *tenant == TenantId::system() {
+            self.requested_rights.remove(&grant.id);
+        }
+    }
+
+    pub(crate) fn put_terms(&mut self, tenant: &TenantId, terms: &Terms) {
+        if terms.entitlement.is_some() && *tenant == TenantId::system() {
+            self.requested_rights.insert(terms.grant.clone(), ());
+        }
     }
 
     pub fn put_lock(&mut self, tenant: &TenantId, lock: &Lock) {

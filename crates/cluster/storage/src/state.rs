@@ -52,6 +52,7 @@ mod snapshot;
 mod source;
 mod speculative;
 mod spilled;
+mod stale_dues;
 mod store;
 mod sum;
 mod table;

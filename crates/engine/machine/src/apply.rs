@@ -174,6 +174,7 @@ fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Envelope, cloc
         groups: groups.unwrap_or_default(),
         is_gated: *version >= since::ADMISSION,
         end_state: None,
+        memberships: None,
         reason: reason.as_ref(),
         revision,
         clock,
@@ -190,6 +191,8 @@ fn answer<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Read<Resul
 }
 
 fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Outcome, Vec<Effect>), Stop> {
+    let memberships = crate::membership::Cache::default();
+    let context = &Context { memberships: Some(&memberships), ..*context };
     let Context { state, revision, .. } = *context;
     let Envelope { version, tenant, actor, command, .. } = envelope;
     // The first refusal is stored and hashed, so reordering these checks needs a new cluster version. The tenant comes

@@ -213,6 +213,8 @@ pub(crate) struct Context<'a, S> {
     pub(crate) is_gated: bool,
     /// The roles and the schema that the command leaves, if it changes them together with what depends on them.
     pub(crate) end_state: Option<&'a configuration::EndState>,
+    /// What the command's membership searches have read from `state`.
+    pub(crate) memberships: Option<&'a crate::membership::Cache>,
     pub(crate) reason: Option<&'a Reason>,
     pub(crate) revision: Revision,
     pub(crate) clock: Clock,
@@ -229,6 +231,7 @@ impl<'a, S> Context<'a, S> {
             groups: &[],
             is_gated: true,
             end_state: None,
+            memberships: None,
             reason: None,
             revision: Revision(0),
             clock,

@@ -193,6 +193,8 @@ pub mod since {
     pub const DECLARED_CONTAINERS: u32 = 12;
     /// No command deletes, as a side effect, a relationship through which a lock covers others.
     pub const LOCK_PATHS: u32 = 12;
+    /// A large tenant's entries in the due indexes are deleted after the tenant, in slices.
+    pub const DEFERRED_DUES: u32 = 12;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

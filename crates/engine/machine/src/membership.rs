@@ -7,12 +7,15 @@
 //! INVARIANT: the evaluator's answer lies between the two bounds, whatever the context. Work is limited, but only relationships
 //! that can lead to the target count against the limit, and reaching it widens the bounds instead of refusing the command.
 
+mod cache;
 mod containers;
 mod relationships;
 mod search;
 pub(crate) mod v9;
 
+use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
 
 use portcullis_model::{
     Clock, Lock, Object, PARENT, Qualifier, RelationName, Relationship, Subject, TenantId, Timestamp, Tuple,
@@ -23,6 +26,8 @@ use portcullis_schema::{Edition, Schema, Shared};
 use crate::command::{Context, Stop};
 use crate::openfga::older_models;
 use crate::{Effect, Read, State, since};
+pub(crate) use cache::Cache;
+use cache::GroupIndex;
 pub(crate) use containers::Containers;
 use relationships::{Changes, Relationships};
 use search::Search;
@@ -104,6 +109,7 @@ impl<S: State> GraphSource for S {
 /// The relationships and the schema of one tenant.
 pub struct Graph<'a, S> {
     relationships: Relationships<'a, S>,
+    groups: Rc<Cell<GroupIndex>>,
     schema: Option<Schema>,
     /// Whether the schema is not the stored one.
     has_new_schema: bool,
@@ -116,7 +122,19 @@ pub struct Graph<'a, S> {
 impl<'a, S: State> Graph<'a, S> {
     /// Returns the graph of a command's tenant before the command, under the schema that its rules are to see.
     pub(crate) fn of(context: &Context<'a, S>) -> Read<Self> {
-        Self::under(context.schema()?, context.state, context.tenant, context.clock)
+        Ok(Self::under(context.schema()?, context.state, context.tenant, context.clock)?.sharing(context))
+    }
+
+    /// Returns the graph of any tenant before a command, under the stored schema.
+    pub(crate) fn stored(context: &Context<'a, S>, tenant: &'a TenantId) -> Read<Self> {
+        Ok(Self::new(context.state, tenant, context.clock)?.sharing(context))
+    }
+
+    fn sharing(mut self, context: &Context<'a, S>) -> Self {
+        if let Some(cache) = context.memberships {
+            cache.share(&mut self);
+        }
+        self
     }
 }
 
@@ -128,8 +146,23 @@ impl<'a, S: GraphSource> Graph<'a, S> {
     fn under(schema: Option<Schema>, state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
         let model = schema.clone().filter(Schema::is_model);
         let edition = state.edition_of_contexts()?;
-        let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model, edition };
-        Ok(Self { relationships, schema, has_new_schema: false, is_older: false, token_groups: &[] })
+        let relationships =
+            Relationships { state, tenant, clock, changes: Changes::default(), model, edition, scans: Rc::default() };
+        Ok(Self {
+            relationships,
+            groups: Rc::default(),
+            schema,
+            has_new_schema: false,
+            is_older: false,
+            token_groups: &[],
+        })
+    }
+
+    /// Returns a graph of the same stored relationships, without effects, under another schema or at another time.
+    fn variant(&self, schema: Option<Schema>, clock: Clock) -> Read<Self> {
+        let mut graph = Self::under(schema, self.relationships.state, self.relationships.tenant, clock)?;
+        graph.relationships.scans = Rc::clone(&self.relationships.scans);
+        Ok(graph.with_token_groups(self.token_groups))
     }
 
     /// Makes the subject of each question a `member` of the groups, even where the schema would not allow that relationship.
@@ -152,6 +185,10 @@ impl<'a, S: GraphSource> Graph<'a, S> {
             }
         }
         self.relationships.changes = Changes::of(tenant, effects);
+        // The index holds memberships as they are without the effects.
+        if !effects.is_empty() {
+            self.groups = Rc::default();
+        }
         self
     }
 
@@ -238,7 +275,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let Relationships { state, tenant, clock, .. } = self.relationships;
         let mut found = Vec::new();
         for model in state.older_models_of(tenant)? {
-            let mut older = Self::under(Some(model), state, tenant, clock)?.with_token_groups(self.token_groups);
+            let mut older = self.variant(Some(model), clock)?;
             older.is_older = true;
             older.relationships.changes = self.relationships.changes.clone();
             found.extend(find(&older)?);
@@ -276,7 +313,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
                 Subject::Userset { .. } | Subject::Wildcard(_) => None,
             })
         };
-        let found = std::cell::Cell::new(None);
+        let found = Cell::new(None);
         let is_locked = |object: &Object| {
             found.set(on_objects().find(|(target, _)| *target == object).map(|(_, lock)| lock));
             found.get().is_some()
@@ -302,11 +339,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
         let graph = || -> Read<Self> {
             let schema = if self.is_older { self.schema.clone() } else { state.schema_of(tenant)? };
-            Ok(Self {
-                is_older: self.is_older,
-                token_groups: self.token_groups,
-                ..Self::under(schema, state, tenant, clock)?
-            })
+            Ok(Self { is_older: self.is_older, ..self.variant(schema, clock)? })
         };
         let (earlier, later) = (graph()?, graph()?.after(effects));
         let mut before = Search::new(&earlier, who, Bound::Upper);

@@ -70,8 +70,8 @@ pub enum Touch {
     Routes(TenantId),
     /// Every grant to a userset of this object.
     UsersetGrants(TenantId, Object),
-    /// Every grant that has an end, as all do that were requested.
-    ExpiringGrants(TenantId),
+    /// Every grant that was made under an entitlement. All of them have an end.
+    RequestedGrants(TenantId),
 }
 
 /// The holders of grants under strict entitlements that a removal may affect.
@@ -98,7 +98,7 @@ impl Touch {
             | Self::Model(tenant, _)
             | Self::Routes(tenant)
             | Self::StrictGrants(tenant)
-            | Self::ExpiringGrants(tenant)
+            | Self::RequestedGrants(tenant)
             | Self::UsersetGrants(tenant, _)
             | Self::Lock(tenant, _)
             | Self::Risk(tenant, _)
@@ -121,7 +121,7 @@ impl Touch {
             | Self::WholeGrant { .. }
             | Self::Grants(..)
             | Self::UsersetGrants(..)
-            | Self::ExpiringGrants(_)
+            | Self::RequestedGrants(_)
             | Self::NewRelationship(..)
             | Self::Schema(_)
             | Self::Model(..)
@@ -137,7 +137,7 @@ impl Touch {
     fn covers_grant(&self, owner: &TenantId, grant: &Grant) -> bool {
         match self {
             Self::Tenant(tenant) | Self::StrictGrants(tenant) => tenant == owner,
-            Self::ExpiringGrants(tenant) => tenant == owner && grant.window.end.is_some(),
+            Self::RequestedGrants(tenant) => tenant == owner && grant.window.end.is_some(),
             Self::Grant(tenant, id) => tenant == owner && *id == grant.id,
             Self::WholeGrant { tenant, id, subject, role, scope } => {
                 tenant == owner

@@ -129,6 +129,14 @@ async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
     failing
         .propose(by_tenant(due.locks, |due| &due.tenant), |due| send(Command::ExpireLocks(ExpireLocks { due })))
         .await;
+    match node.reader.has_stale_dues() {
+        // One slice for each poll leaves most of the time to other commands. A failed one is repeated.
+        Ok(true) => {
+            send(Command::ExpireRelationships(ExpireRelationships { due: Vec::new() })).await;
+        }
+        Ok(false) => {}
+        Err(error) => tracing::error!(%error, "cannot read the expirations of deleted tenants"),
+    }
     wait
 }
 

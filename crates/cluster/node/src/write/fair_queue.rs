@@ -58,21 +58,21 @@ impl FairQueue {
         }
     }
 
-    /// Like [`FairQueue::acquire`], and raises the call to [`Priority::High`] if `may_overtake` returns true before it has a permit.
+    /// Like [`FairQueue::acquire`], and raises the call to the priority that `may_overtake` returns before it has a permit.
     pub(crate) async fn acquire_or_overtake(
         self: &Arc<Self>,
         tenant: &TenantId,
         cost: Cost,
         deadline: Instant,
-        may_overtake: impl Future<Output = bool>,
+        may_overtake: impl Future<Output = Option<Priority>>,
     ) -> Result<Permit, Overloaded> {
-        tokio::select! {
+        let priority = tokio::select! {
             biased;
             Ok(permit) = self.acquire(tenant, cost, deadline) => return Ok(permit),
-            true = may_overtake => {}
+            Some(priority) = may_overtake => priority,
             else => return Err(Overloaded(tenant.clone())),
-        }
-        self.acquire(tenant, Cost { priority: Priority::High, ..cost }, deadline).await
+        };
+        self.acquire(tenant, Cost { priority, ..cost }, deadline).await
     }
 
     /// Notes a call that skips the queue, so that its tenant's next one finds less work ahead of it.
@@ -127,14 +127,14 @@ mod tests {
         fair_queue.note_neighbour(&"quiet".parse().unwrap());
         let soon = Instant::now() + Duration::from_secs(1);
         let acquire = |overtakes| fair_queue.acquire_or_overtake(&tenant, ONE, soon, std::future::ready(overtakes));
-        let first = acquire(false).await.unwrap();
-        let (mut addition, mut ban) = (Box::pin(acquire(false)), Box::pin(acquire(true)));
+        let first = acquire(None).await.unwrap();
+        let (mut addition, mut ban) = (Box::pin(acquire(None)), Box::pin(acquire(Some(Priority::High))));
         assert!((&mut addition).now_or_never().is_none() && (&mut ban).now_or_never().is_none());
         drop(first);
         let permit = ban.await.unwrap();
         assert_eq!(addition.await.err(), Some(Overloaded(tenant.clone())));
         drop(permit);
-        assert!(acquire(false).now_or_never().is_some_and(|permit| permit.is_ok()), "the abandoned places are free");
+        assert!(acquire(None).now_or_never().is_some_and(|permit| permit.is_ok()), "the abandoned places are free");
     }
 
     #[tokio::test(start_paused = true)]

@@ -43,7 +43,7 @@ const OVERTAKE_AFTER: Duration = Duration::from_millis(250);
 /// Limits on those reads, each of which takes a blocking thread.
 pub(crate) const PROBES: SlotLimits = SlotLimits { all: 4, alone: 1, beside_idle: 1, shared: 1 };
 
-/// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait.
+/// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait at the leader.
 const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long an acknowledged write may hold its permits while it is not yet visible.
@@ -250,6 +250,8 @@ impl<'n> Writes<'n> {
         if self.node.process.faults.has(Fault::FilterByTaker) {
             write_request.proposal = self.by_ids(&write_request.tenant, write_request.proposal);
         }
+        let _turn =
+            self.node.bulk_removals.turn(&write_request.tenant, write_request.proposal.command(), deadline).await;
         let mut unknown = None;
         loop {
             match self.attempt(&write_request, deadline).await {
@@ -489,9 +491,12 @@ impl<'n> Writes<'n> {
             let deadline = Instant::now() + QUEUE_TIMEOUT;
             let narrows = async {
                 tokio::time::sleep(OVERTAKE_AFTER).await;
-                let priority = if bytes > SMALL_WRITE_BYTES_MAX { Priority::Normal } else { Priority::High };
+                let is_large = bytes > SMALL_WRITE_BYTES_MAX;
+                let is_single = !is_large && write_request.proposal.declaration().quota.items() <= 1;
+                let raised = if is_single { Priority::Single } else { Priority::High };
+                let priority = if is_large { Priority::Normal } else { raised };
                 let turn = self.node.probes.acquire(tenant, Cost { slots: 1, priority }, deadline).await;
-                turn.is_ok() && self.may_use_reserve(write_request).await
+                (turn.is_ok() && self.may_use_reserve(write_request).await).then_some(raised)
             };
             let queue_permit = self.node.writers.acquire_or_overtake(tenant, cost, deadline, narrows).await?;
             let permit = self.node.write_budget.acquire(tenant, bytes, deadline).await;

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use crate::write::fair_queue::{Cost, Priority};
 
 /// The number of updates that delay other writers about as much as one single-update write.
-const UPDATES_PER_SLOT: usize = 64;
+pub(super) const UPDATES_PER_SLOT: usize = 64;
 
 /// The digest of every alert. The idempotency key fully identifies an alert, and nodes may report different counts.
 pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];

@@ -118,7 +118,7 @@ fn state_after(previous: Option<&RequestState>) -> Option<RequestState> {
     })
 }
 
-pub(super) fn terms() -> Terms {
+pub(crate) fn terms() -> Terms {
     Terms {
         grant: grant(),
         entitlement: Some(id()),

@@ -22,8 +22,8 @@ use portcullis_model::{
     TypeName,
 };
 
-use super::Resident;
 use super::tenant::TenantIndex;
+use super::{Map, Resident};
 
 mod overlaid;
 
@@ -100,8 +100,8 @@ struct Removed {
     strict_holders: BTreeSet<NodeKey>,
     /// Whether any holder may.
     all_strict_holders: bool,
-    /// Whether any grant that has an end may be removed.
-    expiring_grants: bool,
+    /// Grants that may end with their entitlement.
+    requested_grants: Map<GrantId, ()>,
     locks: BTreeSet<LockHandle>,
 }
 
@@ -158,7 +158,7 @@ impl PendingOverlay {
                 continue;
             };
             for touch in write_set.may_remove.iter().filter(|touch| touch.tenant() == tenant) {
-                overlay.tenant.get_or_insert_default().may_remove(index, touch);
+                overlay.tenant.get_or_insert_default().may_remove(resident, index, touch);
             }
             for touch in write_set.may_add.iter().filter(|touch| touch.tenant() == tenant) {
                 overlay.tenant.get_or_insert_default().may_add(index, touch);
@@ -288,7 +288,7 @@ impl TenantOverlay {
             || key.is_some_and(|key| has_lock([NodeKey::object(key); 2]))
     }
 
-    fn may_remove(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
+    fn may_remove(&mut self, resident: &Resident, index: Option<&TenantIndex>, touch: &Touch) {
         let Some(index) = index else {
             // A tenant that does not exist can only lose rows that a pending write adds first, and those are already
             // uncertain.
@@ -309,10 +309,13 @@ impl TenantOverlay {
         match touch {
             // Already recorded above, as affecting all holders.
             Touch::StrictGrants(_) => {}
-            Touch::ExpiringGrants(_) => self.removed.expiring_grants = true,
+            // A grant's entitlement is fixed at its creation, so no pending entry can bring another stored grant under one.
+            Touch::RequestedGrants(tenant) if *tenant == TenantId::system() => {
+                self.removed.requested_grants.clone_from(&resident.requested_rights);
+            }
             // A lock that is declared only by its ID has an unknown target, so it may cover any check.
             Touch::Tenant(_) | Touch::Lock(..) => self.affects_whole_tenant = true,
-            Touch::Schema(_) | Touch::NewRelationship(..) => self.unknown = true,
+            Touch::Schema(_) | Touch::NewRelationship(..) | Touch::RequestedGrants(_) => self.unknown = true,
             Touch::Model(_, text) => self.may_add_model(index, text),
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
             Touch::Routes(_) => self.routes = true,
@@ -354,7 +357,7 @@ impl TenantOverlay {
             | Touch::Grants(..)
             | Touch::UsersetGrants(..)
             | Touch::StrictGrants(_)
-            | Touch::ExpiringGrants(_)
+            | Touch::RequestedGrants(_)
             | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),

@@ -12,6 +12,9 @@ use portcullis_model::{PermissionName, PermissionPattern, Role, RoleId, TypeName
 
 use super::Map;
 
+/// The most permissions that a role copies into each heir, where checks find them without a second lookup.
+const COPIED_PERMISSIONS_MAX: usize = 32;
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roles {
     /// Interned role IDs. A role's key is its index here. IDs are never removed.
@@ -19,11 +22,27 @@ pub(super) struct Roles {
     keys: Map<RoleId, RoleKey>,
     written: Map<RoleId, Arc<Role>>,
     /// Each role's own and inherited permissions.
-    effective: Map<RoleKey, Arc<BTreeMap<TypeName, EffectivePermissions>>>,
+    effective: Map<RoleKey, Arc<Effective>>,
     /// The permissions that any role lists directly.
     listed: Map<TypeName, Listed>,
     /// The roles that inherit a role directly.
     heirs: Map<RoleId, BTreeSet<RoleId>>,
+}
+
+type Permissions = BTreeMap<TypeName, EffectivePermissions>;
+
+#[derive(Debug)]
+struct Effective {
+    /// The permissions of the role and of its small ancestors.
+    copied: Permissions,
+    shared: Option<Arc<Shared>>,
+}
+
+/// The permissions of large ancestors, which roles with the same ones share.
+#[derive(Debug)]
+struct Shared {
+    ancestors: Vec<RoleId>,
+    permissions: Permissions,
 }
 
 /// The permissions of one type that a role has.
@@ -94,14 +113,11 @@ impl Roles {
     }
 
     pub(super) fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {
-        certainly(
-            self.effective(role, object_type)
-                .is_some_and(|effective| effective.all || effective.names.contains(permission)),
-        )
+        self.has(role, object_type, |effective| effective.all || effective.names.contains(permission))
     }
 
     pub(super) fn holds_all(&self, role: RoleKey, object_type: &TypeName) -> Bounds {
-        certainly(self.effective(role, object_type).is_some_and(|effective| effective.all))
+        self.has(role, object_type, |effective| effective.all)
     }
 
     pub(super) fn names_all(&self, object_type: &TypeName) -> bool {
@@ -116,8 +132,11 @@ impl Roles {
         self.listed.get(object_type).map(|listed| listed.names.keys().cloned().collect()).unwrap_or_default()
     }
 
-    fn effective(&self, role: RoleKey, object_type: &TypeName) -> Option<&EffectivePermissions> {
-        self.effective.get(&role)?.get(object_type)
+    fn has(&self, role: RoleKey, object_type: &TypeName, test: impl Fn(&EffectivePermissions) -> bool) -> Bounds {
+        let is_in = |permissions: &Permissions| permissions.get(object_type).is_some_and(&test);
+        certainly(self.effective.get(&role).is_some_and(|effective| {
+            is_in(&effective.copied) || effective.shared.as_ref().is_some_and(|shared| is_in(&shared.permissions))
+        }))
     }
 
     /// Applies `change` to the count of each permission that a role lists.
@@ -155,22 +174,49 @@ impl Roles {
     /// Recomputes the permissions of roles and of all their transitive heirs.
     fn flatten_with_heirs(&mut self, changed: Vec<RoleId>) {
         let heirs = closure(changed, |role| self.heirs.get(role).into_iter().flatten());
-        for role in heirs {
+        let mut unions: BTreeMap<Vec<RoleId>, Arc<Shared>> = BTreeMap::new();
+        for role in &heirs {
             let family =
                 closure(vec![role.clone()], |role| self.written.get(role).into_iter().flat_map(|role| &role.inherits));
-            let named = family.iter().filter_map(|role| self.written.get(role)).flat_map(|role| &role.permissions);
-            let mut effective: BTreeMap<TypeName, EffectivePermissions> = BTreeMap::new();
-            for pattern in named {
-                let of_type = effective.entry(pattern.object_type().clone()).or_default();
-                match pattern {
-                    PermissionPattern::All(_) => of_type.all = true,
-                    PermissionPattern::One(one) => of_type.names.extend([one.name.clone()]),
-                }
-            }
-            let key = self.intern(&role);
+            let members = family.iter().filter_map(|member| self.written.get(member)).map(|member| &**member);
+            let (small, large): (Vec<&Role>, Vec<&Role>) =
+                members.partition(|member| member.id == *role || member.permissions.len() <= COPIED_PERMISSIONS_MAX);
+            let shared = (!large.is_empty()).then(|| {
+                let ancestors = large.iter().map(|ancestor| ancestor.id.clone()).collect();
+                Arc::clone(unions.entry(ancestors).or_insert_with_key(|ancestors| {
+                    let known = self.shared_by_sibling(role, &heirs).filter(|known| known.ancestors == *ancestors);
+                    known.unwrap_or_else(|| {
+                        Arc::new(Shared { ancestors: ancestors.clone(), permissions: union(&large) })
+                    })
+                }))
+            });
+            let effective = Effective { copied: union(&small), shared };
+            let key = self.intern(role);
             self.effective.insert(key, Arc::new(effective));
         }
     }
+
+    /// Returns what another heir of a role's parent shares, so that heirs that are written one at a time share it too.
+    fn shared_by_sibling(&self, role: &RoleId, outdated: &BTreeSet<RoleId>) -> Option<Arc<Shared>> {
+        let parent = self.written.get(role)?.inherits.first()?;
+        let sibling = self.heirs.get(parent)?.iter().find(|heir| *heir != role)?;
+        if outdated.contains(sibling) {
+            return None;
+        }
+        self.effective.get(&self.key(sibling)?)?.shared.clone()
+    }
+}
+
+fn union(roles: &[&Role]) -> Permissions {
+    let mut permissions = Permissions::new();
+    for pattern in roles.iter().flat_map(|role| &role.permissions) {
+        let of_type = permissions.entry(pattern.object_type().clone()).or_default();
+        match pattern {
+            PermissionPattern::All(_) => of_type.all = true,
+            PermissionPattern::One(one) => of_type.names.extend([one.name.clone()]),
+        }
+    }
+    permissions
 }
 
 fn certainly(has_permission: bool) -> Bounds {
@@ -191,4 +237,44 @@ fn closure<'a, I: Iterator<Item = &'a RoleId>>(
         }
     }
     reached
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::Revision;
+
+    use super::*;
+
+    fn role(id: &str, permissions: std::ops::Range<usize>, inherits: &[&str]) -> Role {
+        Role {
+            id: id.parse().unwrap(),
+            permissions: permissions.map(|n| format!("doc#can{n}").parse().unwrap()).collect(),
+            inherits: inherits.iter().map(|id| id.parse().unwrap()).collect(),
+            created: Revision(1),
+            modified: Revision(1),
+        }
+    }
+
+    #[test]
+    fn heirs_share_one_current_copy_of_a_large_ancestor() {
+        let mut roles = Roles::default();
+        let heirs = ["b", "a", "c"].map(|id| role(id, 99..100, &["base"]));
+        let check = |roles: &Roles, inherited: std::ops::Range<usize>| {
+            for heir in &heirs {
+                let key = roles.key(&heir.id).unwrap();
+                assert_eq!(Arc::strong_count(roles.effective[&key].shared.as_ref().unwrap()), heirs.len());
+                for n in 0..100 {
+                    let holds = roles.holds(key, &"doc".parse().unwrap(), &format!("can{n}").parse().unwrap());
+                    assert_eq!(holds, certainly(n == 99 || inherited.contains(&n)), "{n}");
+                }
+            }
+        };
+        roles.put(&[&role("base", 0..50, &[])]);
+        for heir in &heirs {
+            roles.put(&[heir]);
+        }
+        check(&roles, 0..50);
+        roles.put(&[&role("base", 10..60, &[])]);
+        check(&roles, 10..60);
+    }
 }

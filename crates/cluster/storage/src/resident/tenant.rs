@@ -139,10 +139,9 @@ impl TenantIndex {
             ..Self::default()
         };
         for Slot { id, row } in self.slots.iter().flatten() {
-            let parsed = "INVARIANT: an interned name parses back to its original value";
-            let subject = self.name(row.subject).parse().expect(parsed);
-            let scope = self.name(NodeKey::object(row.scope)).parse().expect(parsed);
-            rest.add_grant(id, &subject, row.role, &scope, row.end);
+            let subject = NodeKey { object: rest.intern_from(self, row.subject.object), ..row.subject };
+            let scope = rest.intern_from(self, row.scope);
+            rest.add_grant(id, subject, row.role, scope, row.end);
         }
         self.locks.iter().for_each(|lock| rest.put_lock(lock));
         *self = rest;
@@ -250,19 +249,14 @@ impl TenantIndex {
             return;
         }
         let role = self.roles.intern(&grant.role);
-        self.add_grant(&grant.id, &grant.subject, role, &grant.scope, grant.window.end);
+        let subject = self.intern(&grant.subject);
+        let scope = self.intern_object(&grant.scope);
+        self.add_grant(&grant.id, subject, role, scope, grant.window.end);
     }
 
     /// Adds a grant that is not yet in the index.
-    fn add_grant(&mut self, id: &GrantId, subject: &Subject, role: RoleKey, scope: &Object, end: Option<Timestamp>) {
-        let row = GrantRow {
-            handle: self.handle(),
-            subject: self.intern(subject),
-            scope: self.intern_object(scope),
-            role,
-            end,
-            certainty: Bounds::YES,
-        };
+    fn add_grant(&mut self, id: &GrantId, subject: NodeKey, role: RoleKey, scope: ObjectKey, end: Option<Timestamp>) {
+        let row = GrantRow { handle: self.handle(), subject, scope, role, end, certainty: Bounds::YES };
         insert(&mut self.grants_on, row.scope, row);
         insert(&mut self.grants_of, row.subject, row);
         if row.subject.relation != RelationKey::NONE {
@@ -393,6 +387,16 @@ impl TenantIndex {
                 NodeKey::object(wildcard)
             }
         }
+    }
+
+    /// Interns an object or wildcard of an index that has the same keys for types.
+    fn intern_from(&mut self, other: &Self, object: ObjectKey) -> ObjectKey {
+        let object_type = other.type_of(object);
+        let key = self.intern_id(object_type, other.ids.id(object.0));
+        if other.is_wildcard(object) {
+            self.wildcards.insert(object_type, key);
+        }
+        key
     }
 
     fn intern_object(&mut self, object: &Object) -> ObjectKey {

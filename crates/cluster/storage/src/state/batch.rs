@@ -79,6 +79,7 @@ impl<'a> Batch<'a> {
             self.note_previous(position, effect)?;
         }
         self.note_store_changes(change)?;
+        self.clear_stale_dues(change, self.erasure.is_some())?;
         let is_reset = matches!(change.command, Command::ResetTime(_))
             && change.resets_time(Timestamp(self.reads.get(&STAMP, Global, ())?.unwrap_or_default()));
         self.set(&STAMP, &change.at.0)?;

@@ -51,6 +51,7 @@ fn global_keys() -> Vec<(&'static str, Key)> {
         ("Placement", shards::PLACEMENT.key(KEYS, Global, tenant)),
         ("Registration", shards::REGISTRATION.key(KEYS, Global, NodeId(3))),
         ("Owner", shards::OWNER.key(KEYS, Global, tenant)),
+        ("StaleDues", tenants::STALE_DUES.key(KEYS, Global, tenant)),
         ("Withheld", shards::WITHHELD.key(KEYS, Global, tenant)),
         ("ListedMove", moves::LISTED_MOVE.key(KEYS, Global, tenant)),
         ("Transit", moves::TRANSIT.key(KEYS, Global, tenant)),
@@ -222,6 +223,7 @@ fn keys_and_rows_match_golden_bytes() {
     }
     frozen.bytes("key/time-before-1970", grants::END_DUE.prefix(keys, Global).time(Timestamp(-1)).as_bytes());
     frozen.value("PrunedNames", &super::leaf_reasons::PrunedNames { salt: [4; 16], digests: vec![[5; 8]] });
+    frozen.value("StaleDues", &super::stale_dues::StaleDues { tenant, index: 9, after: vec![5] });
     frozen.value("Totals", &Totals { sum: [4; 32], idempotency_record: 300 });
     let applied: (u64, u64) = (2, 9);
     frozen.bytes("row/applied", &row::encode(Revision(9), &applied));

@@ -14,6 +14,7 @@ use super::source::Source;
 use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::cluster::NOT_BEFORE;
+use super::tables::constraints::{GRANT_BY_GROUP, TERMS};
 use super::tables::grants::{GRANT, GRANT_BY_ROLE, listed_grants};
 use super::tables::moves::TRANSIT;
 use super::tables::relationships::{SCHEMA, TUPLE, compiled};
@@ -62,6 +63,12 @@ pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> 
         loader.resident.create_tenant(&tenant);
         loader.tenant(&tenant.id)?;
         spill_to_budget(&mut loader.resident, budget);
+    }
+    let system = TenantId::system();
+    for id in reads.last_texts(&GRANT_BY_GROUP.prefix(reads.keys, &system)) {
+        if let Some(terms) = reads.get(&TERMS, &system, &id?)? {
+            loader.resident.put_terms(&system, &terms);
+        }
     }
     for transit in reads.all(&TRANSIT, Global)? {
         loader.resident.put_transit(&transit);

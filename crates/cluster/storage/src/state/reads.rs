@@ -199,7 +199,8 @@ impl Reads {
         };
         let mut due = Vec::new();
         let rows = Scan::new(&self.db, None, end).rows_from(prefix.as_bytes());
-        let keys = rows.filter_map(|row| row.and_then(|(key, _)| Ok((!is_held(&key)?).then_some(key))).transpose());
+        let mut counts = |key: &[u8]| Ok::<_, StoreError>(!is_held(key)? && !self.is_stale_due(key)?);
+        let keys = rows.filter_map(|row| row.and_then(|(key, _)| Ok(counts(&key)?.then_some(key))).transpose());
         for key in keys.take(max) {
             let key = key?;
             let [tenant, id] = texts(&key, times_end)[..] else { return Err(StoreError::malformed(&key)) };
@@ -210,32 +211,38 @@ impl Reads {
     }
 
     /// Returns a tenant's keys in some due indexes. `own` derives them from the tenant's rows, one row at a time. It is
-    /// abandoned if the indexes, which all tenants share, are shorter.
+    /// abandoned if the indexes, which all tenants share, are shorter. Returns `None` if both have more than about `max` rows.
     pub(super) fn dues_of(
         &self,
         tenant: &TenantId,
         indexes: &[Key],
         own: &mut dyn Iterator<Item = Result<Vec<Key>, StoreError>>,
-    ) -> Result<Vec<Key>, StoreError> {
+        max: usize,
+    ) -> Result<Option<Vec<Key>>, StoreError> {
         let mut derived = Vec::new();
         let mut listed = Vec::new();
         for _ in 0..OWN_ROWS_FIRST {
-            let Some(keys) = own.next() else { return Ok(derived) };
+            let Some(keys) = own.next() else { return Ok(Some(derived)) };
             derived.extend(keys?);
         }
         let of_tenant = [tenant.as_str().as_bytes(), &[0]].concat();
+        let mut count = 0;
         for index in indexes {
             let times_end = index.clone().time(Timestamp(0)).as_bytes().len();
             for row in self.rows(index) {
+                count += 1;
+                if count > max {
+                    return Ok(None);
+                }
                 let (key, _) = row?;
                 if key.get(times_end..).is_some_and(|rest| rest.starts_with(&of_tenant)) {
                     listed.push(Key::read(&key));
                 }
-                let Some(keys) = own.next() else { return Ok(derived) };
+                let Some(keys) = own.next() else { return Ok(Some(derived)) };
                 derived.extend(keys?);
             }
         }
-        Ok(listed)
+        Ok(Some(listed))
     }
 }
 

@@ -330,6 +330,7 @@ fn update(resident: &mut Resident, effect: &Effect) {
         }
         Effect::PutRisk { tenant, risk } => resident.change(tenant, |index| index.put_risk(risk)),
         Effect::DeleteRisk { tenant, subject } => resident.change(tenant, |index| index.delete_risk(subject)),
+        Effect::Elevation { tenant, put: Put::Terms(terms) } => resident.put_terms(tenant, terms),
         Effect::Elevation { tenant, put: Put::Strict(id, role) } => {
             resident.change(tenant, |index| index.strict.put(id, role));
         }

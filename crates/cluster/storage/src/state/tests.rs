@@ -29,6 +29,7 @@ mod selections;
 mod shards;
 mod snapshots;
 mod speculative;
+mod stalls;
 mod tenants;
 
 use std::fs;

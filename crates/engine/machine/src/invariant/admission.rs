@@ -210,7 +210,7 @@ fn restricted_in<S: State>(
             return Ok(Some(who));
         }
         if !locks.is_empty() {
-            let graph = Graph::new(context.state, tenant, context.clock)?.with_token_groups(groups);
+            let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
             if graph.lock_on_subject(&locks, &who)?.is_some() {
                 return Ok(Some(who));
             }

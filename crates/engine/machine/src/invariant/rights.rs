@@ -94,7 +94,7 @@ pub(crate) fn is_locked<S: State>(
     if context.version < since::MEMBERSHIP_BOUNDS {
         return v9::Locked { state, locks, added: added(&system, effects).collect() }.covers(subject, scope);
     }
-    let graph = Graph::new(state, &system, context.clock)?.after(effects);
+    let graph = Graph::stored(context, &system)?.after(effects);
     Ok(graph.lock_on_subject(locks, subject)?.is_some() || graph.lock_on_resource(locks, scope)?.is_some())
 }
 

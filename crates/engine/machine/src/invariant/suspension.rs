@@ -50,7 +50,7 @@ impl NotSuspended {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
                 let is_caller = matches!(&context.actor.caller, Subject::Object(caller) if caller == subject);
                 let groups = if is_caller && context.version >= crate::since::ADMISSION { context.groups } else { &[] };
-                let graph = Graph::new(state, tenant, context.clock)?.with_token_groups(groups);
+                let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
                 graph.lock_on_subject(&locks, subject)?.is_some()
             } else {
                 match v9::groups(state, tenant, subject, &[]) {

@@ -1,10 +1,13 @@
 //! A tenant's relationships, as they are stored or as a command's effects leave them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use portcullis_model::{Clock, Qualifier, RelationName, Relationship, TenantId, Tuple, TupleFilter};
 use portcullis_schema::{Edition, Schema};
 
+use super::cache::Scans;
 use super::{GraphSource, Truth};
 use crate::command::relationships::typed::check_tuple_in;
 use crate::{Effect, Read, Stored};
@@ -17,6 +20,7 @@ pub(super) struct Relationships<'a, S> {
     /// The OpenFGA model, which ignores the relationships that it does not allow.
     pub(super) model: Option<Schema>,
     pub(super) edition: Edition,
+    pub(super) scans: Rc<RefCell<Scans>>,
 }
 
 /// The relationships that a command writes and deletes.
@@ -108,12 +112,9 @@ impl<S: GraphSource> Relationships<'_, S> {
     }
 
     fn matching_stored(&self, filter: &TupleFilter, max: usize) -> Read<Option<Vec<Edge>>> {
-        let stored = self.state.tuples_of(self.tenant, filter, max + 1)?;
-        if stored.len() > max {
-            return Ok(None);
-        }
+        let Some(stored) = self.scans.borrow_mut().read(self.state, self.tenant, filter, max)? else { return Ok(None) };
         let mut edges = Vec::with_capacity(stored.len());
-        for Tuple { relationship, qualifier } in stored {
+        for Tuple { relationship, qualifier } in stored.iter().cloned() {
             match self.changes.all.get(&relationship) {
                 None => {
                     edges.push(Edge { holds: self.holds(&relationship, &qualifier), relationship, is_changed: false });

@@ -4,12 +4,14 @@
 //! usually has few groups and a group may have many members. If the subject has too many, or a permission is nested in the
 //! relation, it is searched downwards through its usersets instead. Permissions are always evaluated downwards.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit};
 use portcullis_schema::{Arrow, Expression, Member, Mode, Schema, SubjectKind};
 
+use super::cache::{GroupIndex, Kind, Link, SubjectKey};
 use super::relationships::Edge;
 use super::{Bound, Graph, Truth};
 use crate::Read;
@@ -22,13 +24,17 @@ const DEPTH_MAX: usize = 200;
 
 /// A relation or permission of an object.
 type Node = (Object, RelationName);
-/// A kind of userset. Without a schema, it has no type: any object can have members.
-type Kind = (Option<TypeName>, RelationName);
+
 /// A subject, its wildcard and its groups.
-type Groups = BTreeMap<Subject, Truth>;
+struct Groups {
+    all: BTreeMap<SubjectKey, Truth>,
+    by_name: OnceCell<Vec<(SubjectKey, Truth)>>,
+}
 
 pub(super) struct Search<'g, 'a, S> {
     graph: &'g Graph<'a, S>,
+    /// The graph's index, which it gets back when the search ends.
+    index: GroupIndex,
     who: &'g Object,
     bound: Bound,
     /// The result of each upward search, by the kinds that it follows; `None` if there were too many groups.
@@ -50,6 +56,7 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
     pub(super) fn new(graph: &'g Graph<'a, S>, who: &'g Object, bound: Bound) -> Self {
         Self {
             graph,
+            index: graph.groups.take(),
             who,
             bound,
             groups: BTreeMap::new(),
@@ -113,11 +120,15 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         let is_nested =
             kinds.iter().any(|(of, name)| name == relation && of.iter().all(|of| *of == object.object_type));
         let Some(groups) = self.upwards(kinds)? else { return self.downwards(object, relation) };
+        let target = self.index.userset(object.clone(), relation.clone());
         if is_nested {
-            let target = Subject::Userset { object: object.clone(), relation: relation.clone() };
-            return Ok(groups.get(&target).copied().unwrap_or(Truth::No));
+            return Ok(groups.all.get(&target).copied().unwrap_or(Truth::No));
         }
-        self.direct(object, relation, groups.iter().map(|(group, is_in)| (group.clone(), *is_in)))
+        let members = groups.by_name.get_or_init(|| self.index.by_name(&groups.all));
+        self.any_member(members.iter().copied(), |search, member| {
+            let link = search.index.between(&search.graph.relationships, target, member)?;
+            Ok(link.map_or(Truth::No, |link| search.follow(link)))
+        })
     }
 
     /// Returns the relations through which a subject can be in a relation, or `None` if a permission matters too.
@@ -150,26 +161,23 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
     }
 
     fn collect(&mut self, kinds: &BTreeSet<Kind>) -> Read<Option<Groups>> {
-        let mut groups: Groups = self.own().into_iter().map(|own| (own, Truth::Yes)).collect();
+        let mut groups = BTreeMap::new();
+        for own in self.own() {
+            groups.insert(self.index.key(own), Truth::Yes);
+        }
         for group in self.graph.token_groups {
             let relation = MEMBER.parse().expect("INVARIANT: the name matches the grammar");
-            groups.insert(Subject::Userset { object: group.clone(), relation }, Truth::Yes);
+            groups.insert(self.index.userset(group.clone(), relation), Truth::Yes);
         }
-        let mut ahead: VecDeque<_> = groups.clone().into_iter().collect();
+        let mut ahead = VecDeque::from(self.index.by_name(&groups));
         while let Some((member, is_in)) = ahead.pop_front() {
-            for (resource_type, relation) in kinds.iter().cloned() {
-                let subject = Some(SubjectFilter::from(&member));
-                let filter = TupleFilter { resource_type, relation: Some(relation), subject, ..TupleFilter::default() };
-                let Some(edges) = self.graph.relationships.matching(&filter, limit::MEMBERSHIPS_MAX)? else {
-                    return Ok(None);
-                };
-                for edge in edges {
-                    let is_in = is_in.min(self.read(&edge));
-                    let group =
-                        Subject::Userset { object: edge.relationship.resource, relation: edge.relationship.relation };
-                    if is_in > groups.get(&group).copied().unwrap_or(Truth::No) {
-                        groups.insert(group.clone(), is_in);
-                        ahead.push_back((group, is_in));
+            for kind in kinds {
+                let Some(links) = self.index.above(&self.graph.relationships, member, kind)? else { return Ok(None) };
+                for link in &*links {
+                    let is_in = is_in.min(self.follow(*link));
+                    if is_in > groups.get(&link.group).copied().unwrap_or(Truth::No) {
+                        groups.insert(link.group, is_in);
+                        ahead.push_back((link.group, is_in));
                     }
                 }
                 if groups.len() > limit::MEMBERSHIPS_MAX {
@@ -177,7 +185,7 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
                 }
             }
         }
-        Ok(Some(groups))
+        Ok(Some(Groups { all: groups, by_name: OnceCell::new() }))
     }
 
     fn direct(
@@ -186,15 +194,24 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         relation: &RelationName,
         members: impl Iterator<Item = (Subject, Truth)>,
     ) -> Read<Truth> {
+        self.any_member(members, |search, subject| {
+            let relationship = Relationship { resource: object.clone(), relation: relation.clone(), subject };
+            Ok(search.graph.relationships.get(relationship)?.map_or(Truth::No, |edge| search.read(&edge)))
+        })
+    }
+
+    /// Returns whether the subject is in any of the members for which `holds` finds a relationship.
+    fn any_member<M>(
+        &mut self,
+        members: impl Iterator<Item = (M, Truth)>,
+        holds: impl Fn(&mut Self, M) -> Read<Truth>,
+    ) -> Read<Truth> {
         let mut found = Truth::No;
-        for (subject, is_in) in members {
+        for (member, is_in) in members {
             if !self.spend(1) {
                 return Ok(Truth::Maybe);
             }
-            let relationship = Relationship { resource: object.clone(), relation: relation.clone(), subject };
-            if let Some(edge) = self.graph.relationships.get(relationship)? {
-                found = found.max(is_in.min(self.read(&edge)));
-            }
+            found = found.max(is_in.min(holds(self, member)?));
             if found == Truth::Yes {
                 break;
             }
@@ -357,12 +374,25 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         edge.holds
     }
 
+    fn follow(&mut self, link: Link) -> Truth {
+        self.has_read_change |= link.is_changed;
+        link.holds
+    }
+
     /// Returns whether the work is within the limit.
     fn spend(&mut self, work: usize) -> bool {
         let left = self.work_left.checked_sub(work);
         self.work_left = left.unwrap_or(0);
         self.is_exhausted |= left.is_none();
         left.is_some()
+    }
+}
+
+impl<S> Drop for Search<'_, '_, S> {
+    fn drop(&mut self) {
+        if !self.index.is_full() {
+            self.graph.groups.set(std::mem::take(&mut self.index));
+        }
     }
 }
 

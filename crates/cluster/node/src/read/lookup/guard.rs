@@ -259,7 +259,7 @@ pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &Depende
         | Touch::Lock(..)
         | Touch::WholeLock { .. }
         | Touch::UsersetGrants(..)
-        | Touch::ExpiringGrants(_)
+        | Touch::RequestedGrants(_)
         | Touch::StrictGrants(_) => true,
     }
 }

@@ -37,6 +37,8 @@ pub(crate) enum Priority {
     Normal,
     /// It takes turns with its tenant's normal requests, within the same limit, so that a flood of either kind starves nobody.
     High,
+    /// Like `High`, with a turn of its own, so that a single ban does not wait for a list of bans.
+    Single,
     /// It goes ahead of its tenant's normal requests, and may use the uncontended limit.
     Urgent,
 }
@@ -79,43 +81,52 @@ impl Arrivals {
 #[derive(Debug)]
 struct Line<W> {
     taken: usize,
-    /// The waiters above normal priority.
-    urgent: VecDeque<(Cost, W)>,
-    others: VecDeque<(Cost, W)>,
-    /// Whether the last waiter to be served had high priority.
-    was_overtaken: bool,
+    /// The waiters, by [`Priority::lane`].
+    lanes: [VecDeque<(Cost, W)>; LANES],
+    /// The lane whose turn is next.
+    turn: usize,
+}
+
+const LANES: usize = 3;
+
+impl Priority {
+    fn lane(self) -> usize {
+        match self {
+            Self::Single => 0,
+            Self::High | Self::Urgent => 1,
+            Self::Normal => 2,
+        }
+    }
 }
 
 impl<W> Default for Line<W> {
     fn default() -> Self {
-        Self { taken: 0, urgent: VecDeque::new(), others: VecDeque::new(), was_overtaken: false }
+        Self { taken: 0, lanes: std::array::from_fn(|_| VecDeque::new()), turn: 0 }
     }
 }
 
 impl<W> Line<W> {
     fn waiting(&self) -> usize {
-        self.urgent.len() + self.others.len()
+        self.lanes.iter().map(VecDeque::len).sum()
     }
 
     /// Returns the number of waiters that a new request would follow.
     fn ahead_of(&self, cost: Cost) -> usize {
-        if cost.priority == Priority::Normal { self.waiting() } else { self.urgent.len() }
-    }
-
-    fn is_normal_next(&self) -> bool {
-        let must_yield = self.was_overtaken && !self.others.is_empty();
-        self.urgent.front().is_none_or(|(cost, _)| cost.priority == Priority::High && must_yield)
+        if cost.priority == Priority::Normal { self.waiting() } else { self.lanes[cost.priority.lane()].len() }
     }
 
     fn first(&self) -> Option<Cost> {
-        let waiters = if self.is_normal_next() { &self.others } else { &self.urgent };
-        waiters.front().map(|(cost, _)| *cost)
+        let front = |lane: usize| self.lanes[lane % LANES].front().map(|(cost, _)| *cost);
+        let urgent = front(Priority::Urgent.lane()).filter(|cost| cost.priority == Priority::Urgent);
+        urgent.or_else(|| (self.turn..self.turn + LANES).find_map(front))
     }
 
     fn pop(&mut self) -> Option<W> {
-        let (cost, who) = if self.is_normal_next() { self.others.pop_front() } else { self.urgent.pop_front() }?;
-        self.was_overtaken = cost.priority == Priority::High;
-        Some(who)
+        let priority = self.first()?.priority;
+        if priority != Priority::Urgent {
+            self.turn = (priority.lane() + 1) % LANES;
+        }
+        self.lanes[priority.lane()].pop_front().map(|(_, who)| who)
     }
 }
 
@@ -158,7 +169,7 @@ impl<W> Queue<W> {
         if line.waiting() == 0 {
             self.round_robin.push_back(tenant.clone());
         }
-        if cost.priority == Priority::Normal { &mut line.others } else { &mut line.urgent }.push_back((cost, who));
+        line.lanes[cost.priority.lane()].push_back((cost, who));
         Ok(())
     }
 
@@ -334,6 +345,17 @@ mod tests {
         }
         let order: Vec<_> = std::iter::from_fn(|| next(&mut queue, START)).map(|(_, nth)| nth).collect();
         assert_eq!(order, [2, 0, 3, 1, 4, 5]);
+    }
+
+    #[test]
+    fn single_requests_overtake_high_ones_and_starve_nobody() {
+        let mut queue = Queue::new(LIMITS);
+        let [high, single] = [Priority::High, Priority::Single].map(|priority| Cost { priority, ..ONE });
+        for (nth, cost) in [ONE, high, high, high, single, single].into_iter().enumerate() {
+            queue.wait(&tenant("loud"), cost, nth).unwrap();
+        }
+        let order: Vec<_> = std::iter::from_fn(|| next(&mut queue, START)).map(|(_, nth)| nth).collect();
+        assert_eq!(order, [4, 1, 0, 5, 2, 3]);
     }
 
     #[test]

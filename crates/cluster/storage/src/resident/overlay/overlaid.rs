@@ -116,7 +116,9 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         // The index records strictness by role, not by grant, so all of a holder's grants of such a role are uncertain.
         let is_uncertain = removed.grants.contains(&row.handle)
             || removed.filters.iter().any(|filter| filter.matches(&row))
-            || removed.expiring_grants && row.end.is_some()
+            || !removed.requested_grants.is_empty()
+                && row.end.is_some()
+                && removed.requested_grants.contains_key(&self.rows.grant_id(row.handle))
             || removed.userset_owners.contains(&row.subject.object)
             || (removed.all_strict_holders || removed.strict_holders.contains(&row.subject))
                 && self.index().strict.contains(&self.rows.role_id(row.role));

@@ -86,7 +86,7 @@ impl Reads {
         })
     }
 
-    pub(super) fn grant_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
+    pub(super) fn grant_dues(&self, tenant: &TenantId, max: usize) -> Result<Option<Vec<Key>>, StoreError> {
         let granted = GRANT_BY_ROLE.prefix(self.keys, tenant);
         let mut own = self.last_texts(&granted).map(|id| {
             let Grant { id, window, .. } = self.require(&GRANT, tenant, &id?)?;
@@ -94,7 +94,7 @@ impl Reads {
             let end = window.end.map(|at| END_DUE.key(self.keys, Global, (at, tenant, &id)));
             Ok(start.into_iter().chain(end).collect())
         });
-        self.dues_of(tenant, &[START_DUE.prefix(self.keys, Global), END_DUE.prefix(self.keys, Global)], &mut own)
+        self.dues_of(tenant, &[START_DUE.prefix(self.keys, Global), END_DUE.prefix(self.keys, Global)], &mut own, max)
     }
 }
 

@@ -184,17 +184,17 @@ impl Reads {
         })
     }
 
-    pub(super) fn tuple_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
+    pub(super) fn tuple_dues(&self, tenant: &TenantId, max: usize) -> Result<Option<Vec<Key>>, StoreError> {
         if !self.has(&SCHEMA, tenant, ())? {
             // Without a schema no relationship can expire, so the scan is unnecessary.
-            return Ok(Vec::new());
+            return Ok(Some(Vec::new()));
         }
         let mut own = self.rows(&TUPLE.prefix(self.keys, tenant)).map(|row| {
             let (key, value) = row?;
             let Some(expires) = qualifier(&key, &value)?.expires else { return Ok(Vec::new()) };
             Ok(vec![TUPLE_DUE.key(self.keys, Global, (expires, tenant, &relationship(&key)?))])
         });
-        self.dues_of(tenant, &[TUPLE_DUE.prefix(self.keys, Global)], &mut own)
+        self.dues_of(tenant, &[TUPLE_DUE.prefix(self.keys, Global)], &mut own, max)
     }
 
     /// Reads a relationship's row while a change is being written, including that change's earlier writes. Unless the row

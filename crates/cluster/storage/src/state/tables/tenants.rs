@@ -1,13 +1,16 @@
 //! Tenants, their quotas and their running totals.
 
+use portcullis_machine::since;
 use portcullis_model::{Quotas, Tenant, TenantId};
 
+use super::cluster::VERSION;
 use crate::resident::Resident;
 use crate::state::batch::{Batch, Totals};
 use crate::state::keys::Key;
 use crate::state::latest::LatestReader;
 use crate::state::reads::{StoreError, decode};
 use crate::state::source::{Page, Source};
+use crate::state::stale_dues::{SLICE_ROWS, StaleDues};
 use crate::state::sum::Sum;
 use crate::state::table::{Erase, Global, Kind, Table, tables};
 
@@ -18,6 +21,9 @@ tables! {
     TOTALS: Table<TenantId, (), Totals> = Table::opaque(0x42, Kind::Unhashed, Erase::Skip).cached();
     #[kept(Live)]
     QUOTAS: Table<TenantId, (), Quotas> = Table::new(0x43, Kind::Hashed, Erase::Skip).loaded_by(load_quotas);
+    /// The deleted tenants that may still have entries in the due indexes.
+    #[kept(Live)]
+    STALE_DUES: Table<Global, TenantId, StaleDues> = Table::opaque(0x19, Kind::Unhashed, Erase::Skip);
 }
 
 impl LatestReader {
@@ -44,10 +50,17 @@ impl Batch<'_> {
         self.sum = self.sum.minus(Sum::from_bytes(dropped.sum));
         self.ahead().oldest.drop_tenant(tenant);
         // The tenant's entries in the due indexes are outside its key range.
+        let may_defer = self.reads.get(&VERSION, Global, ())? >= Some(since::DEFERRED_DUES);
+        let max = if may_defer { SLICE_ROWS } else { usize::MAX };
+        let of_grants = self.reads.grant_dues(tenant, max)?;
+        let of_tuples = self.reads.tuple_dues(tenant, max)?;
+        if of_grants.is_none() || of_tuples.is_none() {
+            self.defer_dues(tenant)?;
+        }
         let dues = [
-            self.reads.grant_dues(tenant)?,
+            of_grants.unwrap_or_default(),
             self.reads.lock_dues(tenant)?,
-            self.reads.tuple_dues(tenant)?,
+            of_tuples.unwrap_or_default(),
             self.reads.request_dues(tenant)?,
             self.reads.access_review_dues(tenant)?,
         ];

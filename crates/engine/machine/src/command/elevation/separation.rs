@@ -4,7 +4,8 @@
 //! apply time, so concurrent writers cannot jointly violate one. Separated roles are granted only to individual
 //! subjects, because group membership changes without a grant.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use portcullis_model::{
     Clock, Grant, GrantFilter, Object, Role, RoleId, Separation, SeparationId, SeparationKind, Subject, TenantId,
@@ -70,9 +71,17 @@ impl CreateSeparation {
 
 /// Refuses separations that the live grants violate.
 pub(crate) fn check_holders<S: State>(context: &Context<'_, S>, sets: &[Separation]) -> Result<(), Stop> {
+    let mut inherited = Inherited::default();
+    let mut tested: BTreeMap<Subject, Conflicts> = BTreeMap::new();
     for role in with_heirs(context, sets.iter().flat_map(|set| &set.roles).cloned())? {
         for grant in granted(context, &GrantFilter { role: Some(role), ..GrantFilter::default() })? {
-            enforce(context, sets, &grant, &[])?;
+            // A subject is tested again only to refuse the grant, so the refusal is still that of the first such grant.
+            let passes = tested.get(&grant.subject).is_some_and(|conflicts| {
+                conflicts.range(begin(&grant)..).next().is_none_or(|instant| !holds_at(&grant, *instant))
+            });
+            if !passes && let Some(conflicts) = enforce(context, sets, &grant, &[], &mut inherited)? {
+                tested.insert(grant.subject, conflicts);
+            }
         }
     }
     Ok(())
@@ -99,7 +108,7 @@ fn effect<S>(context: &Context<'_, S>, put: Put) -> Effect {
 
 /// Refuses a grant that would violate a separation.
 pub(crate) fn check_grant<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<(), Stop> {
-    enforce(context, &context.state.separations(context.tenant)?, grant, &[])
+    enforce(context, &context.state.separations(context.tenant)?, grant, &[], &mut Inherited::default()).map(drop)
 }
 
 /// Like [`check_grant`], for a grant that may be over, and that is written together with the live grants `beside`.
@@ -111,7 +120,7 @@ pub(crate) fn check_grant_beside<S: State>(
     if is_over(grant, context.clock) {
         return Ok(());
     }
-    enforce(context, &context.state.separations(context.tenant)?, grant, beside)
+    enforce(context, &context.state.separations(context.tenant)?, grant, beside, &mut Inherited::default()).map(drop)
 }
 
 /// Refuses an update by which a role would begin to inherit a separated role while it has live grants.
@@ -145,17 +154,40 @@ pub(crate) fn separates<S: State>(context: &Context<'_, S>, id: &SeparationId, w
         .any(|set| set.id == *id && !set.roles.is_disjoint(&granted_roles)))
 }
 
+/// The starts of a subject's grants at which it holds too many roles of a dynamic separation.
+type Conflicts = BTreeSet<Timestamp>;
+
+/// A grant, with its role and all that the role inherits.
+type Held = (Grant, Rc<BTreeSet<RoleId>>);
+
+/// Remembers [`included`] for single roles.
+#[derive(Default)]
+struct Inherited(BTreeMap<RoleId, Rc<BTreeSet<RoleId>>>);
+
+impl Inherited {
+    fn of<S: State>(&mut self, context: &Context<'_, S>, role: &RoleId) -> Result<Rc<BTreeSet<RoleId>>, Stop> {
+        if let Some(known) = self.0.get(role) {
+            return Ok(Rc::clone(known));
+        }
+        let roles = Rc::new(included(context, [role.clone()])?);
+        self.0.insert(role.clone(), Rc::clone(&roles));
+        Ok(roles)
+    }
+}
+
+/// Refuses a grant that violates a separation. Returns its subject's conflicts at other times, unless its role is not separated.
 fn enforce<S: State>(
     context: &Context<'_, S>,
     sets: &[Separation],
     grant: &Grant,
     beside: &[Grant],
-) -> Result<(), Stop> {
+    inherited: &mut Inherited,
+) -> Result<Option<Conflicts>, Stop> {
     if sets.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    let given = included(context, [grant.role.clone()])?;
-    let Some(first) = sets.iter().find(|set| !set.roles.is_disjoint(&given)) else { return Ok(()) };
+    let given = inherited.of(context, &grant.role)?;
+    let Some(first) = sets.iter().find(|set| !set.roles.is_disjoint(&given)) else { return Ok(None) };
     if !matches!(grant.subject, Subject::Object(_)) {
         let set = first.id.clone();
         let role = grant.role.clone();
@@ -167,29 +199,55 @@ fn enforce<S: State>(
     let beside = beside.iter().filter(|other| other.subject == grant.subject && !is_over(other, context.clock));
     for other in stored.into_iter().chain(beside.cloned()) {
         if other.id != grant.id {
-            let roles = included(context, [other.role.clone()])?;
+            let roles = inherited.of(context, &other.role)?;
             grant_roles.push((other, roles));
         }
     }
+    let mut elsewhere = Conflicts::new();
     for set in sets {
-        let together = grant_roles
-            .iter()
-            .filter(|(grant, _)| set.kind == SeparationKind::Static || begins_with(grant, &grant_roles[0].0));
-        let instants: Vec<Option<Timestamp>> = match set.kind {
-            SeparationKind::Static => vec![None],
-            SeparationKind::Dynamic => together.map(|(grant, _)| Some(begin(grant))).collect(),
-        };
-        for instant in instants {
-            let counts = grant_roles.iter().filter(|(grant, _)| instant.is_none_or(|instant| holds_at(grant, instant)));
-            let roles: BTreeSet<&RoleId> = counts.flat_map(|(_, roles)| roles.intersection(&set.roles)).collect();
-            if roles.len() > set.most as usize {
-                let roles = roles.into_iter().cloned().collect();
-                let (set, who, max) = (set.id.clone(), grant.subject.clone(), u64::from(set.most));
-                return Err(Refusal::Separated { set, who, roles, max }.into());
+        let instant = match set.kind {
+            SeparationKind::Static => None,
+            SeparationKind::Dynamic => {
+                let conflicts = conflicts(set, &grant_roles);
+                let mut starts = grant_roles.iter().map(|(other, _)| begin(other));
+                let Some(start) = starts.find(|start| holds_at(grant, *start) && conflicts.contains(start)) else {
+                    elsewhere.extend(conflicts);
+                    continue;
+                };
+                Some(start)
             }
+        };
+        let counts = grant_roles.iter().filter(|(grant, _)| instant.is_none_or(|instant| holds_at(grant, instant)));
+        let roles: BTreeSet<&RoleId> = counts.flat_map(|(_, roles)| roles.intersection(&set.roles)).collect();
+        if roles.len() > set.most as usize {
+            let roles = roles.into_iter().cloned().collect();
+            let who = grant.subject.clone();
+            return Err(Refusal::Separated { set: set.id.clone(), who, roles, max: u64::from(set.most) }.into());
         }
     }
-    Ok(())
+    Ok(Some(elsewhere))
+}
+
+/// Only starts need testing: in any set of overlapping grants, the last to start does so while all the others are valid.
+fn conflicts(set: &Separation, held: &[Held]) -> Conflicts {
+    let mut by_start: Vec<&Held> = held.iter().collect();
+    by_start.sort_by_key(|(grant, _)| begin(grant));
+    // For each role that is held, the grant that ends last.
+    let mut longest: BTreeMap<&RoleId, &Grant> = BTreeMap::new();
+    let mut conflicts = Conflicts::new();
+    for (grant, roles) in by_start {
+        for role in roles.intersection(&set.roles) {
+            let known = longest.entry(role).or_insert(grant);
+            if known.window.end.is_some_and(|end| grant.window.end.is_none_or(|other| end < other)) {
+                *known = grant;
+            }
+        }
+        longest.retain(|_, known| holds_at(known, begin(grant)));
+        if longest.len() > set.most as usize {
+            conflicts.insert(begin(grant));
+        }
+    }
+    conflicts
 }
 
 /// Returns the matching live grants that have not expired.
@@ -215,12 +273,6 @@ fn begin(grant: &Grant) -> Timestamp {
 
 fn holds_at(grant: &Grant, instant: Timestamp) -> bool {
     begin(grant) <= instant && grant.window.end.is_none_or(|end| instant < end)
-}
-
-/// Returns whether `grant` starts while `other` is valid. In any set of overlapping grants, the last to start does so
-/// for all the others.
-fn begins_with(grant: &Grant, other: &Grant) -> bool {
-    holds_at(other, begin(grant))
 }
 
 /// Returns the roles and all roles that they inherit.

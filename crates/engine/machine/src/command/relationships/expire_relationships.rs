@@ -9,6 +9,8 @@ use crate::outcome::Counts;
 use crate::{Effect, State, Touch, WriteSet};
 
 /// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
+///
+/// Without items, it makes the store clear a slice of the expirations that deleted tenants have left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireRelationships {
     pub due: Vec<DueRelationship>,

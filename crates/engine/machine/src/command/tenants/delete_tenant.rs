@@ -24,8 +24,8 @@ impl DeleteTenant {
         let rights = Touch::Grants(TenantId::system(), self.rights());
         let may_add = (self.id == TenantId::default_tenant()).then(|| Touch::Tenant(self.id.clone()));
         let mut may_remove = vec![Touch::Tenant(self.id.clone()), rights, Touch::StrictGrants(TenantId::system())];
-        // Its entitlements may have given rights over tenants below it. Callers whose rights have no end need not wait.
-        may_remove.push(Touch::ExpiringGrants(TenantId::system()));
+        // Its entitlements may have given rights over tenants below it. Callers that requested no rights need not wait.
+        may_remove.push(Touch::RequestedGrants(TenantId::system()));
         may_remove.extend(self.relationships().map(|filter| Touch::Relationships(TenantId::system(), filter)));
         WriteSet { may_add: may_add.into_iter().collect(), may_remove }
     }
