@@ -66,6 +66,8 @@ async fn no_side_effect_lifts_a_lock() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     furnish(&cluster).await?;
     run(&cluster, 1, "lock add org:acme --id unpaid --reason unpaid").await?.done();
+    let planned = run(&cluster, 1, "offboard org:acme --dry-run").await?;
+    assert!(planned.stderr.contains("`folder:f#org@org:acme` remain"), "{planned:?}");
     let offboarded = run(&cluster, 1, "offboard org:acme --reason left").await?;
     assert!(
         offboarded.status == Some(0) && offboarded.stderr.contains("`folder:f#org@org:acme` remain"),
@@ -86,5 +88,14 @@ async fn a_declaration_is_refused_while_nodes_may_ignore_it() -> anyhow::Result<
     let refused = write_schema(&cluster, 1, SCHEMA).await.expect_err("the version is too low");
     assert!(refused.to_string().contains("needs cluster version 12"), "{refused}");
     write_schema(&cluster, 1, "// Later: portcullis_parent\ndefinition user {}").await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_malformed_declaration_is_refused() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let schema = SCHEMA.replace("portcullis_parent = folder", "portcullis_parent = folder->org");
+    let refused = cluster.client(1).write_schema(v1::WriteSchemaRequest { schema, ..Default::default() }).await;
+    assert_eq!(refused.unwrap_err().reason(), "SCHEMA_INVALID");
     cluster.finish()
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use portcullis_machine::command::{OffboardSubject, RevokeByFilter};
+use portcullis_machine::command::RevokeByFilter;
 use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, Provision, ProvisionWithAliases};
 use portcullis_machine::{Operation, since};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
@@ -233,9 +233,9 @@ impl Session {
             let kept = self.delete_aliases(&entry).await?;
             self.revoke_rights(entry.subject()).await?;
             if let Some(refusal) = kept {
-                // The entry must stay with its alias, but the user's access must not.
-                let batch = OffboardSubject { subject: entry.object, max: limit::UPDATES_MAX as u64 };
-                while self.write(self.tenant.clone(), batch.clone()).await?.outcome.more {}
+                // The entry must stay with its alias. The user is deactivated, but targets follow its grants.
+                let filter = GrantFilter { subject: Some(entry.subject()), ..GrantFilter::default() };
+                self.write(self.tenant.clone(), RevokeByFilter { filter }).await?;
                 return Err(refusal);
             }
             self.call.context().await_child_tenants(&self.tenant).await?;

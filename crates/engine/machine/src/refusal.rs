@@ -332,6 +332,11 @@ pub enum Refusal {
          such relationships yourself"
     )]
     LockPath { id: LockId, link: Box<Relationship> },
+    #[error(
+        "lock `{id}` takes its members from `{object_type}#{name}`, so changing that definition or its caveat could free \
+         some: keep it, or lock the members themselves and remove this lock"
+    )]
+    LockedDefinition { id: LockId, object_type: TypeName, name: RelationName },
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -387,7 +392,7 @@ impl Refusal {
             Self::TenantNotSystem(_) => "TENANT_NOT_SYSTEM",
             Self::HistoryFloorOutOfRange { .. } => "HISTORY_FLOOR_OUT_OF_RANGE",
             Self::SchemaInvalid(_) => "SCHEMA_INVALID",
-            Self::LockPath { .. } => "WOULD_LIFT_LOCK",
+            Self::LockPath { .. } | Self::LockedDefinition { .. } => "WOULD_LIFT_LOCK",
             Self::LockOnGrants(_) => "LOCK_ON_GRANTS",
             Self::SchemaInUse { .. } | Self::SchemaLocked { .. } => "SCHEMA_IN_USE",
             Self::TypeUnknown(_) => "TYPE_NOT_FOUND",

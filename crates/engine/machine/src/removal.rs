@@ -89,6 +89,17 @@ impl Survey {
     }
 }
 
+/// Returns the object whose relationships a command deletes without naming them.
+#[expect(clippy::wildcard_enum_match_arm, reason = "only these commands respect the paths of locks")]
+fn removed_object(command: &Command) -> Option<&Object> {
+    match command {
+        Command::OffboardSubject(it) => Some(&it.subject),
+        Command::DeleteObject(it) => Some(&it.object),
+        Command::Idp(step) if let crate::idp::IdpCommand::Deprovision(it) = &**step => Some(&it.object),
+        _ => None,
+    }
+}
+
 impl Removals {
     /// Starts at the restore point.
     pub fn new(survey: Survey) -> Self {
@@ -136,10 +147,10 @@ impl Removals {
             {
                 continue;
             }
-            // An offboarding has kept such a link on purpose.
+            // Had the link existed, the command would have kept it, or been refused.
             if let Effect::DeleteRelationship { tenant, relationship } = &effect
-                && matches!(change.command, Command::OffboardSubject(_))
-                && self.lock_reach(state, tenant)?.passes_through(state, tenant, relationship)?
+                && let Some(object) = removed_object(&change.command)
+                && self.lock_reach(state, tenant)?.covers_others(state, tenant, relationship, object)?
             {
                 continue;
             }

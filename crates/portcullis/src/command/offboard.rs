@@ -119,8 +119,8 @@ async fn from_tenant(
         if response.more && request.dry_run {
             eprintln!("warning: tenant `{}` has more items than are listed", response.tenant);
         }
-        if !response.more && !request.dry_run {
-            warn_about_kept(client, &request, ended).await;
+        if !response.more {
+            warn_about_kept(client, &request, &response, ended).await;
         }
         if !response.more || request.dry_run {
             return Ok(());
@@ -131,12 +131,20 @@ async fn from_tenant(
 }
 
 /// The response cannot name the relationships that were kept for a lock. The offboarding has succeeded, so a failed read is ignored.
-async fn warn_about_kept(client: &Client, request: &v1::OffboardSubjectRequest, ended: &RefCell<Ended>) {
+async fn warn_about_kept(
+    client: &Client,
+    request: &v1::OffboardSubjectRequest,
+    response: &v1::OffboardSubjectResponse,
+    ended: &RefCell<Ended>,
+) {
+    // A dry run has left the relationships that it lists. Those lack their caveats.
+    let is_kept =
+        |stored: &&String| !response.items.iter().any(|item| stored.split('[').next() == Some(item.id.as_str()));
     let filter = Some(v1::RelationshipFilter { subject: request.subject.clone(), ..Default::default() });
     let read =
-        v1::ReadRelationshipsRequest { tenant: request.tenant.clone(), filter, page_size: 1, ..Default::default() };
+        v1::ReadRelationshipsRequest { tenant: request.tenant.clone(), filter, page_size: 1_000, ..Default::default() };
     if let Ok(left) = client.read_relationships(read).await
-        && let Some(example) = left.relationships.first()
+        && let Some(example) = left.relationships.iter().find(is_kept)
     {
         ended.borrow_mut().has_kept = true;
         eprintln!(

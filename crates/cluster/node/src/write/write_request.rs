@@ -143,7 +143,12 @@ impl WriteRequest {
     /// Refuses a schema that declares containers while the cluster may have nodes that ignore them. The state machine cannot do so,
     /// because those nodes accept the schema.
     pub(crate) fn check_containers(&self, version: u32) -> Result<(), Refusal> {
-        if version < since::DECLARED_CONTAINERS && self.schema().is_some_and(WriteSchema::names_containers) {
+        let declares = |record: &Record| matches!(record, Record::Model(model) if WriteSchema { text: model.schema.clone() }.names_containers());
+        let imports_model =
+            || matches!(self.proposal.command(), Command::ImportRecords(import) if import.records.iter().any(declares));
+        if version < since::DECLARED_CONTAINERS
+            && (self.schema().is_some_and(WriteSchema::names_containers) || imports_model())
+        {
             return Err(Refusal::SchemaInvalid(format!(
                 "`portcullis_parent` needs cluster version {}, and the active version is {version}: upgrade every node",
                 since::DECLARED_CONTAINERS

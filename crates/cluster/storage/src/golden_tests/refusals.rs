@@ -203,7 +203,12 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::Configuration(_)) => {
             Refusal::LockPath { id: lock().id, link: Box::new("doc:d#parent@folder:f".parse().unwrap()) }
         }
-        Some(Refusal::LockPath { .. }) => return None,
+        Some(Refusal::LockPath { .. }) => Refusal::LockedDefinition {
+            id: lock().id,
+            object_type: "group".parse().unwrap(),
+            name: "member".parse().unwrap(),
+        },
+        Some(Refusal::LockedDefinition { .. }) => return None,
     })
 }
 

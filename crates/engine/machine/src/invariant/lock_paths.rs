@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use portcullis_model::{
     Lock, LockId, Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit,
 };
-use portcullis_schema::Schema;
+use portcullis_schema::{Expression, Member, Relation, Schema};
 
 use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Stop};
@@ -132,8 +132,58 @@ impl MemberSources {
     }
 }
 
-/// Refuses a schema that drops a container through which a lock covers an object. A store needs no such rule, because its locks
-/// apply under its older models too.
+/// Refuses a schema that may take members out of a locked userset, as changing `member = lead + staff` to `member = lead` does.
+pub(crate) fn check_locked_definitions<S: State>(
+    context: &Context<'_, S>,
+    old: &Schema,
+    new: &Schema,
+) -> Result<(), Stop> {
+    if context.version < since::LOCK_PATHS {
+        return Ok(());
+    }
+    let mut seen = BTreeSet::new();
+    for lock in context.state.locks(context.tenant)? {
+        let Subject::Userset { object, relation } = lock.target.as_subject() else { continue };
+        let own = (object.object_type.clone(), relation.clone());
+        if seen.contains(&own) {
+            continue;
+        }
+        let read = old.dependencies(&object.object_type, relation.as_str()).into_iter().flatten();
+        for (of, name) in read.map(|read| (read.object_type, read.name)).chain([own]) {
+            if seen.insert((of.clone(), name.clone())) && may_lose_members(old, new, &of, name.as_str()) {
+                return Err(Refusal::LockedDefinition { id: lock.id, object_type: of, name }.into());
+            }
+        }
+    }
+    Ok(())
+}
+
+fn may_lose_members(old: &Schema, new: &Schema, of: &TypeName, name: &str) -> bool {
+    fn operands(expression: &Expression) -> &[Expression] {
+        if let Expression::Union(operands) = expression { operands } else { std::slice::from_ref(expression) }
+    }
+    match [old, new].map(|schema| schema.definition(of).and_then(|definition| definition.member(name))) {
+        [None, _] => false,
+        [Some(Member::Permission(before)), Some(Member::Permission(after))] => {
+            // Operands must keep their order, which makes the comparison linear.
+            let mut kept = operands(&after.expression).iter();
+            let only_adds = operands(&before.expression).iter().all(|operand| kept.any(|it| it == operand));
+            before.expression != after.expression && (!only_adds || old.takes_away(of, name))
+        }
+        [Some(Member::Permission(_)), _] => true,
+        [Some(Member::Relation(_)), Some(Member::Permission(_))] => old.takes_away(of, name),
+        // Its stored relationships are known to remain valid.
+        [Some(Member::Relation(relation)), _] => has_changed_caveat(old, new, relation),
+    }
+}
+
+fn has_changed_caveat(old: &Schema, new: &Schema, relation: &Relation) -> bool {
+    let names = relation.subjects.iter().filter_map(|subject| subject.caveat.as_ref());
+    names.filter_map(|name| old.caveat(name).zip(new.caveat(name))).any(|(old, new)| old.expression != new.expression)
+}
+
+/// Refuses a schema that drops a container through which a lock covers an object, or changes its caveat. A store needs no such rule,
+/// because its locks apply under its older models too.
 pub(crate) fn check_dropped_containers<S: State>(
     context: &Context<'_, S>,
     old: &Schema,
@@ -146,16 +196,18 @@ pub(crate) fn check_dropped_containers<S: State>(
     let mut by_type: BTreeMap<&TypeName, Vec<_>> = BTreeMap::new();
     let mut waiting = Vec::new();
     for (of, name, relation) in containers {
-        let list = if new.is_container(of, name.as_str()) { by_type.entry(of).or_default() } else { &mut waiting };
+        let is_kept = new.is_container(of, name.as_str()) && !has_changed_caveat(old, new, relation);
+        let list = if is_kept { by_type.entry(of).or_default() } else { &mut waiting };
         list.push((of, relation));
     }
+    let dropped: Relations = waiting.iter().map(|(of, it)| (Some(TypeName::clone(of)), it.name.clone())).collect();
     // Only the dropped relations, and those above them, can be on such a path.
     let mut relations = Relations::new();
     while let Some((of, relation)) = waiting.pop() {
         relations.insert((Some(of.clone()), relation.name.clone()));
         waiting.extend(relation.subjects.iter().filter_map(|above| by_type.remove(&above.object_type)).flatten());
     }
-    let is_dropped = |link: &Relationship| !new.is_container(&link.resource.object_type, link.relation.as_str());
+    let is_dropped = |link: &Relationship| has(&dropped, link);
     let mut search = ReferrerSearch::new(context, &relations);
     for lock in context.state.locks(context.tenant)? {
         if let Subject::Object(locked) = lock.target.as_subject()

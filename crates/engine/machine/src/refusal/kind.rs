@@ -69,6 +69,7 @@ impl Refusal {
             | Self::LastAdministratorKey
             | Self::SchemaLocked { .. }
             | Self::LockPath { .. }
+            | Self::LockedDefinition { .. }
             | Self::LockOnGrants(_)
             | Self::EntrySkipped(_)
             | Self::RoleBuiltIn(_) => RefusalKind::FailedPrecondition,

@@ -122,7 +122,16 @@ impl Deprovision {
             let parents = context.state.relationships(context.tenant, &parents, max + 2)?;
             found.extend(parents.into_iter().filter(|membership| membership.resource != self.object));
         }
-        LockPaths::through(context, &self.object)?.check(&found)?;
+        let paths = LockPaths::through(context, &self.object)?;
+        paths.check(&found)?;
+        if !paths.is_empty() {
+            // The handler takes the group out of parents of other types, unless a dry run of this command is refused.
+            let any_parent = TupleFilter { subject: parents.subject, ..TupleFilter::default() };
+            let locked = context
+                .state
+                .tuples_where(context.tenant, &any_parent, 1, &|it| paths.lock_on(&it.relationship).is_some())?;
+            paths.check(locked.iter().map(|tuple| &tuple.relationship))?;
+        }
         let more = found.len() > max;
         let delete = |relationship| Effect::DeleteRelationship { tenant: context.tenant.clone(), relationship };
         Ok((found.into_iter().take(max).map(delete).collect(), more))
