@@ -238,7 +238,8 @@ impl CallContext {
         if !shards.exist().await? {
             return Ok(());
         }
-        let source = self.source(None).await?;
+        // No read overtakes a step of a move, so the residence is as fresh as these rows.
+        let source = self.source_in(&TenantId::system(), None).await?;
         // A later fence has the revocation in its position (M2), and an earlier one may not.
         if shards.has_children(&source, tenant)? || shards.residence(tenant).is_none() {
             shards.await_all(self.deadline).await?;
