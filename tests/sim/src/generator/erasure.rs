@@ -125,7 +125,9 @@ fn marks(archive: &[(GroupId, ArchivedChange)]) -> BTreeSet<String> {
         let effects = || change.effects.iter().filter(|effect| !matches!(effect, Effect::Forget { .. }));
         let record = format!("{:?}", (&change.actor, &change.command, &change.result, effects().collect::<Vec<_>>()));
         let reason = change.reason.as_ref().map(ToString::to_string).unwrap_or_default();
-        if record.contains(&name) {
+        // The manual says that an erasure's own reason is kept.
+        let is_erasure = effects().any(|effect| matches!(effect, Effect::EraseSubject { .. }));
+        if record.contains(&name) && !is_erasure {
             reasons
                 .extend(Some(reason).filter(|reason| reason.starts_with("reason ") || reason.starts_with("leaves ")));
         } else {
