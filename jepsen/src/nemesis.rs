@@ -24,6 +24,7 @@ mod fsync;
 mod kill;
 mod leases;
 mod links;
+mod long_command;
 mod loss;
 mod membership;
 mod moves;
@@ -121,11 +122,13 @@ pub enum Nemesis {
     Ocean,
     /// Moves the tenant between shards.
     Move,
+    /// Holds another tenant's command inside `apply`.
+    LongCommand,
 }
 
 impl Nemesis {
     /// All nemeses.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -159,6 +162,7 @@ impl Nemesis {
         Self::Lag,
         Self::Ocean,
         Self::Move,
+        Self::LongCommand,
     ];
 
     /// Returns the nemesis's implementation.
@@ -197,6 +201,7 @@ impl Nemesis {
             Self::Lag => &links::Defect::Lag,
             Self::Ocean => &ocean::Ocean,
             Self::Move => &moves::Mover,
+            Self::LongCommand => &long_command::LongCommand,
         }
     }
 

@@ -120,7 +120,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_mins(1);
 
     /// The second and third fault of each nemesis after the first five.
-    const LATER: [&str; 28] = [
+    const LATER: [&str; 29] = [
         "cpu: 10909+3609 Starve(Holder, 10), 17257+5583 Starve(Leader, 5)",
         "power: 6931+1781 CutPower(Holder), 9811+3516 CutPower(Holder)",
         "disk-slow: 11156+8880 Slow(Holder, 31), 21553+2355 Slow(Holder, 10)",
@@ -149,6 +149,7 @@ mod tests {
         "lag: 15655+11114 Break(Lag, Holder), 28937+11740 Break(Lag, Holder)",
         "ocean: 17427+12977 CutOff { restarts: true }, 33029+13064 CutOff { restarts: true }",
         "move: 16607+8629 Moves { seed: 14062 }, 27488+8530 Moves { seed: 58233 }",
+        "long-command: 8513+3400 LongCommand, 14830+2080 LongCommand",
     ];
 
     fn of(nemesis: Nemesis, steps: &[ScheduledFault]) -> Vec<&ScheduledFault> {

@@ -13,7 +13,7 @@ use portcullis_fault::Point;
 use super::shell;
 
 /// The directory that holds one subdirectory per node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Tripwires(PathBuf);
 
 impl Tripwires {
@@ -26,6 +26,20 @@ impl Tripwires {
     pub fn lay(&self, node: u64, point: Point) -> anyhow::Result<()> {
         fs::create_dir_all(self.folder(node))?;
         Ok(fs::write(self.file(node, point), "")?)
+    }
+
+    /// Makes the next task that reaches the failpoint wait there until the tripwire is disarmed. The node does not freeze.
+    pub fn hold(&self, node: u64, point: Point) -> anyhow::Result<()> {
+        fs::create_dir_all(self.folder(node))?;
+        // A node that saw the file while it was empty would freeze.
+        let draft = self.folder(node).join("draft");
+        fs::write(&draft, "hold")?;
+        Ok(fs::rename(draft, self.file(node, point))?)
+    }
+
+    /// Returns whether a task has begun to wait after [`Self::hold`].
+    pub fn is_held(&self, node: u64, point: Point) -> bool {
+        fs::read_to_string(self.file(node, point)).is_ok_and(|text| text == "held")
     }
 
     /// Returns whether the tripwire is still armed.

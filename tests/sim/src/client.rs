@@ -1,6 +1,7 @@
 //! Simulated clients. They run on every node and call its functions directly, as its listener would.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -44,6 +45,9 @@ pub(crate) fn start(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, seed
             Arc::clone(node),
             StdRng::seed_from_u64(seed),
         ));
+    }
+    if world.shape.stall_ms_max > 0 {
+        tokio::spawn(crate::stalls::keep_stalling(Arc::clone(world), Arc::clone(node), seed));
     }
     for nth in 0..world.shape.clients {
         let client = Client { world: Arc::clone(world), host: Arc::clone(host), node: Arc::clone(node) };
@@ -238,8 +242,13 @@ impl Client {
         let mut write_request = WriteRequest { tenant, reason, ack, ..write_request(command) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         write_request.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
+        // A shard passes a write to `system` on to the root, which has other revisions.
+        let may_overtake = ack == Ack::Everywhere && write_request.tenant != TenantId::system();
         match self.node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await {
             Ok(written) => {
+                if may_overtake && self.node.visible() < written.revision && self.node.group_status().leads {
+                    self.world.overtaking.fetch_add(1, Ordering::Relaxed);
+                }
                 if !self.host.trap.is_dead() {
                     self.world.wrote(written.revision.0);
                 }

@@ -41,6 +41,8 @@ pub struct Coverage {
     pub met_leader: u64,
     /// Faults that hit a lease holder.
     pub met_holder: u64,
+    /// Writes at the leader that overtook a long command.
+    pub overtaking: u64,
 }
 
 impl Coverage {
@@ -94,7 +96,7 @@ impl Coverage {
         words.next().is_none().then_some(covered)
     }
 
-    fn counts(&mut self) -> [&mut u64; 15] {
+    fn counts(&mut self) -> [&mut u64; 16] {
         let Self {
             granted,
             revoked,
@@ -111,6 +113,7 @@ impl Coverage {
             faults,
             met_leader,
             met_holder,
+            overtaking,
         } = self;
         [
             granted,
@@ -128,6 +131,7 @@ impl Coverage {
             faults,
             met_leader,
             met_holder,
+            overtaking,
         ]
     }
 
@@ -143,6 +147,7 @@ impl Coverage {
             ("power losses that discarded state", self.powerless, 8),
             ("faults that hit the leader", self.met_leader, 10),
             ("faults that hit a holder", self.met_holder, 20),
+            ("writes that overtook a long command", self.overtaking, 10),
         ];
         let missing = least.into_iter().filter(|(_, count, least)| count * 10 < least * runs);
         missing
@@ -168,6 +173,7 @@ impl fmt::Display for Coverage {
         let Self { timed, allowed_in_time, snapshots, powerless, .. } = self;
         write!(f, "{timed} time-limited grants, allowed {allowed_in_time} times; {snapshots} snapshots installed; ")?;
         write!(f, "{powerless} power losses discarded state; ")?;
+        write!(f, "{} writes overtook a long command; ", self.overtaking)?;
         let Self { faults, met_leader, met_holder, .. } = self;
         write!(f, "{faults} faults, {met_leader} hit the leader, {met_holder} a holder")
     }

@@ -5,6 +5,7 @@
 //! the step, but nothing that it does reaches its disk, the network or its clients ([`FailpointHook::is_dead`]). It is removed
 //! once the step is over.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -47,6 +48,8 @@ pub struct FailpointHook {
 struct State {
     counts: Passed,
     armed: Option<Armed>,
+    /// The true time until which every task waits at a failpoint.
+    held: BTreeMap<Point, Duration>,
     sprung: Option<Fired>,
     /// The failpoint at which an error was injected, after which the node may exit.
     failed_at: Option<Point>,
@@ -74,6 +77,11 @@ impl FailpointHook {
     /// Arms a failpoint to fire after it has been passed `skips` times.
     pub fn arm(&self, point: Point, deed: FailpointAction, skips: u64) {
         self.state().armed = Some(Armed { point, deed, skips });
+    }
+
+    /// Makes every task that reaches a failpoint wait until a true time. Another failpoint may be armed meanwhile.
+    pub fn hold_until(&self, point: Point, end: Duration) {
+        self.state().held.insert(point, end);
     }
 
     /// Disarms the failpoint.
@@ -165,7 +173,11 @@ impl Hook for FailpointHook {
                 self.state().sprung = None;
                 Told::Wait(Box::pin(crate::time::pass(Duration::from_millis(ms))))
             }
-            None | Some(FailpointAction::Hold(_)) => Told::Nothing,
+            Some(FailpointAction::Hold(_)) => Told::Nothing,
+            None => {
+                let left = self.state().held.get(&point).and_then(|end| end.checked_sub(turmoil::sim_elapsed()?));
+                left.map_or(Told::Nothing, |left| Told::Wait(Box::pin(crate::time::pass(left))))
+            }
             Some(FailpointAction::Die) => {
                 self.die();
                 if point == Point::LogBatchSynced {

@@ -27,7 +27,7 @@ use crate::impairment::Impairments;
 use crate::network::{Counted, PEER_PORT, dial, listen};
 use crate::time::{TICK, pass};
 use crate::world::{Shape, World};
-use crate::{client, formation, watcher};
+use crate::{client, formation, stalls, watcher};
 
 /// The history retention. It is shorter than a run, so that compaction happens during faults.
 const HISTORY_RETENTION: Duration = Duration::from_secs(5);
@@ -262,6 +262,7 @@ impl Host {
                     return self.ended(why.into()).await;
                 }
             }
+            alarm = stalls::until_invariant_broken(&node) => return Err(format!("node {}: {alarm}", self.id).into()),
             () = ordered => {}
         }
         node.admin().drain(DRAIN_TIMEOUT).await;

@@ -36,6 +36,7 @@ pub mod passed;
 pub mod regions;
 pub mod run;
 pub mod shards;
+pub mod stalls;
 pub mod time;
 pub mod watcher;
 pub mod world;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -32,6 +33,8 @@ use crate::world::{NEVER, Phase, Shape, World};
 /// The snapshot interval in entries, if snapshots are enabled. It is small so that a node that was down for seconds
 /// needs a snapshot.
 const SNAPSHOT_EVERY: u64 = 20;
+/// Long enough for a change of leader during a long command.
+const STALL_MS_MAX: u64 = 1_500;
 /// How long a cluster may take to form.
 const FORMING_MAX: Duration = Duration::from_secs(20);
 /// How long a call may take.
@@ -270,7 +273,8 @@ impl Run {
 
 /// Runs a seed: injects faults for `chaos`, then heals the cluster. `faults` may enable a mutant for the whole run.
 pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
-    let mut run = Run::new(seed, Shape { faults, ..Shape::draw(seed) })?;
+    let stall_ms_max = if bulk::is_drawn(seed) || seed.is_multiple_of(2) { 0 } else { STALL_MS_MAX };
+    let mut run = Run::new(seed, Shape { faults, stall_ms_max, ..Shape::draw(seed) })?;
     run.form()?;
     let mut nemesis = Nemesis::new(seed);
     let end = run.sim.elapsed() + chaos;
@@ -294,7 +298,8 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
     let wrong = watcher::check(&run.world.watchers.told(), &run.world.written());
     violations.extend(wrong.into_iter().map(|what| Violation { what, calls: Vec::new() }));
     let snapshots = run.world.hosts.values().map(|host| host.snapshots()).sum();
-    let coverage = Coverage::of(&history, &nemesis, snapshots);
+    let overtaking = run.world.overtaking.load(Ordering::Relaxed);
+    let coverage = Coverage { overtaking, ..Coverage::of(&history, &nemesis, snapshots) };
     let mut passed = Passed::default();
     run.world.hosts.values().for_each(|host| passed += host.trap.counts());
     let (shape, lasted) = (run.world.shape.clone(), run.sim.elapsed());

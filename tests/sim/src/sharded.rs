@@ -11,6 +11,9 @@ use crate::sweep::Seeds;
 
 pub(crate) fn run_one(seed: u64, seconds: u64) -> Result<ExitCode> {
     let history = shards::run(seed, Duration::from_secs(seconds), <_>::default())?;
+    for (at, event) in &history.events {
+        println!("{:>9.3}  {event}", at.as_secs_f64());
+    }
     println!("seed {seed}: {} calls; history {:016x}", history.calls.len(), history.digest());
     Ok(ExitCode::SUCCESS)
 }

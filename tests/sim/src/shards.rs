@@ -11,6 +11,7 @@ pub mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -30,6 +31,8 @@ use crate::world::{Phase, Shape, World};
 
 /// How long a healed cluster may take for each step of its recovery.
 const HEALING_MAX: Duration = Duration::from_secs(30);
+/// How long a long command may take, in every other run.
+const STALL_MS_MAX: u64 = 800;
 /// How long a cluster may take to form, for each of its nodes.
 const FORMING_MAX: Duration = Duration::from_secs(5);
 
@@ -141,7 +144,9 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<History> {
     };
     let shards = Layout { outside, voters: shards, idle_tenants: 0, has_moves: !seed.is_multiple_of(7) };
     let snapshot_every = Shape::draw(seed).snapshot_every;
-    let mut run = formed(seed, Shape { voters, clients: 3, snapshot_every, faults, shards, ..Shape::plain() })?;
+    let stall_ms_max = if seed.is_multiple_of(2) { STALL_MS_MAX } else { 0 };
+    let mut run =
+        formed(seed, Shape { voters, stall_ms_max, clients: 3, snapshot_every, faults, shards, ..Shape::plain() })?;
     let end = run.sim.elapsed() + chaos;
     while run.sim.elapsed() < end {
         let faults = draw_faults(&mut rng, &run.world.shape);
@@ -155,6 +160,7 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<History> {
         run.pass(Duration::from_millis(rng.random_range(0..2_500)))?;
     }
     let healed = converge(&mut run);
+    run.world.event(format!("{} writes overtook a long command", run.world.overtaking.load(Ordering::Relaxed)));
     let history = run.world.history();
     let wrong = violations(&run.world.shape.shards, &history);
     ensure!(wrong.is_empty(), "{wrong:#?}");

@@ -1,7 +1,7 @@
 //! The shared state of a simulation.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ pub struct Shape {
     pub serves_api: bool,
     /// The length of the reason that clients give for a write, which sets the size of its entry.
     pub reason_bytes: usize,
+    /// How long the commands of another tenant may take, in milliseconds. With 0, there are none.
+    pub stall_ms_max: u64,
     /// The shards other than the root, whose members are the voters and learners.
     pub shards: Layout,
 }
@@ -65,6 +67,7 @@ impl Shape {
             clock_error_ms: CLOCK_ERROR_MS,
             serves_api: false,
             reason_bytes: 0,
+            stall_ms_max: 0,
             shards: Layout::default(),
         }
     }
@@ -109,6 +112,8 @@ pub struct World {
     pub watchers: Watchers,
     /// The number of shards whose tenant has the granted role.
     pub(crate) shards_with_role: AtomicUsize,
+    /// The number of writes that a leader acknowledged everywhere before it had applied them.
+    pub(crate) overtaking: AtomicU64,
     shared: Mutex<Shared>,
 }
 
@@ -164,6 +169,7 @@ impl World {
             hosts,
             watchers: Watchers::default(),
             shards_with_role: AtomicUsize::new(0),
+            overtaking: AtomicU64::new(0),
             shared: Mutex::new(shared),
         })
     }

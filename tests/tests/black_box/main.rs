@@ -80,6 +80,7 @@ mod moving;
 mod objects;
 mod offboarding;
 mod openfga;
+mod overtaking;
 mod pending_entries;
 mod placement;
 mod point_in_time;

@@ -15,5 +15,5 @@ mod points;
 
 pub use fault::{Fault, Faults};
 pub use plan::{Act, Plan, PlanError};
-pub use point::{Kind, NoSuchPoint, Point};
+pub use point::{Kind, NoSuchPoint, Point, SLOW_TENANT};
 pub use points::{Failed, Hook, HookAction, Points};

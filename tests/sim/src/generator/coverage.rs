@@ -126,8 +126,18 @@ fn expected() -> BTreeSet<String> {
         ("OpenFga.", variants::<openfga::Put>()),
     ];
     let mut names = BTreeSet::from(
-        ["Delivery", "Erasure", "Forwarding", "LockBounds", "LockReach", "ReadsAcrossMove", "Reapply", "Restore"]
-            .map(|name| format!("check {name}")),
+        [
+            "Delivery",
+            "Erasure",
+            "Forwarding",
+            "LockBounds",
+            "LockReach",
+            "Overtaking",
+            "ReadsAcrossMove",
+            "Reapply",
+            "Restore",
+        ]
+        .map(|name| format!("check {name}")),
     );
     for (kind, enums) in [("refusal", &refusals[..]), ("effect", &effects[..])] {
         let all = enums

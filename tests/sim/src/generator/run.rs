@@ -28,7 +28,11 @@ const KINDS: u64 = 6;
 const ABOUT_PARTIES: u64 = 5;
 /// The remainder of the seeds with shards. Every other one of them runs on a cluster.
 const WITH_SHARDS: u64 = 3;
-/// The share of such episodes in other histories.
+/// The remainder of the seeds that run on a single node beside long commands. Every cluster has those too.
+const WITH_STALLS: u64 = 4;
+/// How long those take at most.
+const STALL_MS_MAX: u64 = 200;
+/// The share of episodes about the parties in other histories.
 const PARTIES_SHARE: f64 = 0.08;
 /// The number of episodes on a single node.
 const EPISODES: usize = 8;
@@ -103,8 +107,11 @@ fn run_once(seed: u64, mode: Mode, Mutant { faults, version_max }: Mutant) -> Re
     } else {
         Shape { clients: 1, ..if seed.is_multiple_of(4 * KINDS) { Shape::draw(seed) } else { Shape::plain() } }
     };
-    let mut run =
-        Run::new(seed, Shape { serves_api: true, faults, version_max, ..if is_cluster { cluster } else { single } })?;
+    let stall_ms_max = if is_cluster || seed % KINDS == WITH_STALLS { STALL_MS_MAX } else { 0 };
+    let mut run = Run::new(
+        seed,
+        Shape { serves_api: true, faults, version_max, stall_ms_max, ..if is_cluster { cluster } else { single } },
+    )?;
     if !is_cluster {
         run.world.hosts[&1].clocks.run_at(0);
     }

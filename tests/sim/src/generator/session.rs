@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use portcullis_machine::since;
 use portcullis_model::GroupId;
 use portcullis_node::ROOT_GROUP;
 use portcullis_storage::state::ArchivedChange;
@@ -212,7 +213,12 @@ impl Session {
     }
 
     /// Sends a call in the next step.
-    pub(super) fn send(&mut self, node: u64, call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
+    pub(super) fn send(&mut self, node: u64, mut call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
+        if self.world.shape.version_max.is_some_and(|version| version < since::DECLARED_CONTAINERS) {
+            // The nodes would refuse most schemas.
+            let request = call.request.to_string().replace("portcullis_parent", "container");
+            call.request = serde_json::from_str(&request).expect("INVARIANT: only a name has changed");
+        }
         self.sent += 1;
         let (id, first) = (self.sent, self.revisions());
         self.note(format_args!("call {id} at node {node}, {call}"));
@@ -309,7 +315,18 @@ impl Session {
         let mut last = self.revisions();
         raise(&mut last, ROOT_GROUP, visible);
         raise(&mut last, group, written.unwrap_or_default());
+        if self.world.shape.stall_ms_max > 0 {
+            // A read that overtakes a long command reflects entries that are declared visible, and that no node has applied.
+            let nodes = self.world.hosts.values().filter_map(|host| host.node());
+            for replica in nodes.flat_map(|node| node.process().replicas()) {
+                last.entry(replica.group_id())
+                    .and_modify(|revision| *revision = replica.lease_status().visible.max(*revision));
+            }
+        }
         if is_acknowledged(&reply) {
+            if self.world.hosts.len() == 1 && group == ROOT_GROUP && written > Some(visible) {
+                self.coverage.count("check", "Overtaking");
+            }
             raise(&mut self.acknowledged, group, written.unwrap_or_default());
         }
         self.note(format_args!("call {id}: {reply}"));

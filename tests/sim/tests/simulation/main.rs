@@ -8,6 +8,7 @@ mod regions;
 mod replay;
 mod shards;
 mod slow_links;
+mod stalls;
 mod succession;
 
 use anyhow::Result;
