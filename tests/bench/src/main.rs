@@ -22,6 +22,7 @@ mod process;
 mod report;
 mod servers;
 mod shards;
+mod stalls;
 mod watches;
 mod writes;
 
@@ -52,7 +53,7 @@ struct Args {
     /// The number of relationships in the tenant of `moves`.
     #[arg(long, default_value_t = 1_000_000)]
     move_size: u32,
-    /// Divides the sizes and rates of `aged`, `join` and `writes`, for a trial. The results are then only printed.
+    /// Divides the sizes and rates of `aged`, `join`, `stalls` and `writes`, for a trial. The results are then only printed.
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     scale_down: NonZeroUsize,
     /// The folder with `benchmarks.md`. Without it, the results are only printed.
@@ -77,6 +78,7 @@ enum Group {
     Moves,
     Aged,
     Join,
+    Stalls,
 }
 
 impl Args {
@@ -107,6 +109,7 @@ async fn main() -> Result<()> {
             Group::Moves => moves::run(&args).await?,
             Group::Aged => aged::run(&args).await?,
             Group::Join => join::run(&args).await?,
+            Group::Stalls => Box::pin(stalls::run(&args)).await?,
         };
         for row in &rows {
             println!("{row}");
