@@ -44,7 +44,7 @@ type ListResourcesRequest struct {
 	Relationships []string `protobuf:"bytes,9,rep,name=relationships,proto3" json:"relationships,omitempty"`
 	// Whether a type or a subject relation that the schema lacks is an error. The tenant must have a schema.
 	Strict bool `protobuf:"varint,10,opt,name=strict,proto3" json:"strict,omitempty"`
-	// Limits the results to this object and its descendants by the relation `parent`, such as `folder:q3`. Optional.
+	// Limits the results to this object, such as `folder:q3`, and what it contains through `parent` or `portcullis_parent`. Optional.
 	Within        string `protobuf:"bytes,11,opt,name=within,proto3" json:"within,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -33,7 +33,8 @@ const (
 // Deactivates, reactivates and offboards subjects.
 type OffboardingClient interface {
 	// Deactivates a subject and ends its grants, relationships, pending requests, approvals and rights over the tenant. If the
-	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Safe to repeat.
+	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Relationships through which a lock covers
+	// others remain. Safe to repeat.
 	OffboardSubject(ctx context.Context, in *OffboardSubjectRequest, opts ...grpc.CallOption) (*OffboardSubjectResponse, error)
 	// Denies all access by a subject and deletes nothing. Once it returns, no node allows the subject anything in the tenant. An
 	// existing deactivation is returned unchanged, unless SCIM placed it: that one is replaced, so that SCIM cannot lift it.
@@ -111,7 +112,8 @@ func (c *offboardingClient) ListDeactivations(ctx context.Context, in *ListDeact
 // Deactivates, reactivates and offboards subjects.
 type OffboardingServer interface {
 	// Deactivates a subject and ends its grants, relationships, pending requests, approvals and rights over the tenant. If the
-	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Safe to repeat.
+	// caller administers the cluster, the subject's API keys, tokens and certificates end too. Relationships through which a lock covers
+	// others remain. Safe to repeat.
 	OffboardSubject(context.Context, *OffboardSubjectRequest) (*OffboardSubjectResponse, error)
 	// Denies all access by a subject and deletes nothing. Once it returns, no node allows the subject anything in the tenant. An
 	// existing deactivation is returned unchanged, unless SCIM placed it: that one is replaced, so that SCIM cannot lift it.

@@ -42,7 +42,7 @@ type RelationshipsClient interface {
 	// Atomically makes the given subjects the only ones in a relation of a resource. Requires cluster version 10.
 	ReplaceSubjects(ctx context.Context, in *ReplaceSubjectsRequest, opts ...grpc.CallOption) (*ReplaceSubjectsResponse, error)
 	// Atomically deletes every relationship, and revokes every grant, that names an object or one of its usersets on
-	// either side. Requires cluster version 10.
+	// either side. Refused while a lock covers others through the object. Requires cluster version 10.
 	DeleteObject(ctx context.Context, in *DeleteObjectRequest, opts ...grpc.CallOption) (*DeleteObjectResponse, error)
 	// Lists the relationships that match a filter.
 	ReadRelationships(ctx context.Context, in *ReadRelationshipsRequest, opts ...grpc.CallOption) (*ReadRelationshipsResponse, error)
@@ -172,7 +172,7 @@ type RelationshipsServer interface {
 	// Atomically makes the given subjects the only ones in a relation of a resource. Requires cluster version 10.
 	ReplaceSubjects(context.Context, *ReplaceSubjectsRequest) (*ReplaceSubjectsResponse, error)
 	// Atomically deletes every relationship, and revokes every grant, that names an object or one of its usersets on
-	// either side. Requires cluster version 10.
+	// either side. Refused while a lock covers others through the object. Requires cluster version 10.
 	DeleteObject(context.Context, *DeleteObjectRequest) (*DeleteObjectResponse, error)
 	// Lists the relationships that match a filter.
 	ReadRelationships(context.Context, *ReadRelationshipsRequest) (*ReadRelationshipsResponse, error)

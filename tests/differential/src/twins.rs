@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::script::{grant, lock, role};
 use portcullis_eval::{
-    Budget, EvaluationContext, Query, ResourceQuery, SubjectQuery, Verdict, check, check_resources, check_subjects,
-    resource_candidates, subject_candidates,
+    Budget, Error, EvaluationContext, Query, ResourceQuery, SubjectQuery, Verdict, check, check_resources,
+    check_subjects, resource_candidates, subject_candidates,
 };
 use portcullis_machine::command::check_tuple;
 use portcullis_model::{Clock, GrantState, Object, ObjectKey, Timestamp, Tuple};
@@ -30,9 +30,16 @@ fn declared_containers_act_like_parent() {
         // A low limit makes the walks go downwards.
         for wide in [0, Budget::new(&|| false).wide] {
             let budget = Budget { wide, ..Budget::new(&|| false) };
-            let expected = answers(&twin, &objects, &budget);
-            assert_eq!(answers(&declared, &objects, &budget), expected, "seed {seed}");
-            dependent += u64::from(answers(&unlinked, &objects, &budget) != expected);
+            match [&declared, &twin].map(|memory| answers(memory, &objects, &budget)) {
+                [Ok(found), Ok(expected)] => {
+                    assert_eq!(found, expected, "seed {seed}");
+                    dependent += u64::from(answers(&unlinked, &objects, &budget).is_ok_and(|it| it != expected));
+                }
+                // A generated caveat may divide by zero, and whether a walk meets it depends on the order of the links.
+                [Err(error), _] | [_, Err(error)] => {
+                    assert!(matches!(error, Error::Caveat { .. }), "seed {seed}: {error}")
+                }
+            }
         }
     }
     assert!(dependent > SEEDS / 2, "only {dependent} comparisons depended on a container");
@@ -84,7 +91,7 @@ fn models(seed: u64) -> Option<([Memory; 3], BTreeSet<Object>)> {
 }
 
 /// Returns the results of a check and a subject lookup on each object, and of the resource lookups within each and within none.
-fn answers(memory: &Memory, objects: &BTreeSet<Object>, budget: &Budget<'_>) -> Vec<String> {
+fn answers(memory: &Memory, objects: &BTreeSet<Object>, budget: &Budget<'_>) -> Result<Vec<String>, Error> {
     let subject = &HOLDER.parse().unwrap();
     let permission = &PERMISSION.parse().unwrap();
     let subject_type = &"user".parse().unwrap();
@@ -94,20 +101,20 @@ fn answers(memory: &Memory, objects: &BTreeSet<Object>, budget: &Budget<'_>) -> 
     };
     let mut answers = Vec::new();
     for resource in objects {
-        let bounds = check(memory, Query { subject, permission, resource }, NOW, budget).unwrap().bounds;
+        let bounds = check(memory, Query { subject, permission, resource }, NOW, budget)?.bounds;
         let query = SubjectQuery { permission, resource, subject_type, subject_relation: None };
-        let ids = subject_candidates(memory, query, NOW, budget).unwrap().ids.to_vec();
-        let holders = listed(&ids, check_subjects(memory, query, &ids, NOW, budget).unwrap());
+        let ids = subject_candidates(memory, query, NOW, budget)?.ids.to_vec();
+        let holders = listed(&ids, check_subjects(memory, query, &ids, NOW, budget)?);
         answers.push(format!("{resource}: {bounds:?} {holders:?}"));
     }
     for object_type in objects.iter().map(|object| &object.object_type).collect::<BTreeSet<_>>() {
         for within in objects.iter().map(Some).chain([None]) {
             let query = ResourceQuery { subject, permission, object_type, within };
-            let candidates = resource_candidates(memory, query, budget).unwrap();
+            let candidates = resource_candidates(memory, query, budget)?;
             let ids = candidates.ids.to_vec();
-            let found = listed(&ids, check_resources(memory, query, &ids, &candidates.hints, NOW, budget).unwrap());
+            let found = listed(&ids, check_resources(memory, query, &ids, &candidates.hints, NOW, budget)?);
             answers.push(format!("{object_type} within {within:?}: {found:?}"));
         }
     }
-    answers
+    Ok(answers)
 }

@@ -149,8 +149,8 @@ impl Removals {
             }
             // Had the link existed, the command would have kept it, or been refused.
             if let Effect::DeleteRelationship { tenant, relationship } = &effect
-                && let Some(object) = removed_object(&change.command)
-                && self.lock_reach(state, tenant)?.covers_others(state, tenant, relationship, object)?
+                && removed_object(&change.command).is_some_and(|object| *object != relationship.resource)
+                && self.lock_reach(state, tenant)?.passes_through(state, tenant, relationship)?
             {
                 continue;
             }

@@ -159,8 +159,10 @@ impl Bypass<'_> {
     /// Returns another permission that gets subjects directly from this one.
     fn dependent(&self) -> Option<String> {
         let is_use = |from: &TypeName, leaf: (&Expression, bool)| match leaf {
-            (Expression::Computed(name), false) => from == self.object_type && *name == self.permission.name,
-            (Expression::Arrow(arrow), false) if arrow.target == self.permission.name => {
+            (Expression::Computed(name), false) => {
+                from == self.object_type && name.as_str() == self.permission.name.as_str()
+            }
+            (Expression::Arrow(arrow), false) if arrow.target.as_str() == self.permission.name.as_str() => {
                 let mut types = BTreeSet::from([from]);
                 for step in &arrow.steps {
                     types = types

@@ -141,14 +141,16 @@ pub(crate) fn check_locked_definitions<S: State>(
     if context.version < since::LOCK_PATHS {
         return Ok(());
     }
+    let mut kinds = BTreeSet::new();
     let mut seen = BTreeSet::new();
     for lock in context.state.locks(context.tenant)? {
         let Subject::Userset { object, relation } = lock.target.as_subject() else { continue };
         let own = (object.object_type.clone(), relation.clone());
-        if seen.contains(&own) {
+        if !kinds.insert(own.clone()) {
             continue;
         }
-        let read = old.dependencies(&object.object_type, relation.as_str()).into_iter().flatten();
+        let read =
+            [old, new].into_iter().filter_map(|it| it.dependencies(&object.object_type, relation.as_str())).flatten();
         for (of, name) in read.map(|read| (read.object_type, read.name)).chain([own]) {
             if seen.insert((of.clone(), name.clone())) && may_lose_members(old, new, &of, name.as_str()) {
                 return Err(Refusal::LockedDefinition { id: lock.id, object_type: of, name }.into());
@@ -163,6 +165,8 @@ fn may_lose_members(old: &Schema, new: &Schema, of: &TypeName, name: &str) -> bo
         if let Expression::Union(operands) = expression { operands } else { std::slice::from_ref(expression) }
     }
     match [old, new].map(|schema| schema.definition(of).and_then(|definition| definition.member(name))) {
+        // An arrow that found nothing on this type may now subtract the permission.
+        [None | Some(Member::Relation(_)), Some(Member::Permission(_))] => new.takes_away(of, name),
         [None, _] => false,
         [Some(Member::Permission(before)), Some(Member::Permission(after))] => {
             // Operands must keep their order, which makes the comparison linear.
@@ -171,7 +175,6 @@ fn may_lose_members(old: &Schema, new: &Schema, of: &TypeName, name: &str) -> bo
             before.expression != after.expression && (!only_adds || old.takes_away(of, name))
         }
         [Some(Member::Permission(_)), _] => true,
-        [Some(Member::Relation(_)), Some(Member::Permission(_))] => old.takes_away(of, name),
         // Its stored relationships are known to remain valid.
         [Some(Member::Relation(relation)), _] => has_changed_caveat(old, new, relation),
     }
@@ -179,7 +182,9 @@ fn may_lose_members(old: &Schema, new: &Schema, of: &TypeName, name: &str) -> bo
 
 fn has_changed_caveat(old: &Schema, new: &Schema, relation: &Relation) -> bool {
     let names = relation.subjects.iter().filter_map(|subject| subject.caveat.as_ref());
-    names.filter_map(|name| old.caveat(name).zip(new.caveat(name))).any(|(old, new)| old.expression != new.expression)
+    names
+        .filter_map(|name| old.caveat(name).zip(new.caveat(name)))
+        .any(|(old, new)| old.expression != new.expression || old.parameters != new.parameters)
 }
 
 /// Refuses a schema that drops a container through which a lock covers an object, or changes its caveat. A store needs no such rule,

@@ -56,26 +56,8 @@ impl LockReach {
         Ok(self.groups.contains(&added.resource) || self.passes_through(state, tenant, added)?)
     }
 
-    /// Returns whether a lock may cover others than `object` through a relationship that names that object.
-    pub(super) fn covers_others<S: State>(
-        &self,
-        state: &S,
-        tenant: &TenantId,
-        link: &Relationship,
-        object: &Object,
-    ) -> Read<bool> {
-        if link.resource == *object || matches!(link.subject, Subject::Userset { .. }) {
-            return Ok(self.groups.contains(&link.resource));
-        }
-        self.passes_through(state, tenant, link)
-    }
-
-    /// Returns whether a lock may cover others than the relationship's subject through it.
-    fn passes_through<S: State>(&self, state: &S, tenant: &TenantId, link: &Relationship) -> Read<bool> {
-        let is_followed = |schema: &Schema| schema.is_followed(&link.resource.object_type, link.relation.as_str());
-        if self.groups.contains(&link.resource) && self.schemas.iter().any(is_followed) {
-            return Ok(true);
-        }
+    /// Returns whether the relationship places its resource inside a locked object.
+    pub(super) fn passes_through<S: State>(&self, state: &S, tenant: &TenantId, link: &Relationship) -> Read<bool> {
         match object_of(&link.subject) {
             Some(parent) if is_container_link(&self.schemas, link) => self.covers(state, tenant, parent),
             Some(_) | None => Ok(false),
