@@ -148,8 +148,8 @@ async fn warn_about_kept(
     {
         ended.borrow_mut().has_kept = true;
         eprintln!(
-            "warning: relationships such as `{example}` remain, because a lock applies through them: repeat the command \
-             once the lock has ended"
+            "warning: relationships such as `{example}` remain, because a lock applies through them. Offboarding does not \
+             close what the subject contains: delete those objects before you remove the lock"
         );
     }
 }

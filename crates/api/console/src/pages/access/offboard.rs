@@ -148,7 +148,8 @@ pub(super) async fn offboard(cx: &Context) -> Outcome {
     let message = format!("Offboarded {subject} in {}, and ended {ended}.", took(began));
     if let Some(kept) = kept_relationship(cx, subject).await {
         let message = format!(
-            "{message} Relationships such as {kept} remain, because a lock applies through them: repeat this once the lock has ended."
+            "{message} Relationships such as {kept} remain, because a lock applies through them. Offboarding does \
+             not close what the subject contains: delete those objects before you remove the lock."
         );
         return Ok(Reply::Redirect(about(cx, subject), Tone::Warn, message));
     }
