@@ -16,6 +16,7 @@ const POLLERS: &[&str] = &[
     "tests/bench/src/moves.rs",
     "tests/bench/src/process.rs",
     "tests/bench/src/shards.rs",
+    "tests/bench/src/stalls.rs",
     "tests/bench/src/watches.rs",
 ];
 

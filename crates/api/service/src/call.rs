@@ -1,6 +1,7 @@
 //! Per-call context: the deadline and the authorized caller.
 
 mod caller;
+mod preconditions;
 mod premises;
 mod tenant_reads;
 
@@ -29,6 +30,7 @@ use crate::check::denials::Denials;
 use crate::shards::routing::Routed;
 use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
+use preconditions::preconditions;
 pub(crate) use premises::Premise;
 use premises::Premises;
 
@@ -536,43 +538,6 @@ pub(crate) fn check_dry_run(options: Option<&v1::WriteOptions>) -> Result<(), Fi
     }
     ack(options)?;
     wire::metadata(options).map(drop)
-}
-
-fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Precondition>, FieldError> {
-    let given = options.map(|options| options.preconditions.as_slice()).unwrap_or_default();
-    if given.len() > limit::UPDATES_MAX {
-        let problem = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
-        return Err(FieldError::new("options.preconditions", problem));
-    }
-    let parse = |(index, precondition)| {
-        precondition_of(precondition).map_err(|error| error.within(&format!("options.preconditions[{index}]")))
-    };
-    given.iter().enumerate().map(parse).collect()
-}
-
-fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, FieldError> {
-    use portcullis_machine::Target;
-    use v1::precondition::{Expectation, Target as Wire};
-    let target = match &precondition.target {
-        Some(Wire::Role(role)) => Target::Role(wire::field("role", role)?),
-        Some(Wire::Grant(grant)) => Target::Grant(wire::field("grant", grant)?),
-        Some(Wire::Relationship(filter)) => Target::tuples(wire::relationship_filter(Some(filter))?),
-        None => {
-            return Err(FieldError::new("target", "a value is required: specify a role, a grant or a relationship"));
-        }
-    };
-    match Expectation::try_from(precondition.expectation) {
-        Ok(Expectation::Exists | Expectation::Missing) if precondition.revision != 0 => {
-            Err(FieldError::new("revision", "only `EXPECTATION_AT_REVISION` compares a revision: omit the field"))
-        }
-        Ok(Expectation::Exists) => Ok(Precondition::Exists(target)),
-        Ok(Expectation::Missing) => Ok(Precondition::Missing(target)),
-        Ok(Expectation::AtRevision) => Ok(Precondition::At(target, Revision(precondition.revision))),
-        Ok(Expectation::Unspecified) | Err(_) => {
-            let problem = format!("`{}` is not a valid expectation: see `Precondition`", precondition.expectation);
-            Err(FieldError::new("expectation", problem))
-        }
-    }
 }
 
 /// Returns metadata unless it is empty, which is the same as none.

@@ -58,6 +58,11 @@ impl Extent {
     /// Returns the extent of an entry, or `None` for a barrier.
     pub fn of(envelope: &Envelope) -> Option<Self> {
         let Envelope { version, tenant, idempotency, preconditions, stamp, command, .. } = envelope;
+        // These read what earlier ones wrote, so none may be selected, as it would be for its key or its preconditions.
+        let is_about_history = matches!(command, Command::CompactHistory(_) | Command::PruneChanges(_));
+        if is_about_history && (idempotency.is_some() || !preconditions.is_empty()) {
+            return None;
+        }
         let mut changed = if *tenant == TenantId::system() { changed_from_system(command)? } else { BTreeSet::new() };
         if *tenant != TenantId::system() || idempotency.is_some() {
             changed.insert(tenant.clone());

@@ -19,7 +19,7 @@ use super::all_shards;
 pub(super) const SYSTEM: &str = "system";
 /// How long the other tenants wait for the write in one. That in `system` waits for every shard.
 const HEAD_START: Duration = Duration::from_secs(1);
-const LOCATE_TIMEOUT: Duration = Duration::from_secs(3);
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where a write failed.
 #[must_use]
@@ -36,11 +36,20 @@ pub(super) async fn write(
     is_fatal: impl Fn(&Error) -> bool,
     write: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> anyhow::Result<Failed> {
-    let by_shard = list(client).await.context("--all-tenants: cannot list the tenants")?;
+    let context = "--all-tenants: cannot list the tenants";
+    let fresh = tokio::time::timeout(LIST_TIMEOUT, list(client, None)).await;
+    let is_held_up = fresh.is_err();
+    let tenants = match fresh {
+        Ok(tenants) => tenants,
+        // A long command holds up the list, and must not keep the write from the tenants that the node knows.
+        Err(_) => list(client, Some(v1::consistency::Mode::MinimizeLatency(true))).await,
+    };
+    let tenants = tenants.context(context)?;
+    let by_shard = group_by_shard(client, &tenants).await.context(context)?;
     let is_sharded = by_shard.keys().any(Option::is_some);
     let in_system = write(SYSTEM).shared();
     let others = async {
-        let first = if is_sharded {
+        let first = if is_sharded || is_held_up {
             tokio::time::timeout(HEAD_START, in_system.clone()).await.ok()
         } else {
             Some(in_system.clone().await)
@@ -59,6 +68,12 @@ pub(super) async fn write(
             failed.insert(0, SYSTEM.to_owned());
         }
         Ok(()) => {}
+    }
+    if is_held_up && fatal.is_none() {
+        let incomplete = "--all-tenants: the newest tenants may lack the change: repeat the command";
+        let mut newer = list(client, None).await.context(incomplete)?;
+        newer.retain(|tenant| !tenants.contains(tenant));
+        failed.extend(write_in_turn(&newer, false, &write).await);
     }
     Ok(Failed { tenants: failed, fatal })
 }
@@ -97,24 +112,29 @@ impl Failed {
     }
 }
 
-/// Lists the tenants other than `system` by their shards, which are unknown in a cluster without shards.
-async fn list(client: &Client) -> Result<BTreeMap<Option<String>, Vec<String>>, Error> {
-    let mut request = v1::ListTenantsRequest::default();
+/// Lists the tenants other than `system`.
+async fn list(client: &Client, mode: Option<v1::consistency::Mode>) -> Result<Vec<String>, Error> {
+    let consistency = mode.map(|mode| v1::Consistency { mode: Some(mode) });
+    let mut request = v1::ListTenantsRequest { consistency, ..Default::default() };
     let mut tenants = Vec::new();
     loop {
         let page = client.list_tenants(request.clone()).await?;
         tenants.extend(page.tenants.into_iter().map(|tenant| tenant.id).filter(|id| id != SYSTEM));
         if page.next_page_token.is_empty() {
-            break;
+            return Ok(tenants);
         }
         request.page_token = page.next_page_token;
     }
+}
+
+/// The shards are unknown in a cluster without shards.
+async fn group_by_shard(client: &Client, tenants: &[String]) -> Result<BTreeMap<Option<String>, Vec<String>>, Error> {
     // This waits for delayed changes to `system`, and only makes the command faster while a shard is down.
-    let located = tokio::time::timeout(LOCATE_TIMEOUT, all_shards::locate(client, &tenants)).await;
+    let located = tokio::time::timeout(LIST_TIMEOUT, all_shards::locate(client, tenants)).await;
     let mut shards = located.unwrap_or_else(|_| Ok(BTreeMap::new()))?;
     let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for tenant in tenants {
-        by_shard.entry(shards.remove(&tenant)).or_default().push(tenant);
+        by_shard.entry(shards.remove(tenant)).or_default().push(tenant.clone());
     }
     Ok(by_shard)
 }

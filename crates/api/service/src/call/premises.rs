@@ -18,6 +18,8 @@ use crate::{Error, error};
 /// Maximum number of privilege-escalation checks for one write while access is concurrently revoked in the tenant. Each
 /// attempt costs a log entry.
 const ESCALATION_CHECKS_MAX: usize = 8;
+/// How long a write may wait for its turn before it is authorized again.
+const AUTHORIZATION_AGE_MAX: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// Something that must still be true when a write is applied.
 #[derive(Clone)]
@@ -160,6 +162,13 @@ impl CallContext {
         let gives = self.premises.lock().iter().any(|premise| matches!(premise, Premise::Gives(_)));
         if write_request.tenant.as_str() == "system" {
             self.node.auth().check_blocks(&self.admission, &write_request, self.deadline).await?;
+        }
+        let arrived = Instant::now();
+        let _turn = self.node.writes().turn(&write_request, self.deadline).await;
+        // An outdated authorization is refused by `apply`. Behind a long command, that is too late to try again.
+        if self.reads_locally || arrived.elapsed() > AUTHORIZATION_AGE_MAX {
+            let visible = self.node.visible();
+            Box::pin(self.reauthorize(visible)).await?;
         }
         let mut attempts = 0;
         let mut last_change = None;

@@ -120,8 +120,13 @@ pub(crate) async fn may_get(call: CallContext, tenant: &TenantId, id: &str) -> R
 pub(super) async fn may_revoke(call: CallContext, tenant: &TenantId, ids: &[String]) -> Result<CallContext, Error> {
     let mut over = None;
     if *tenant == TenantId::system() && ids.len() <= limit::UPDATES_MAX && !call.has(&[Right::Revoke], tenant).await? {
+        let early = call.if_held_up(tenant).await?;
         for id in ids {
-            let of = find(&call, tenant, id).await?.0.and_then(|grant| managed(tenant, &grant.scope));
+            let mut found = find(early.as_ref().unwrap_or(&call), tenant, id).await?.0;
+            if found.is_none() && early.is_some() {
+                found = find(&call, tenant, id).await?.0;
+            }
+            let of = found.and_then(|grant| managed(tenant, &grant.scope));
             if of.is_none() || (over.is_some() && over != of) {
                 over = None;
                 break;

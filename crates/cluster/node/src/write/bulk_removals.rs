@@ -17,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::write::fair_queue::SlotLimits;
-use crate::write::write_request::UPDATES_PER_SLOT;
+use crate::write::write_request::{UPDATES_PER_SLOT, WriteRequest};
 
 /// How long a removal waits at most, however late its deadline is.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -36,18 +36,19 @@ struct Shape {
     of: Option<TypeName>,
 }
 
+impl crate::facets::Writes<'_> {
+    /// Waits until a write may be authorized and proposed. The turn of a bulk removal lasts until the result is dropped.
+    pub async fn turn(self, write: &WriteRequest, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        self.node.bulk_removals.turn(&write.tenant, write.proposal.command(), deadline).await
+    }
+}
+
 impl BulkRemovals {
     pub(crate) fn new(writers: SlotLimits) -> Self {
         Self { concurrent_max: writers.shared / SLOTS_PER_REMOVAL, queues: Mutex::default() }
     }
 
-    /// Waits for the turn of a bulk removal, which lasts until the result is dropped. Any other command proceeds at once.
-    pub(crate) async fn turn(
-        &self,
-        tenant: &TenantId,
-        command: &Command,
-        deadline: Instant,
-    ) -> Option<OwnedSemaphorePermit> {
+    async fn turn(&self, tenant: &TenantId, command: &Command, deadline: Instant) -> Option<OwnedSemaphorePermit> {
         // Removals in `system` revoke the callers of all tenants.
         let shape = Shape::of(command).filter(|_| *tenant != TenantId::system())?;
         let wait = (deadline.saturating_duration_since(Instant::now()) / 2).min(WAIT_MAX);

@@ -250,8 +250,6 @@ impl<'n> Writes<'n> {
         if self.node.process.faults.has(Fault::FilterByTaker) {
             write_request.proposal = self.by_ids(&write_request.tenant, write_request.proposal);
         }
-        let _turn =
-            self.node.bulk_removals.turn(&write_request.tenant, write_request.proposal.command(), deadline).await;
         let mut unknown = None;
         loop {
             match self.attempt(&write_request, deadline).await {
