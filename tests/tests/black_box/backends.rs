@@ -39,6 +39,8 @@ async fn until_succeeds(node: &Secured, key: &str, line: &str) -> anyhow::Result
 async fn a_writer_checks_and_writes_relationships_and_nothing_else() -> anyhow::Result<()> {
     let node = Secured::start(&[]).await?;
     let key = node.holder("service:web", "writer", "default").await?;
+    let again = "--tenant system role create writer --permission tenant#define";
+    node.run(&node.root, again).await?.assert_refused(&["exists"]);
     node.by(&key, "relationship create group:a#member@user:ann").await?;
     assert!(node.by(&key, "relationship export").await?.contains("user:ann"));
     assert_eq!(node.run(&key, "check user:ann view document:a").await?.status, Some(1));
