@@ -37,12 +37,13 @@ pub(super) async fn write(
     write: impl AsyncFn(&str) -> Result<(), Error>,
 ) -> anyhow::Result<Failed> {
     let context = "--all-tenants: cannot list the tenants";
-    let fresh = tokio::time::timeout(LIST_TIMEOUT, list(client, None)).await;
-    let is_held_up = fresh.is_err();
+    let fresh = tokio::time::timeout(LIST_TIMEOUT, list(client, None)).await.ok();
+    let fresh = fresh.filter(|listed| !listed.as_ref().is_err_and(|error| error.reason() == "NOT_FRESH"));
+    let is_held_up = fresh.is_none();
     let tenants = match fresh {
-        Ok(tenants) => tenants,
+        Some(tenants) => tenants,
         // A long command holds up the list, and must not keep the write from the tenants that the node knows.
-        Err(_) => list(client, Some(v1::consistency::Mode::MinimizeLatency(true))).await,
+        None => list(client, Some(v1::consistency::Mode::MinimizeLatency(true))).await,
     };
     let tenants = tenants.context(context)?;
     let by_shard = group_by_shard(client, &tenants).await.context(context)?;
@@ -155,8 +156,11 @@ async fn write_in_turn(
             return None;
         };
         let is_unavailable = error.kind() == Kind::Unavailable && error.reason() != "SHARD_UNCONFIRMED";
-        is_down.set(is_sharded && is_unavailable && answers.get() == answers_before);
-        report(tenant, error);
+        // The attempts that have begun meanwhile would repeat the same error.
+        if !(is_unavailable && is_down.get()) {
+            is_down.set(is_sharded && is_unavailable && answers.get() == answers_before);
+            report(tenant, error);
+        }
         Some(tenant.to_owned())
     };
     let mut failed = Vec::new();

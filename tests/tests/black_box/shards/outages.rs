@@ -128,7 +128,7 @@ async fn commands_over_all_shards_name_one_that_is_down_and_finish_in_the_others
     assert!(listed.status == Some(2) && listed.stderr.contains("the tenants in `other`"), "{listed:?}");
     let locked = sharded.run(ROOT, "lock add user:bob --all-tenants --reason stolen --timeout 4s").await?;
     assert!(locked.status == Some(2) && locked.stderr.contains("`a1`, `a2`, `a3`"), "{locked:?}");
-    assert!(!locked.stderr.contains("tenant `a2`:"), "each tenant would cost a timeout: {locked:?}");
+    assert!(!locked.stderr.contains("tenant `a2`:"), "the outage is reported once: {locked:?}");
 
     let is_locked = async || Ok(!sharded.may_view(&sharded.admin, HOST, "alice").await??);
     tokio::select! {
