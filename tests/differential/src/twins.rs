@@ -37,7 +37,7 @@ fn declared_containers_act_like_parent() {
                 }
                 // A generated caveat may divide by zero, and whether a walk meets it depends on the order of the links.
                 [Err(error), _] | [_, Err(error)] => {
-                    assert!(matches!(error, Error::Caveat { .. }), "seed {seed}: {error}")
+                    assert!(matches!(error, Error::Caveat { .. }), "seed {seed}: {error}");
                 }
             }
         }

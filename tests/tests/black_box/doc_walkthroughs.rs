@@ -311,7 +311,9 @@ impl Shell {
     /// Writes each block that follows the words "Save this as" and a file's name.
     pub(crate) fn save_files(&self, page: &str) -> anyhow::Result<()> {
         for rest in page.split("Save this as `").skip(1) {
-            let Some((name, rest)) = rest.split_once("`:\n\n```") else { continue };
+            let Some((name, rest)) = rest.split_once("`:\n\n```").filter(|(name, _)| !name.contains('`')) else {
+                continue;
+            };
             let block = rest.split("```").next().and_then(|block| block.split_once('\n'));
             let path = self.folder.path().join(name);
             std::fs::create_dir_all(path.parent().context("the file has a folder")?)?;
