@@ -45,7 +45,8 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     cluster.run("grant user:ann viewer document:plan")?;
     let client = cluster.client(2, "default")?;
     let mut bystander = Bystander { client, grants: Vec::new(), keys: Vec::new(), leavers: Cell::new(0) };
-    let idle = bystander.beside(tokio::time::sleep(IDLE).map(Ok)).await?;
+    // The block keeps the timer from starting before the calls do.
+    let idle = bystander.beside(async { tokio::time::sleep(IDLE).await }.map(Ok)).await?;
     let mut rows = vec![idle.row("nothing")];
     let mut check = Duration::ZERO;
     for operation in Operation::ALL {
