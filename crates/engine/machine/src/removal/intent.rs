@@ -12,6 +12,7 @@ use super::{Reapplication, is_left_out, unless_refused};
 use crate::command::declaration::Intent;
 use crate::command::{Context, Update, revoke};
 use crate::elevation::{self, Put};
+use crate::invariant::lock_paths::LockPaths;
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
 /// Stands for no limit. An accident may have removed more than one command can.
@@ -51,6 +52,13 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
         is_new(effect);
     }
     effects.retain(is_new);
+    // On the restored state, the command would have kept the paths of locks, or been refused.
+    if let Some(object) = super::removed_object(&change.command) {
+        let paths = LockPaths::through(&context, object)?;
+        effects.retain(|effect| {
+            !matches!(effect, Effect::DeleteRelationship { relationship, .. } if paths.lock_on(relationship).is_some())
+        });
+    }
     Ok(effects)
 }
 
