@@ -78,7 +78,8 @@ struct Call {
     head: Parts,
     body: Replay,
     hops: u32,
-    deadline: Instant,
+    /// The timeout, without the time for reporting a failure.
+    working_time: Duration,
 }
 
 impl Dispatcher {
@@ -187,8 +188,8 @@ impl Dispatcher {
                 return self.dispatch(call, Some(to)).await;
             }
             let now = Instant::now();
-            let is_long = call.deadline > now + Duration::from_millis(limit::STREAM_DEADLINE_MS);
-            let deadline = if is_read && is_long { now + STREAM_HOST_TIMEOUT } else { call.deadline };
+            let is_long = call.deadline() > now + Duration::from_millis(limit::STREAM_DEADLINE_MS);
+            let deadline = if is_read && is_long { now + STREAM_HOST_TIMEOUT } else { call.deadline() };
             let host = match shards.find_host(shard, deadline).await {
                 Ok(host) if host == self.root.id() => return self.dispatch(call, Some(to)).await,
                 Ok(host) => host,
@@ -200,7 +201,7 @@ impl Dispatcher {
             };
             shards.forget_host(shard);
             may_have_written = failure.was_sent && !is_read;
-            if may_have_written || !call.body.is_whole() || Instant::now() + RETRY_PAUSE >= call.deadline {
+            if may_have_written || !call.body.is_whole() || Instant::now() + RETRY_PAUSE >= call.deadline() {
                 break shards.unreachable(shard, &failure.why).to_string();
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -216,8 +217,13 @@ impl Call {
         let (head, body) = request.into_parts();
         let timeout = requested_timeout(&head.headers).unwrap_or(Duration::from_millis(limit::CHECK_DEADLINE_MS));
         let timeout = timeout.min(DEADLINE_MAX);
-        let deadline = Instant::now() + timeout.saturating_sub((timeout / 10).min(REPORT_TIME_MAX));
-        Self { protocol, head, body: Replay::new(body), hops, deadline }
+        let working_time = timeout.saturating_sub((timeout / 10).min(REPORT_TIME_MAX));
+        Self { protocol, head, body: Replay::new(body), hops, working_time }
+    }
+
+    /// As in a handler, the time runs once the request has arrived. A slow upload would otherwise leave none for finding a host.
+    fn deadline(&self) -> Instant {
+        self.body.received_at() + self.working_time
     }
 
     fn at<'a>(&self, handlers: &'a Handlers) -> BoxFuture<'a, Response> {
@@ -301,5 +307,23 @@ impl InlineMethod for Inline {
             let frame = Box::pin(self.dispatcher.unary(to, self.path, request)).await?;
             Ok(Guarded::forwarded(Encoded { bytes: frame, is_forwarded: true }))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_upload_takes_none_of_the_time_and_a_redirect_adds_none() {
+        let upload = Duration::from_secs(7);
+        let body = futures::stream::iter([Ok::<_, Status>("a")]);
+        let call = Call::new(Protocol::Http, Request::new(Body::from_stream(body)), 0);
+        let expected = call.deadline() + upload;
+        for _ in 0..2 {
+            tokio::time::advance(upload).await;
+            call.body.reader().collect().await.unwrap();
+            assert_eq!(call.deadline(), expected);
+        }
     }
 }

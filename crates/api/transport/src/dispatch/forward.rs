@@ -56,7 +56,7 @@ pub(super) async fn send(from: &Dispatcher, call: &Call, to: Redirect, host: Nod
     let mut headers = call.head.headers.clone();
     // The host must give up in time for its error to reach the client. A stream may have a longer timeout than a call.
     let is_timed = requested_timeout(&headers).is_some_and(|timeout| timeout <= crate::DEADLINE_MAX);
-    let deadline = if is_timed { call.deadline } else { Instant::now() + crate::DEADLINE_MAX };
+    let deadline = if is_timed { call.deadline() } else { Instant::now() + crate::DEADLINE_MAX };
     if is_timed {
         let left = deadline.saturating_duration_since(Instant::now());
         let left_ms = left.saturating_sub((left / 10).min(REPLY_TIME_MAX)).as_millis();

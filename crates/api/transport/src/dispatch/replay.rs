@@ -8,6 +8,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use portcullis_model::limit;
+use tokio::time::Instant;
 
 /// The most bytes that are kept. A handler finds its shard after at most one message, which JSON may inflate.
 const RECORDED_BYTES_MAX: usize = 4 * limit::MESSAGE_BYTES_MAX;
@@ -26,6 +27,8 @@ struct Shared {
     /// The only reader that may go on. An abandoned one must not take chunks from its successor.
     current: u64,
     has_failed: bool,
+    has_ended: bool,
+    received_at: Instant,
 }
 
 struct Reader {
@@ -38,7 +41,17 @@ impl Replay {
     pub(super) fn new(source: Body) -> Self {
         let size = http_body::Body::size_hint(&source);
         let recorded = Some(Vec::new());
-        let shared = Shared { source, size, recorded, recorded_bytes: 0, read: 0, current: 0, has_failed: false };
+        let shared = Shared {
+            source,
+            size,
+            recorded,
+            recorded_bytes: 0,
+            read: 0,
+            current: 0,
+            has_failed: false,
+            has_ended: false,
+            received_at: Instant::now(),
+        };
         Self(Arc::new(Mutex::new(shared)))
     }
 
@@ -47,6 +60,11 @@ impl Replay {
         let mut shared = lock(&self.0);
         shared.current += 1;
         Body::new(Reader { shared: Arc::clone(&self.0), id: shared.current, position: 0 })
+    }
+
+    /// Returns when the client's latest part was first read: the headers, a chunk or the end.
+    pub(super) fn received_at(&self) -> Instant {
+        lock(&self.0).received_at
     }
 
     pub(super) fn is_whole(&self) -> bool {
@@ -76,6 +94,10 @@ impl http_body::Body for Reader {
             return Poll::Ready(Some(Ok(Frame::data(chunk.clone()))));
         }
         let frame = ready!(Pin::new(&mut shared.source).poll_frame(context));
+        if !shared.has_ended {
+            shared.received_at = Instant::now();
+            shared.has_ended = frame.is_none();
+        }
         shared.has_failed = matches!(frame, Some(Err(_)));
         if let Some(chunk) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
             *position += 1;
