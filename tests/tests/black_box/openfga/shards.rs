@@ -1,7 +1,10 @@
 //! A store in a shard other than the root.
 
-use super::api::Api;
-use super::text::sorted;
+use portcullis_model::Timestamp;
+use serde_json::json;
+
+use super::api::{Api, Store};
+use super::text::{sorted, strings};
 use super::{NEWEST, Sample, grpc};
 use crate::secured::Secured;
 
@@ -18,7 +21,9 @@ async fn a_moved_store_is_served_by_every_node() -> anyhow::Result<()> {
     sample.store.write("doc:c#viewer@user:ann").await?.ok();
     sample.store.delete("doc:c#viewer@user:ann").await?.ok();
     let (_, current) = sample.store.changes(&before).await?;
+    let written = times(&sample.store).await?;
     secured.set_up(&format!("tenant move {} --to eu", sample.store.id)).await?;
+    assert!(times(&sample.store).await?.iter().min() >= written.iter().max(), "the move has backdated a tuple");
 
     for api in [&root, &host] {
         let Sample { store, .. } = sample.at(api);
@@ -54,4 +59,9 @@ async fn a_moved_store_is_served_by_every_node() -> anyhow::Result<()> {
     }
     secured.set_up("shard delete eu").await?;
     secured.cluster.finish()
+}
+
+async fn times(store: &Store) -> anyhow::Result<Vec<Timestamp>> {
+    let page = store.post("/read", json!({})).await?.ok();
+    Ok(strings(&page["tuples"], "timestamp").into_iter().map(str::parse).collect::<Result<_, _>>()?)
 }

@@ -4,6 +4,7 @@ use portcullis_machine::openfga::{Model, Put, Records, Store, WriteAssertions};
 use portcullis_machine::{Change, Effect, Item, Read, Stored};
 use portcullis_model::{Relationship, Revision, TenantId, Timestamp, Tuple, Ulid};
 
+use super::moves::ARRIVAL;
 use super::relationships::TUPLE;
 use crate::resident::Resident;
 use crate::state::batch::Batch;
@@ -54,12 +55,16 @@ impl LatestReader {
         self.rows.get(&ASSERTIONS, tenant, model)
     }
 
-    /// Returns when a store's tuple was written in this shard.
+    /// Returns when a store's tuple was written. Times do not move with a store, so a moved tuple has that of its arrival,
+    /// which is never too early.
     pub fn written_at(&self, tenant: &TenantId, tuple: &Relationship) -> Result<Option<Timestamp>, StoreError> {
         let key = TUPLE.key(self.rows.keys(), tenant, tuple);
         let Some(value) = self.rows.raw(&key)? else { return Ok(None) };
         let revision = row::revision(&value).map_err(|error| StoreError::damaged(&key, error))?;
-        self.store_change_time(tenant, revision)
+        if let Some(time) = self.store_change_time(tenant, revision)? {
+            return Ok(Some(time));
+        }
+        Ok(self.rows.get(&ARRIVAL, tenant, ())?.map(|arrival| arrival.at))
     }
 
     /// Returns the time of a revision, if it changed a store's tuples.
