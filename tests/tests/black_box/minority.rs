@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::revocation::touch;
 
 /// The caller's timeout.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -49,6 +51,39 @@ async fn an_isolated_follower_fails_reads_as_not_fresh() -> anyhow::Result<()> {
         cluster.restart_unready(id)?;
     }
     assert_works(&cluster, &killed).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_another_leader_dropped_do_not_hold_up_additions() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    make_viewer(cluster.client(1)).await?;
+    let leader = cluster.leader().await?;
+    let followers = cluster.followers().await?;
+    let impatient = cluster.node(leader).client_within(DEADLINE / 4)?;
+    // Deletions are admitted beyond the write budget, and these fill it several times.
+    let members: Vec<String> = (0..10).map(|nth| format!("group:{nth}#member@user:{}", "x".repeat(1_000))).collect();
+    let mut deletion = touch(&members.iter().map(String::as_str).collect::<Vec<_>>());
+    for update in &mut deletion.updates {
+        update.set_operation(v1::relationship_update::Operation::Delete);
+    }
+    for follower in &followers {
+        cluster.kill(*follower)?;
+    }
+    assert!(
+        join_all((0..80).map(|_| impatient.write_relationships(deletion.clone()))).await.iter().all(Result::is_err)
+    );
+    cluster.pause(leader)?;
+    for follower in &followers {
+        cluster.restart_unready(*follower)?;
+    }
+    let other = cluster.client(followers[0]).clone();
+    let adds = async || Ok(other.write_relationships(touch(&["group:g#member@user:a"])).await.is_ok());
+    wait::until_true("another leader", WAIT_TIMEOUT, adds).await?;
+    cluster.resume(leader)?;
+    let returns = async || Ok(other.transfer_leader(v1::TransferLeaderRequest { to: leader }).await.is_ok());
+    wait::until_true("the first node to lead again", WAIT_TIMEOUT, returns).await?;
+    cluster.client(leader).create_grant(may_view("alice", "plan")).await?;
     cluster.finish()
 }
 

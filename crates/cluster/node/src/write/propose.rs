@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::{
-    Ack, Acked, CallError, Group, ProposeError, Proposed, ReadError, Reply, Ticket, Timing, Traffic, TransportError,
+    Ack, Acked, CallError, ProposeError, Proposed, ReadError, Reply, Ticket, Timing, Traffic, TransportError,
 };
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::facets::Writes;
 use crate::internal::Answer;
+use crate::node::Node;
 use crate::quotas::quota::OverQuota;
 use crate::read::view::ViewError;
 use crate::shards::{ShardError, Unconfirmed};
@@ -442,7 +443,7 @@ impl<'n> Writes<'n> {
         let envelope =
             write_request.stamp(version, clock, self.node.process.entropy.bytes(), self.node.process.entropy.bytes());
         self.node.process.points.wait(Point::WriteBeforePropose).await;
-        let mut proposing = Proposing { group: &self.node.group, permit: Some(permit) };
+        let mut proposing = Proposing { node: self.node, permit: Some(permit) };
         let proposed = self.replicate(&envelope, ack, taken_by).await;
         let permit = proposing.permit.take().expect("INVARIANT: it was set above");
         self.node.process.points.wait(Point::WriteBeforeAnswer).await;
@@ -453,12 +454,12 @@ impl<'n> Writes<'n> {
                         permit.visible();
                         // A write that has overtaken others still has to be applied, so it keeps its place in the queue.
                         if queue_permit.is_some() && self.node.visible() < proposed.reply.revision {
-                            hold_until_applied(&self.node.group, proposed.reply.revision.0, queue_permit, None);
+                            hold_until_applied(self.node, proposed.reply.revision.0, queue_permit, None);
                         }
                     }
                     // The write delays later ones until it is visible, even though it is acknowledged earlier.
                     Acked::Quorum => {
-                        hold_until_applied(&self.node.group, proposed.reply.revision.0, queue_permit, Some(permit));
+                        hold_until_applied(self.node, proposed.reply.revision.0, queue_permit, Some(permit));
                     }
                 }
                 Answer::Wrote(proposed)
@@ -514,7 +515,7 @@ impl<'n> Writes<'n> {
 /// Holds the permit of a proposal in progress. If the caller stops waiting, the entry still occupies the links, and its retries must
 /// not pile up behind it.
 struct Proposing<'a> {
-    group: &'a Arc<Group>,
+    node: &'a Node,
     permit: Option<Permit>,
 }
 
@@ -523,23 +524,24 @@ impl Drop for Proposing<'_> {
         if let Some(permit) = self.permit.take()
             && tokio::runtime::Handle::try_current().is_ok()
         {
-            hold_until_applied(self.group, self.group.status().last_log.unwrap_or(0), None, Some(permit));
+            hold_until_applied(self.node, self.node.group.status().last_log.unwrap_or(0), None, Some(permit));
         }
     }
 }
 
-fn hold_until_applied(
-    group: &Arc<Group>,
-    index: u64,
-    queue_permit: Option<fair_queue::Permit>,
-    permit: Option<Permit>,
-) {
-    let group = Arc::clone(group);
+/// Holds permits until an entry is visible, or until another node leads. That one may drop the entry, and an idle log would then
+/// never reach its index.
+fn hold_until_applied(node: &Node, index: u64, queue_permit: Option<fair_queue::Permit>, permit: Option<Permit>) {
+    let group = Arc::clone(&node.group);
+    let deposed = group.until_other_leader(node.id());
     tokio::spawn(async move {
-        // An error means a timeout, or that the node is stopping.
-        if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok()
-            && let Some(permit) = permit
-        {
+        let is_visible = tokio::select! {
+            biased;
+            () = deposed => false,
+            // An error means a timeout, or that the node is stopping.
+            published = group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT) => published.is_ok(),
+        };
+        if is_visible && let Some(permit) = permit {
             permit.visible();
         }
         drop(queue_permit);
