@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole};
 use portcullis_machine::elevation::{EditRole, RoleContents, SetEdit, WriteRole};
 use portcullis_machine::outcome::WrittenRole;
-use portcullis_machine::{Operation, Proposal};
+use portcullis_machine::{IdempotencyRecordKey, Operation, Outcome, Proposal};
 use portcullis_model::{GrantFilter, Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -126,12 +126,23 @@ impl Service {
 
 /// Returns the revision of the default role `writer`, if that is the named one and nobody has changed or used it. Creating the role then
 /// replaces it, because a script for an earlier release may define its own.
-async fn unused_writer(call: &CallContext, tenant: &TenantId, id: &RoleId) -> Result<Option<Revision>, Error> {
+async fn unused_writer(
+    call: &Call<v1::CreateRoleRequest>,
+    tenant: &TenantId,
+    id: &RoleId,
+) -> Result<Option<Revision>, Error> {
     if (tenant.as_str(), id.as_str()) != ("system", "writer") {
         return Ok(None);
     }
-    let source = call.source_in(tenant, None).await?;
+    let source = call.source(None).await?;
     let reads = call.node.reads();
+    // A retry must send the command of its first attempt, although that has changed the role.
+    if let Some(key) = wire::idempotency_key(call.message.options.as_ref())? {
+        let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: call.admission.actor.caller.clone(), key };
+        if let Some(Ok(Outcome::Role(role) | Outcome::ElevatedRole { role, .. })) = reads.recorded(&key)? {
+            return Ok((role.created != role.modified).then_some(role.created));
+        }
+    }
     let roles = reads.roles(&source, tenant, None, usize::MAX)?.found.items;
     let of_role = GrantFilter { role: Some(id.clone()), ..GrantFilter::default() };
     let entitlements = source.read_latest(|rows| rows.entitlements(tenant, None, usize::MAX))?.items;

@@ -219,7 +219,7 @@ impl Reads<'_> {
     }
 
     /// Returns the result that a repetition under an idempotency key would get, as far as this node knows.
-    pub(crate) fn recorded(
+    pub fn recorded(
         self,
         key: &IdempotencyRecordKey,
     ) -> Result<Option<Result<Outcome, portcullis_machine::Refusal>>, ViewError> {
