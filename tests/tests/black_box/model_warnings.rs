@@ -73,6 +73,23 @@ async fn commands_warn_of_a_gap_until_the_suggested_line_is_added() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn editing_a_base_role_warns_about_the_grants_of_its_heirs() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = set_up(&cluster.node(1).client_address, SCHEMA).await?;
+    folder.run("role create lead --inherits reader").await?.done();
+    assert_eq!(folder.run("grant user:ann lead folder:top").await?.status, Some(0));
+    // With many heirs, their grants are not listed one by one.
+    for more_heirs in [0, 25] {
+        for nth in 0..more_heirs {
+            folder.run(&format!("role create heir{nth} --inherits base")).await?.done();
+        }
+        let ran = folder.run("role edit base --add-permission folder#view").await?;
+        assert!(ran.stderr.contains("role `lead` on `folder:top` does not give `doc#view`"), "{ran:?}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lock_is_silent_about_covered_objects_and_says_when_it_cannot_tell() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let folder = set_up(&cluster.node(1).client_address, &SCHEMA.replace("parent: doc", "parent: folder")).await?;

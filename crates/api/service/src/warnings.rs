@@ -14,6 +14,8 @@ use portcullis_wire::v1;
 
 /// The maximum number of warnings of each kind.
 const WARNINGS_MAX: usize = 20;
+/// The most roles whose grants are listed one by one. With more heirs, a page of all grants is the sample.
+const ROLES_LISTED_MAX: usize = 20;
 /// The time that the reads for one change may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -147,14 +149,8 @@ impl<'a> Warnings<'a> {
                 }
             }
             Change::Schema => {
-                let mut request = v1::ListRolesRequest::default();
-                loop {
-                    let page = tenant.roles(request.clone()).await?;
-                    page.roles.into_iter().for_each(|role| self.add_role(role));
-                    if page.next_page_token.is_empty() {
-                        break;
-                    }
-                    request.page_token = page.next_page_token;
+                for role in all_roles(tenant).await? {
+                    self.add_role(role);
                 }
                 if has_gaps {
                     for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
@@ -175,21 +171,47 @@ impl<'a> Warnings<'a> {
         Ok(())
     }
 
-    /// Examines a page of a role's grants and of the entitlements.
+    /// Examines a page of the entitlements, and of the grants of a role and of its heirs.
     async fn read_uses(&mut self, tenant: &dyn Tenant, role: &v1::Role) -> Result<(), String> {
-        self.read_roles(tenant, role.inherits.clone()).await?;
-        let filter = Some(v1::GrantFilter { role: role.id.clone(), ..Default::default() });
-        for grant in
-            tenant.grants(v1::ListGrantsRequest { filter, active_only: true, ..Default::default() }).await?.grants
-        {
-            self.add_grant(&role.id, &parse(&grant.scope)?);
+        for stored in all_roles(tenant).await? {
+            // The changed role may not be stored yet.
+            self.roles.entry(stored.id.clone()).or_insert(stored);
+        }
+        let affected = self.with_heirs(&role.id);
+        let filters: Vec<&str> = if affected.len() <= ROLES_LISTED_MAX {
+            affected.iter().map(String::as_str).collect()
+        } else {
+            vec![role.id.as_str(), ""]
+        };
+        for id in filters {
+            let filter = (!id.is_empty()).then(|| v1::GrantFilter { role: id.to_owned(), ..Default::default() });
+            let page = tenant.grants(v1::ListGrantsRequest { filter, active_only: true, ..Default::default() }).await?;
+            for grant in page.grants.iter().filter(|grant| affected.contains(&grant.role)) {
+                self.add_grant(&grant.role, &parse(&grant.scope)?);
+            }
         }
         for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
-            if entitlement.role == role.id {
-                self.add_grant(&role.id, &parse(&entitlement.scope)?);
+            if affected.contains(&entitlement.role) {
+                self.add_grant(&entitlement.role, &parse(&entitlement.scope)?);
             }
         }
         Ok(())
+    }
+
+    /// Returns a role and those that inherit from it, directly or not.
+    fn with_heirs(&self, id: &str) -> BTreeSet<String> {
+        let mut found = BTreeSet::from([id.to_owned()]);
+        loop {
+            let before = found.len();
+            for role in self.roles.values() {
+                if role.inherits.iter().any(|base| found.contains(base)) {
+                    found.insert(role.id.clone());
+                }
+            }
+            if found.len() == before {
+                return found;
+            }
+        }
     }
 
     /// One page holds all locks. A tenant may have millions of grants, of which a page is a sample.
@@ -222,6 +244,19 @@ impl<'a> Warnings<'a> {
             self.roles.insert(id, role);
         }
         Ok(())
+    }
+}
+
+async fn all_roles(tenant: &dyn Tenant) -> Result<Vec<v1::Role>, String> {
+    let mut request = v1::ListRolesRequest::default();
+    let mut roles = Vec::new();
+    loop {
+        let page = tenant.roles(request.clone()).await?;
+        roles.extend(page.roles);
+        if page.next_page_token.is_empty() {
+            return Ok(roles);
+        }
+        request.page_token = page.next_page_token;
     }
 }
 
