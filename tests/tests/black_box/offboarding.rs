@@ -8,6 +8,7 @@ use portcullis_tests::{Cluster, requests, wait};
 
 use crate::callers::{key_of, right};
 use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::folder::Folder;
 use crate::revocation::touch;
 use crate::shell::run_by;
 
@@ -202,5 +203,39 @@ async fn all_tenants_are_locked_offboarded_and_erased() -> anyhow::Result<()> {
     run("audit erase user:zelda --forget-not-before").await?.done();
     assert!(acme.list_deactivations(<_>::default()).await?.deactivations.is_empty());
     assert!(!run("audit tail --since 0").await?.done().contains("zelda"));
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_lock_reaches_the_remaining_tenants_and_reports_each_earlier_end() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    let add = "lock add user:eve --all-tenants --id out --reason r --for 1h -o csv";
+    folder.run(add).await?.done();
+    let end = folder.field("lock get out", "end").await?.concat();
+    folder.run(add).await?.assert_refused(&["tenant `default`", &end[..19], "another --id"]);
+    folder.run("tenant create acme").await?.done();
+    let ran = folder.run(add).await?;
+    assert_eq!((ran.status, ran.stdout.as_str()), (Some(2), "tenant,id\nacme,out\n"), "{ran:?}");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offboarding_a_group_names_what_remains() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let nested = "group:outer#member@group:inner#member";
+    cluster.client(1).write_relationships(touch(&[nested])).await?;
+    cluster.client(1).create_grant(requests::grant("theirs", "group:empty#member", VIEWER, "folder:q3")).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    for (words, remains) in [
+        ("group:outer", nested),
+        ("group:inner --all-tenants", nested),
+        ("group:empty --dry-run", "`theirs`"),
+        ("folder:q3", "`theirs`"),
+    ] {
+        let ran = folder.run(&format!("offboard {words}")).await?;
+        assert!(ran.stderr.contains(remains) && !ran.stderr.contains("had no grants"), "{words}: {ran:?}");
+    }
     cluster.finish()
 }

@@ -1,6 +1,6 @@
 //! `portcullis lock`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -106,8 +106,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 v1::GetLockRequest { tenant, id: id.to_string(), consistency: super::as_of(client, &as_of).await? };
             let answer = client.get_lock(request).await?;
             output::one(output, &answer.lock.unwrap_or_default(), |lock| {
-                let end = lock.end.as_ref().map_or(String::new(), |end| format!(" until {}", time(end)));
-                format!("{}: {} is locked{end} by {}: {}", lock.id, lock.target, by(lock), output::inline(&lock.reason))
+                format!("{}: {} by {}: {}", lock.id, terms(lock), by(lock), output::inline(&lock.reason))
             });
         }
         Command::Remove { id, all_tenants, write } => {
@@ -127,6 +126,7 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
         request.id = format!("l-{:032x}", rand::random::<u128>());
     }
     let rows = RefCell::new(Vec::new());
+    let has_conflict = Cell::new(false);
     let add = async |tenant: &str| {
         let client = client.for_tenant(tenant);
         match client.create_lock(request.clone()).await {
@@ -134,16 +134,28 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
             Err(error) if ["TYPE_NOT_FOUND", "RELATION_NOT_FOUND", "SCHEMA_REQUIRED"].contains(&error.reason()) => {
                 eprintln!("warning: tenant `{tenant}` is skipped, because it does not define `{}`", request.target);
             }
-            Err(error) if error.reason() != "LOCK_EXISTS" || !is_repeated(&client, &request).await => {
-                return Err(error);
+            Err(error) if error.reason() == "LOCK_EXISTS" => {
+                let found = client.get_lock(v1::GetLockRequest { id: request.id.clone(), ..Default::default() }).await;
+                let Some(lock) = found.ok().and_then(|found| found.lock) else { return Err(error) };
+                if is_as_requested(&lock, &request) {
+                    rows.borrow_mut().push(vec![tenant.to_owned(), request.id.clone()]);
+                } else {
+                    has_conflict.set(true);
+                    eprintln!(
+                        "error: tenant `{tenant}`: lock `{}` already exists, and is unchanged: {}",
+                        lock.id,
+                        terms(&lock)
+                    );
+                }
             }
-            Ok(_) | Err(_) => rows.borrow_mut().push(vec![tenant.to_owned(), request.id.clone()]),
+            Err(error) => return Err(error),
+            Ok(_) => rows.borrow_mut().push(vec![tenant.to_owned(), request.id.clone()]),
         }
         Ok(())
     };
     let failed = all_tenants::write(client, |error| error.reason() == "LAST_ADMINISTRATOR", add).await?;
     let rows = rows.into_inner();
-    if !(rows.is_empty() && failed.is_refused()) {
+    if !(rows.is_empty() && (failed.is_refused() || has_conflict.get())) {
         output::rows(output, &["tenant", "id"], &rows);
     }
     if !rows.is_empty() {
@@ -156,24 +168,24 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
         }
     }
     failed.finish()?;
+    anyhow::ensure!(
+        !has_conflict.get(),
+        "the existing locks `{}` keep their target and end: to lock as requested, choose another --id or omit it",
+        request.id
+    );
     anyhow::ensure!(!rows.is_empty(), "no tenant defines `{}`", request.target);
     Ok(())
 }
 
-/// Returns whether an interrupted run of the same command has already added the lock.
-async fn is_repeated(client: &Client, request: &v1::CreateLockRequest) -> bool {
+fn is_as_requested(lock: &v1::Lock, request: &v1::CreateLockRequest) -> bool {
     use v1::create_lock_request::Until;
-    let found = client.get_lock(v1::GetLockRequest { id: request.id.clone(), ..Default::default() }).await;
-    found.ok().and_then(|found| found.lock).is_some_and(|lock| {
-        let has_same_end = match &request.until {
-            None => lock.end.is_none(),
-            Some(Until::End(end)) => lock.end.as_ref() == Some(end),
-            Some(Until::Duration(duration)) => {
-                lock.end.zip(lock.locked_at).is_some_and(|(end, start)| end.seconds - start.seconds >= duration.seconds)
-            }
-        };
-        lock.target == request.target && has_same_end
-    })
+    let has_same_end = match &request.until {
+        None => lock.end.is_none(),
+        Some(Until::End(end)) => lock.end.as_ref() == Some(end),
+        // A duration runs from now, so the lock of an earlier run ends too soon.
+        Some(Until::Duration(_)) => false,
+    };
+    lock.target == request.target && has_same_end
 }
 
 async fn remove_everywhere(client: &Client, output: Output, request: v1::DeleteLockRequest) -> anyhow::Result<()> {
@@ -192,6 +204,11 @@ fn end(duration: Option<Duration>, until: Option<Timestamp>) -> anyhow::Result<O
         (None, Some(end)) => Some(Until::End(wire_timestamp(end))),
         (None, None) => None,
     })
+}
+
+fn terms(lock: &v1::Lock) -> String {
+    let end = lock.end.as_ref().map_or(String::new(), |end| format!(" until {}", time(end)));
+    format!("{} is locked{end}", lock.target)
 }
 
 fn by(lock: &v1::Lock) -> String {

@@ -67,12 +67,7 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
         && !ended.has_kept
         && ended.rows.iter().all(|row| ["deactivation", "tokens", "key"].contains(&row[1].as_str()))
     {
-        let subject = &ended.rows[0][2];
-        eprintln!(
-            "warning: `{subject}` had no grants, relationships or requests left: check its spelling and the tenant"
-        );
-        let request = v1::GetCoverageRequest { skip_other_tenants: all_tenants, ..coverage::of_subject(subject) };
-        coverage::report_near_misses(client, request).await;
+        warn_about_nothing_ended(client, &ended, all_tenants).await;
     }
     if dry_run {
         eprintln!("dry run: nothing was changed");
@@ -128,6 +123,58 @@ async fn from_tenant(
         request.keep_credentials = true;
         request.options.get_or_insert_default().idempotency_key.clear();
     }
+}
+
+async fn warn_about_nothing_ended(client: &Client, ended: &Ended, all_tenants: bool) {
+    let subject = &ended.rows[0][2];
+    for row in ended.rows.iter().filter(|row| row[1] == "deactivation") {
+        let tenant = &row[0];
+        if let Some(example) = access_through(client, tenant, subject).await {
+            eprintln!(
+                "warning: `{subject}` had no access of its own, and what others have through it remains, such as {example} in \
+                 tenant `{tenant}`: end that with `lock add` or `relationship delete-object`"
+            );
+            return;
+        }
+    }
+    eprintln!("warning: `{subject}` had no grants, relationships or requests left: check its spelling and the tenant");
+    let request = v1::GetCoverageRequest { skip_other_tenants: all_tenants, ..coverage::of_subject(subject) };
+    coverage::report_near_misses(client, request).await;
+}
+
+/// Names a relationship or a grant on an object, or for its members. Offboarding leaves those. A read fails if the schema lacks the
+/// type, which then has none.
+async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<String> {
+    let client = client.for_tenant(tenant);
+    let (object_type, id) = object.split_once(':')?;
+    let usersets =
+        v1::SubjectFilter { subject_type: object_type.to_owned(), subject_id: id.to_owned(), relation: None };
+    for filter in [
+        v1::RelationshipFilter { subject_filter: Some(usersets), ..Default::default() },
+        v1::RelationshipFilter {
+            resource_type: object_type.to_owned(),
+            resource_id: id.to_owned(),
+            ..Default::default()
+        },
+    ] {
+        let request = v1::ReadRelationshipsRequest { filter: Some(filter), page_size: 1, ..Default::default() };
+        if let Some(found) = client.read_relationships(request).await.unwrap_or_default().relationships.first() {
+            return Some(format!("`{found}`"));
+        }
+    }
+    let mut filters = vec![v1::GrantFilter { subject: format!("{object}#member"), ..Default::default() }];
+    // In `system`, the grants on a subject are its API keys.
+    if tenant != SYSTEM {
+        filters.push(v1::GrantFilter { scope: object.to_owned(), ..Default::default() });
+    }
+    for filter in filters {
+        let request =
+            v1::ListGrantsRequest { filter: Some(filter), active_only: true, page_size: 1, ..Default::default() };
+        if let Some(found) = client.list_grants(request).await.unwrap_or_default().grants.first() {
+            return Some(format!("the grant `{}`", found.id));
+        }
+    }
+    None
 }
 
 /// The response cannot name the relationships that were kept for a lock. The offboarding has succeeded, so a failed read is ignored.
