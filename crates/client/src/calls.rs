@@ -922,7 +922,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        update_node: Cluster, UpdateNodeRequest => UpdateNodeResponse, call
+        update_node: Cluster, UpdateNodeRequest => UpdateNodeResponse, once
     );
     method!(
         /// Removes a node permanently.
@@ -940,7 +940,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        transfer_leader: Cluster, TransferLeaderRequest => TransferLeaderResponse, call
+        transfer_leader: Cluster, TransferLeaderRequest => TransferLeaderResponse, once_without_target
     );
     method!(
         /// Streams a backup file. Unlike other streams, it has no time limit.

@@ -3,6 +3,7 @@
 mod api;
 mod governance;
 mod grpc;
+mod import;
 mod lists;
 mod methods;
 mod native;

@@ -1,10 +1,16 @@
-//! A write with an unknown outcome is retried with its idempotency key, and applied once.
+//! A write with an unknown outcome is retried with its idempotency key, and applied once. One without a key is not repeated.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
-use portcullis_client::v1;
+use portcullis_client::{Client, Options, v1};
 use portcullis_tests::{Cluster, requests};
+use portcullis_wire::v1::grants_client::GrantsClient;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::checks::{VIEWER, grant_ids, make_viewer};
 
@@ -73,6 +79,78 @@ async fn writes_retried_across_a_leader_crash_are_applied_once() -> anyhow::Resu
     cluster.restart(leader).await?;
     cluster.agreed_hash().await?;
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_sends_a_write_once_if_a_repetition_could_undo_a_later_change() -> anyhow::Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    let received = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&received);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(lose_response(stream, Arc::clone(&counter)));
+        }
+    });
+    let client = Client::new(Options::new([address.as_str()]))?;
+    let chosen = client.openfga().with_id("01HV000000000000000000000A".parse()?);
+    for (name, call) in [
+        ("tuples", client.openfga().write(<_>::default()).map(Result::err).boxed()),
+        ("tuples with an ID", chosen.write(<_>::default()).map(Result::err).boxed()),
+        ("assertions", client.openfga().write_assertions(<_>::default()).map(Result::err).boxed()),
+        ("store", chosen.create_store(<_>::default()).map(Result::err).boxed()),
+        ("node", client.update_node(<_>::default()).map(Result::err).boxed()),
+        ("leader", client.transfer_leader(<_>::default()).map(Result::err).boxed()),
+        ("move", client.cancel_tenant_move(<_>::default()).map(Result::err).boxed()),
+    ] {
+        let error = call.await.expect("nothing answers");
+        assert_eq!((received.swap(0, Ordering::SeqCst), error.reason()), (1, "OUTCOME_UNKNOWN"), "{name}: {error}");
+    }
+    Ok(())
+}
+
+/// Counts each HTTP/2 request, and resets its stream.
+async fn lose_response(mut stream: TcpStream, received: Arc<AtomicUsize>) -> anyhow::Result<()> {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const CANCEL: u8 = 8;
+    let mut preface = [0; 24];
+    stream.read_exact(&mut preface).await?;
+    stream.write_all(&[0, 0, 0, SETTINGS, 0, 0, 0, 0, 0]).await?;
+    loop {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head).await?;
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        stream.read_exact(&mut payload).await?;
+        if head[3] == HEADERS {
+            received.fetch_add(1, Ordering::SeqCst);
+            stream.write_all(&[&[0, 0, 4, RESET, 0][..], &head[5..], &[0, 0, 0, CANCEL][..]].concat()).await?;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_automatic_retry_needs_a_key_unless_it_reads_or_revokes() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let mut stock = GrantsClient::new(cluster.client(1).channel());
+    for request in [keyed(""), v1::CreateGrantRequest { options: None, ..keyed("") }] {
+        let refused = stock.create_grant(retried(request)).await.unwrap_err();
+        assert!(refused.message().contains("`options.idempotency_key`"), "{refused}");
+        assert_eq!(refused.metadata().get("grpc-retry-pushback-ms").unwrap(), "-1");
+    }
+    let granted = stock.create_grant(retried(keyed("key"))).await?.into_inner();
+    assert_eq!(stock.list_grants(retried(v1::ListGrantsRequest::default())).await?.into_inner().grants.len(), 1);
+    stock.revoke_grants(retried(requests::revoke(&id(&granted)))).await?;
+    cluster.finish()
+}
+
+/// Marks a request as gRPC's retry policy does.
+fn retried<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("grpc-previous-rpc-attempts", 1_u32.into());
+    request
 }
 
 /// A grant with a generated id, so that applying it twice would create two grants.

@@ -13,6 +13,7 @@ mod inline;
 mod native;
 mod openfga;
 mod reflection;
+mod retries;
 mod router;
 mod status;
 

@@ -34,6 +34,10 @@ macro_rules! retry {
     (remove, $message:expr) => {
         $crate::rpc::Retry::Removal
     };
+    // A second transfer to any voter could hand the leadership back.
+    (once_without_target, $message:expr) => {
+        if $message.to == 0 { $crate::rpc::Retry::Once } else { $crate::rpc::Retry::Plain }
+    };
     (write_or_remove, $message:expr) => {
         $crate::write::retry_of(&$message)
     };

@@ -11,8 +11,8 @@ use crate::rpc::Retry;
 
 /// Calls OpenFGA's API with a client's endpoints, credential and failover.
 ///
-/// That API has no idempotency keys, so a write whose response was lost may be refused as a repetition. The creation of a store
-/// or a model is repeated only under a [chosen ID](OpenFga::with_id).
+/// That API has no idempotency keys, so a write that may have been applied is not repeated, and fails with `OUTCOME_UNKNOWN`. The
+/// exception is a model with a [chosen ID](OpenFga::with_id), whose repetition is refused with `MODEL_EXISTS`.
 pub struct OpenFga<'a> {
     client: &'a Client,
     id: Option<Ulid>,
@@ -26,7 +26,7 @@ impl Client {
 }
 
 macro_rules! methods {
-    ($($name:ident: $request:ident => $response:ident, $retry:ident;)+) => {$(
+    ($($name:ident: $request:ident => $response:ident, $retry:ident $(, with_id $chosen:ident)?;)+) => {$(
         /// Calls OpenFGA's method of this name.
         ///
         /// # Errors
@@ -34,7 +34,8 @@ macro_rules! methods {
         /// OpenFGA's, and the [common errors](Error#common-errors).
         pub fn $name(&self, message: v1::$request) -> BoxFuture<'a, Result<v1::$response, Error>> {
             let header = self.id.as_ref().and_then(|id| Some((ID_HEADER, id.as_str().parse().ok()?)));
-            let retry = if header.is_some() { Retry::Plain } else { Retry::$retry };
+            let retry = Retry::$retry;
+            $(let retry = if header.is_some() { Retry::$chosen } else { retry };)?
             self.client.clone().unary_with(header, OpenFGAService::$name(), message, retry)
         }
     )+};
@@ -50,10 +51,11 @@ impl<'a> OpenFga<'a> {
     methods! {
         create_store: CreateStoreRequest => CreateStoreResponse, Once;
         get_store: GetStoreRequest => GetStoreResponse, Plain;
-        write_authorization_model: WriteAuthorizationModelRequest => WriteAuthorizationModelResponse, Once;
+        write_authorization_model: WriteAuthorizationModelRequest => WriteAuthorizationModelResponse, Once, with_id Plain;
+        read_authorization_model: ReadAuthorizationModelRequest => ReadAuthorizationModelResponse, Plain;
         read_authorization_models: ReadAuthorizationModelsRequest => ReadAuthorizationModelsResponse, Plain;
-        write_assertions: WriteAssertionsRequest => WriteAssertionsResponse, Plain;
-        write: WriteRequest => WriteResponse, Plain;
+        write_assertions: WriteAssertionsRequest => WriteAssertionsResponse, Once;
+        write: WriteRequest => WriteResponse, Once;
         read: ReadRequest => ReadResponse, Plain;
         check: CheckRequest => CheckResponse, Plain;
     }

@@ -107,7 +107,7 @@ impl Client {
         /// # Errors
         ///
         /// `MOVE_NOT_FOUND`, and the [common errors](Error#common-errors).
-        cancel_tenant_move: Shards, CancelTenantMoveRequest => CancelTenantMoveResponse, call
+        cancel_tenant_move: Shards, CancelTenantMoveRequest => CancelTenantMoveResponse, once
     );
     method!(
         /// Returns the last move of a tenant.

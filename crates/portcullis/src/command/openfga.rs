@@ -57,8 +57,8 @@ pub(crate) struct Import {
 
 pub(crate) async fn run(client: &Client, output: Output, Command::Import(flags): Command) -> anyhow::Result<ExitCode> {
     let source = Source::open(&flags).await?;
-    let mut copy = Copy::begin(client, &source, &flags).await?;
-    copy.catch_up().await?;
+    let mut copy = Copy::begin(client, &source, &flags).await.map_err(with_remedy)?;
+    copy.catch_up().await.map_err(with_remedy)?;
     if flags.follow {
         follow(&mut copy).await?;
     }
@@ -92,7 +92,19 @@ async fn follow(copy: &mut Copy<'_>) -> anyhow::Result<()> {
             return anyhow::Context::context(copy.reconcile().await, "the copy is unverified; repeat with --overwrite");
         }
         if let Err(error) = copy.catch_up().await {
+            // The copy no longer knows which tuples are here, and a repetition could restore one that was deleted since.
+            if is_outcome_unknown(&error) {
+                return Err(with_remedy(error));
+            }
             output::warnings(&[format!("{error:#}; retrying")]);
         }
     }
+}
+
+fn with_remedy(error: anyhow::Error) -> anyhow::Error {
+    if is_outcome_unknown(&error) { error.context("the copy is incomplete; repeat with --overwrite") } else { error }
+}
+
+fn is_outcome_unknown(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(|error: &portcullis_client::Error| error.reason() == "OUTCOME_UNKNOWN")
 }

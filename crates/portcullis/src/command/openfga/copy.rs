@@ -197,11 +197,11 @@ impl<'a> Copy<'a> {
                 conditions,
             };
             match self.client.openfga().with_id(id.clone()).write_authorization_model(request).await {
-                Err(error) if !has_reason(&error, "MODEL_EXISTS") => {
-                    return Err(error).context(format!("cannot copy the model {id}"));
-                }
-                Ok(_) | Err(_) => self.models.push((id, schema)),
+                Ok(_) => {}
+                Err(error) if has_reason(&error, "MODEL_EXISTS") => self.require_same_model(&id, &schema).await?,
+                Err(error) => return Err(error).context(format!("cannot copy the model {id}")),
             }
+            self.models.push((id, schema));
         }
         let request =
             v1::ReadAuthorizationModelsRequest { store_id: store_id.clone(), page_size: Some(1), ..Default::default() };
@@ -209,6 +209,18 @@ impl<'a> Copy<'a> {
         ensure!(
             here.first().is_some_and(|model| model.id == newest),
             "the newest model here is not the source's, {newest}: delete the store here with `tenant delete {store_id}`, and import it again"
+        );
+        Ok(())
+    }
+
+    /// A caller can choose a model's ID, so the same ID does not prove that an earlier import wrote it.
+    async fn require_same_model(&self, id: &Ulid, wanted: &Schema) -> anyhow::Result<()> {
+        let store_id = &self.source.store.id;
+        let request = v1::ReadAuthorizationModelRequest { store_id: store_id.clone(), id: id.to_string() };
+        let here = self.client.openfga().read_authorization_model(request).await?.authorization_model;
+        ensure!(
+            translated(&here.unwrap_or_default())?.1 == *wanted,
+            "the model {id} here differs from the source's: delete the store here with `tenant delete {store_id}`, and import it again"
         );
         Ok(())
     }

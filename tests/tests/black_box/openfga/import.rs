@@ -1,0 +1,34 @@
+//! `openfga import`, with another cluster as its source.
+
+use portcullis_tests::Cluster;
+use portcullis_wire::openfga::{from_json, v1};
+
+use super::api::Api;
+use super::{NEWEST, OLDER, Sample, text};
+use crate::folder::Folder;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_existing_model_counts_as_copied_only_if_it_is_the_same() -> anyhow::Result<()> {
+    let source = Cluster::start(1).await?;
+    let target = source.start_beside(1).await?;
+    let folder = Folder::new(Some(&target))?;
+    let import = format!("openfga import --overwrite --from http://{} --store", source.node(1).http_address);
+    let sample = Sample::create(&Api::of(&source, 1)).await?;
+    for _ in 0..2 {
+        folder.run(&format!("{import} {}", sample.store.id)).await?.done();
+    }
+
+    let store = Api::of(&source, 1).create_store("other").await?.add_model(OLDER).await?;
+    let client = target.client(1);
+    client
+        .openfga()
+        .with_id(store.id.parse()?)
+        .create_store(v1::CreateStoreRequest { name: "other".to_owned() })
+        .await?;
+    let mut without_bans: v1::WriteAuthorizationModelRequest = from_json(&text::model(NEWEST).to_string())?;
+    without_bans.store_id.clone_from(&store.id);
+    client.openfga().with_id(store.model.parse()?).write_authorization_model(without_bans).await?;
+    folder.run(&format!("{import} {}", store.id)).await?.assert_refused(&[&store.model, "differs"]);
+    target.finish()?;
+    source.finish()
+}
