@@ -1725,9 +1725,9 @@ type ApprovalStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The access request.
 	Request *AccessRequest `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
-	// Why a pending request cannot be approved, or that a change of its entitlement cancelled it. The reasons
-	// `ENTITLEMENT_CHANGED`, `GRANT_ENDED` and `REQUEST_EXPIRED` are final, and `NOT_ENTITLED`, `ROLE_NOT_FOUND` and `LOCKED`
-	// are not. Unset in a read of the past. The last approval tests further rules, such as the limit on holders.
+	// Why the last approval of an open request would be refused now, or that a change of its entitlement cancelled it. The reasons
+	// `ENTITLEMENT_CHANGED`, `GRANT_ENDED` and `REQUEST_EXPIRED` are final. Others may pass, such as `LOCKED` and `HOLDERS_FULL`.
+	// Unset in a read of the past.
 	Obstacle *Objection `protobuf:"bytes,2,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	// Stands for the request's `role_permissions` in `ApproveAccessRequest`.
 	PermissionsDigest string `protobuf:"bytes,3,opt,name=permissions_digest,json=permissionsDigest,proto3" json:"permissions_digest,omitempty"`

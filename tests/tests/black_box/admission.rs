@@ -1,9 +1,12 @@
 //! A restriction covers a caller by each of its names: itself, its API key, and the groups in its token.
 
+use futures::future::join_all;
+use portcullis_tests::requests;
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::credentials::{Issuer, write};
+use crate::revocation::touch;
 use crate::secured::Secured;
 
 /// Starts a node with each of the two versions: in the first the node applies the gate, in the second the state machine.
@@ -75,6 +78,37 @@ async fn a_request_keeps_the_token_groups_of_its_requester() -> anyhow::Result<(
     node.cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_right_is_given_after_a_group_in_the_token_joins_a_locked_one() -> anyhow::Result<()> {
+    let (node, ann, _folder) = with_ann(&[]).await?;
+    node.set_up(
+        "--tenant system revoke --subject user:ann
+         --tenant system grant user:ann granter tenant:default
+         --tenant system grant user:ann escalate tenant:default
+         lock add --reason test group:frozen#member",
+    )
+    .await?;
+    let (root, ann) = (node.client(&node.root)?, node.client(&ann)?.for_tenant("system"));
+    let grant = async || ann.create_grant(requests::grant("", "user:friend", "reader", "tenant:default")).await;
+    let grant_until_refused = async || {
+        let mut last = 0;
+        while let Ok(written) = grant().await {
+            last = written.position.unwrap_or_default().revision;
+        }
+        last
+    };
+    let link = "group:frozen#member@group:vendors#member";
+    for _ in 0..10 {
+        grant().await?;
+        let lock = root.write_relationships(touch(&[link]));
+        let (locked, writers) = tokio::join!(lock, join_all((0..8).map(|_| grant_until_refused())));
+        let locked = locked?.position.unwrap_or_default().revision;
+        assert!(writers.iter().all(|last| *last < locked), "locked at {locked}, wrote at {writers:?}");
+        node.set_up(&format!("relationship delete {link}")).await?;
+    }
+    node.cluster.finish()
+}
+
 /// Returns the id of an API key.
 fn id_of(key: &str) -> &str {
     &key[4..20]
@@ -112,8 +146,8 @@ async fn a_restriction_on_the_id_of_a_key_stops_that_key_alone() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_approval_does_not_count_once_its_key_is_locked_in_system() -> anyhow::Result<()> {
-    for flags in VERSIONS {
+async fn an_approval_does_not_count_once_its_key_is_locked() -> anyhow::Result<()> {
+    for (flags, tenant) in VERSIONS.into_iter().flat_map(|flags| [(flags, "system"), (flags, "default")]) {
         let node = Secured::start(flags).await?;
         let lena = node.holder("user:lena", "reviewer", "default").await?;
         let leo = node.holder("user:leo", "reviewer", "default").await?;
@@ -122,16 +156,17 @@ async fn an_approval_does_not_count_once_its_key_is_locked_in_system() -> anyhow
              entitlement create two --role operator --scope server:db --who user:olga --max 1h --approve 2~of~user:lena,user:leo",
         )
         .await?;
+        node.set_up(&format!("entitlement edit two --strict={}", tenant != "system")).await?;
         node.by(&node.key("user:olga").await?, "request create two --id r").await?;
         node.by(&lena, "review approve r").await?;
-        node.set_up(&format!("--tenant system lock add --reason test api_key:{} --id l", id_of(&lena))).await?;
+        node.set_up(&format!("--tenant {tenant} lock add --reason test api_key:{} --id l", id_of(&lena))).await?;
 
         // Version 10 cannot discard the first approval, and refuses the second.
         let second = node.run(&leo, "review approve r").await?;
         assert_eq!(second.status, Some(if flags.is_empty() { 0 } else { 2 }), "{second:?}");
         let check = "check user:olga restart server:db";
         assert_eq!(node.run(&node.root, check).await?.status, Some(1));
-        node.set_up("--tenant system lock remove l").await?;
+        node.set_up(&format!("--tenant {tenant} lock remove l")).await?;
         node.by(if flags.is_empty() { &lena } else { &leo }, "review approve r").await?;
         node.by(&node.root, check).await?;
         node.cluster.finish()?;

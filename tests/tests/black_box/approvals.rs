@@ -1,5 +1,6 @@
 //! An approval applies to the permissions that it was given for, and a request says why it cannot be approved.
 
+use portcullis_client::v1;
 use serde_json::{Value, json};
 
 use crate::secured::Secured;
@@ -177,4 +178,99 @@ async fn a_request_says_why_it_cannot_be_approved() -> anyhow::Result<()> {
         assert_eq!([obstacle("r").await?, obstacle("unwanted").await?], ["ENTITLEMENT_CHANGED", ""], "{change}");
     }
     node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_obstacle_is_the_refusal_of_the_last_approval() -> anyhow::Result<()> {
+    let Office { node, olga, lena, .. } = Office::start().await?;
+    node.set_up(
+        "role create auditor --permission log#read
+         sod create apart --roles operator,auditor --static
+         entitlement create one --role operator --scope cluster:prod --who user:* --max-holders 1 --approve 1~of~user:lena
+         request create one --beneficiary user:otto --id other",
+    )
+    .await?;
+    node.by(&olga, "request create one --scope server:db --id q").await?;
+    for (key, cause, reason) in [
+        (&node.root, "grant user:olga auditor log:all", "ROLES_SEPARATED"),
+        (&lena, "review approve other", "HOLDERS_FULL"),
+        (&node.root, "relationship delete server:db#parent@cluster:prod", "SCOPE_TOO_WIDE"),
+        (&node.root, "lock add user:olga --reason r", "LOCKED"),
+    ] {
+        node.by(key, cause).await?;
+        assert_eq!(node.post(&olga, STATUS, &json!({"id": "q"})).await?.ok()["status"]["obstacle"]["reason"], reason);
+        let approval = v1::ReviewAccessRequestRequest {
+            id: "q".to_owned(),
+            verdict: v1::Verdict::Approve.into(),
+            ..Default::default()
+        };
+        assert_eq!(node.client(&lena)?.review_access_request(approval).await.unwrap_err().reason(), reason);
+        assert!(node.by(&lena, "request list --to-review").await?.contains(reason), "it can still be denied");
+    }
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reviewer_is_shown_what_it_can_review() -> anyhow::Result<()> {
+    let Office { node, lena, .. } = Office::start().await?;
+    node.set_up(
+        "--tenant system grant user:lena reader tenant:default
+         grant user:max base server:db
+         access-review create q3 --role base --reviewer user:lena --due 14d --reason r",
+    )
+    .await?;
+    let lists =
+        async |noun: &str| anyhow::Ok(!node.by(&lena, &format!("{noun} list --to-review -o json")).await?.is_empty());
+    for target in ["user:lena".to_owned(), format!("api_key:{}", &lena[4..20])] {
+        assert!(lists("request").await? && lists("access-review").await?);
+        node.set_up(&format!("lock add {target} --id l --reason r")).await?;
+        assert!(!lists("request").await? && !lists("access-review").await?, "{target}");
+        node.set_up("lock remove l").await?;
+    }
+    node.by(&lena, "review approve r").await?;
+    assert!(!lists("request").await?);
+    node.set_up("role edit base --add-permission server#wipe").await?;
+    assert!(lists("request").await?, "her approval no longer counts");
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_is_whom_a_check_allows_and_a_booking_is_not_approved_early() -> anyhow::Result<()> {
+    for version in ["10", "11", "12"] {
+        let node = Secured::start(&["--active-version-max", version]).await?;
+        node.set_up(
+            "role create operator --permission server#restart
+             entitlement create prod --role operator --scope server:db --who user:* --approve 1~of~user:lena
+             entitlement create glass --role operator --scope server:db --who user:* --max 1h --emergency --approve 1~of~user:lena
+             request create glass --reason r --from in~1d --id night
+             --tenant system role create bot --permission tenant#impersonate
+             --tenant system role create relay --permission entitlement#relay
+             --tenant system relationship create group:bots#member@service:bot entitlement:default/prod#parent@chat:all",
+        )
+        .await?;
+        let lena = node.holder("user:lena", "reviewer", "default").await?;
+        node.run(&lena, "review approve night").await?.assert_refused(&["has not started yet"]);
+        assert_eq!(node.by(&lena, "request list --to-review -o json").await?, "");
+        node.by(&lena, "review deny night --reason r").await?;
+
+        let bot = node.holder("service:bot", "bot", "default").await?;
+        let changes = [
+            "grant service:bot relay entitlement:default/prod --from in~7d",
+            "grant service:bot relay tenant:system",
+            "grant group:bots#member relay chat:all",
+            "grant service:bot relay entitlement:default/prod",
+            "lock add chat:all --reason r",
+        ];
+        for (id, change) in changes.into_iter().enumerate() {
+            node.set_up(&format!("--tenant system {change}")).await?;
+            node.by(&bot, &format!("--as user:olga request create prod --id r{id}")).await?;
+            let check =
+                node.run(&node.root, "--tenant system check service:bot relay entitlement:default/prod").await?;
+            let approval = node.run(&bot, &format!("--as user:lena review approve r{id}")).await?;
+            // An older version follows the group only because it also counts the grant that starts later.
+            assert_eq!(approval.status == Some(0), check.status == Some(0), "{version}, {change}: {approval:?}");
+        }
+        node.cluster.finish()?;
+    }
+    Ok(())
 }

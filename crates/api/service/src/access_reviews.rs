@@ -65,14 +65,10 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let person = call.admission.actor.person();
-        let certifies = message.to_review.then(|| call.node.reads().certifies(&tenant, person)).transpose()?;
         let is_selected = |review: &AccessReview| {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)
-                && certifies.as_ref().is_none_or(|certifies| {
-                    // A review that cannot be examined stays listed, and reading it reports the error.
-                    certifies(review) && sheet::has_work(&call, &source, &tenant, &review.id).unwrap_or(true)
-                })
+                // A review that cannot be examined stays listed, and reading it reports the error.
+                && (!message.to_review || sheet::has_work(&call, &source, &tenant, review).unwrap_or(true))
         };
         let open_only = message.to_review || state == Some(v1::access_review::State::Open);
         let read =

@@ -211,6 +211,8 @@ pub(crate) struct Context<'a, S> {
     pub(crate) groups: &'a [portcullis_model::Object],
     /// Whether the rules of [admission](crate::invariant::admission) apply.
     pub(crate) is_gated: bool,
+    /// Whether the command is tested before it is proposed, when the refusals of later versions apply already.
+    pub(crate) is_precheck: bool,
     /// The roles and the schema that the command leaves, if it changes them together with what depends on them.
     pub(crate) end_state: Option<&'a configuration::EndState>,
     /// What the command's membership searches have read from `state`.
@@ -230,6 +232,7 @@ impl<'a, S> Context<'a, S> {
             actor,
             groups: &[],
             is_gated: true,
+            is_precheck: true,
             end_state: None,
             memberships: None,
             reason: None,

@@ -191,6 +191,12 @@ pub mod since {
     pub const CUSTOM_ROLES: u32 = 12;
     /// Grants and locks follow the containers that a schema declares.
     pub const DECLARED_CONTAINERS: u32 = 12;
+    /// The right to relay follows starts, locks, groups, ancestors and inherited roles.
+    pub const RELAY_AS_RIGHT: u32 = 12;
+    /// Narrowing tests the changed rules against a grant's latest approval.
+    pub const LATEST_APPROVAL: u32 = 12;
+    /// Emergency access cannot be approved before it has begun.
+    pub const EMERGENCY_START: u32 = 12;
     /// No command deletes, as a side effect, a relationship through which a lock covers others.
     pub const LOCK_PATHS: u32 = 12;
     /// A large tenant's entries in the due indexes are deleted after the tenant, in slices.

@@ -13,7 +13,7 @@ use portcullis_machine::elevation::{CloseRequest, Elevation, Put};
 use portcullis_machine::removal::{Conflict, Removals, Survey};
 use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::{
-    AccessRequest, Actor, Clock, Close, GrantState, GroupId, Relationship, RequestState, Revision, TenantId, Verified,
+    AccessRequest, Clock, Close, GrantState, GroupId, Relationship, RequestState, TenantId, Verified,
 };
 use portcullis_storage::state::{ArchivedChange, ReapplyError, Store};
 use rand::Rng;
@@ -115,7 +115,7 @@ impl Replay<'_> {
         let is_certain = tenant.relationships.values().all(|edge| !edge.has_caveat && edge.end.is_none());
         let (reader, clock) = (self.store.reader(), Clock { reading: change.at, error_ms: 0 });
         for (subject, resource) in pairs() {
-            let by_machine = reader.is_request_locked(&change.tenant, clock, &request_for(subject, resource)?)?;
+            let by_machine = reader.is_access_locked(&change.tenant, clock, &subject.parse()?, &resource.parse()?)?;
             let by_model = until_deleted(&state).is_locked(name, subject, resource);
             let agrees = if by_model == Decision::Deny { !by_machine || !is_certain } else { by_machine };
             ensure!(agrees, "for {subject} on {resource}, it says {by_machine} and the model {by_model:?}");
@@ -292,29 +292,4 @@ fn request(effect: &Effect) -> Option<&AccessRequest> {
 
 fn is_pending(request: &AccessRequest) -> bool {
     request.state == RequestState::Pending
-}
-
-/// Returns a request, through which the state machine can be asked whether a subject or a resource is locked.
-fn request_for(subject: &str, resource: &str) -> Result<AccessRequest> {
-    Ok(AccessRequest {
-        id: "none".parse()?,
-        entitlement: "none".parse()?,
-        entitlement_version: Revision(0),
-        beneficiary: subject.parse()?,
-        role: "none".parse()?,
-        scope: resource.parse()?,
-        duration_ms: 0,
-        start: None,
-        reason: None,
-        ticket: None,
-        identity: portcullis_model::Context::default(),
-        session: None,
-        requested_by: Actor { caller: UNLOCKED.parse()?, on_behalf_of: None, verified: Verified::Assumed },
-        requested_at: portcullis_model::Timestamp(0),
-        expires: portcullis_model::Timestamp(0),
-        reviews: Vec::new(),
-        state: RequestState::Pending,
-        created: Revision(0),
-        modified: Revision(0),
-    })
 }

@@ -154,6 +154,7 @@ async fn a_request_that_cannot_be_approved_is_not_shown_as_pending() -> anyhow::
         &erin.get("/ui/approvals/request?id=erin-billing").await?,
         &["Cannot be approved now", "no longer eligible"],
     );
+    run(&dev, "relationship create group:oncall#member@user:erin").await?;
     run(&dev, "lock add user:erin --reason r").await?;
     assert_shows(&bob.get("/ui/approvals").await?, &["Cannot be approved now", "is locked or deactivated"]);
     run(&dev, "entitlement delete finance-documents").await?;

@@ -81,11 +81,8 @@ async fn details(cx: &Context) -> Outcome {
     let is_open = request.state() == State::Pending || request.r#use() == v1::access_request::Use::ToReview;
     let fields = html! { (ui::hidden("id", &request.id)) (ui::field("Reason", "reason", "")) };
     let may_cancel = request.state() == State::Pending && !is_own && cx.may("revoke");
-    // Emergency access may have no named reviewers left, and any other reviewer then decides.
-    let may_judge =
-        request.r#use() == v1::access_request::Use::ToReview && !is_own && !has_reviewed && cx.may("review");
     let controls = html! {
-        @if status.awaits_caller || may_judge { (card::decision(cx, request)) }
+        @if status.awaits_caller { (card::decision(cx, request)) }
         @if request.state() == State::Pending && is_own { div.row { (card::withdraw(cx, request)) } }
         @if is_open && has_reviewed || may_cancel {
             div.row {

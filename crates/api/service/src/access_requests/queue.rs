@@ -1,7 +1,8 @@
 //! Selects access requests, orders them by age, and tells whether each can still be approved.
 
-use portcullis_model::{AccessRequest, Object, RequestFilter, RequestState, Subject, TenantId};
-use portcullis_node::{Concern, Node, RequestsByAge, Right, Source, ViewError};
+use portcullis_machine::elevation::ReviewOf;
+use portcullis_model::{AccessRequest, Object, RequestFilter, RequestState, Subject, TenantId, Verdict};
+use portcullis_node::{Node, RequestsByAge, Right, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::shown::permissions_digest;
@@ -14,13 +15,14 @@ const SORTED_MAX: usize = 100_000;
 /// A request with its details, as it stands for the caller.
 pub struct ApprovalStatus {
     pub request: v1::AccessRequest,
-    /// Why a pending request cannot be approved now, or why a cancelled one could not have been.
+    /// Why an open request cannot be approved now, or why a cancelled one could not have been.
     pub obstacle: Option<Obstacle>,
     /// Whether the request awaits the caller's review.
     pub awaits_caller: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The refusal that a request's last approval would get.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// Its entitlement was changed or deleted.
     EntitlementChanged,
@@ -28,12 +30,14 @@ pub enum Obstacle {
     GrantEnded,
     /// Its deadline has passed, which the leader has not recorded yet.
     Expired,
-    /// Its beneficiary has left the eligible groups, and may return.
+    /// Its beneficiary or requester has left the eligible groups, and may return.
     NotEligible,
     /// Its role was deleted, and may be created again.
     RoleMissing,
     /// A lock or a deactivation covers its beneficiary, its requester or its scope.
     Locked,
+    /// Any other rule, such as the limit on holders.
+    Other { reason: &'static str, message: String },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -110,7 +114,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
-        let awaits_caller = call.node.reads().reviewer(&tenant, call.admission.actor.person())?.is_awaited_by(&found);
+        let awaits_caller = awaits(&call, &tenant, &found)?;
         status(&mut Details::new(&call.node, &source, &tenant), &found, awaits_caller)
     }
 
@@ -197,7 +201,7 @@ impl Selection {
         let is_selected = |request: &AccessRequest| {
             self.state.is_none_or(|state| wire::wire_access_request(request).state() == state)
                 // A request that cannot be examined stays listed, and its review reports the error.
-                && !(self.to_review && renews_ended_grant(&call.node, source, tenant, request).unwrap_or(false))
+                && (!self.to_review || awaits(call, tenant, request).unwrap_or(true))
         };
         let page =
             reads.access_requests(source, tenant, (&self.filter, reviewer.as_ref()), &is_selected, after, max)?;
@@ -207,24 +211,27 @@ impl Selection {
 
 impl Obstacle {
     /// Returns whether the request can never be approved.
-    pub fn is_final(self) -> bool {
+    pub fn is_final(&self) -> bool {
         match self {
             Self::EntitlementChanged | Self::GrantEnded | Self::Expired => true,
-            Self::NotEligible | Self::RoleMissing | Self::Locked => false,
+            Self::NotEligible | Self::RoleMissing | Self::Locked | Self::Other { .. } => false,
         }
     }
 
     /// Returns the error reason that stands for the obstacle, and its message. A lock is not named, because that needs `read`.
     fn objection(self) -> v1::Objection {
-        let (reason, message) = match self {
+        let (reason, message) = match &self {
             Self::EntitlementChanged => {
                 ("ENTITLEMENT_CHANGED", "its entitlement was changed or deleted: make a new request")
             }
             Self::GrantEnded => ("GRANT_ENDED", "the grant that it would renew has ended: make a new request"),
             Self::Expired => ("REQUEST_EXPIRED", "its time for a decision has passed: make a new request"),
-            Self::NotEligible => ("NOT_ENTITLED", "its beneficiary is no longer eligible for the entitlement"),
+            Self::NotEligible => {
+                ("NOT_ENTITLED", "its beneficiary or requester is no longer eligible for the entitlement")
+            }
             Self::RoleMissing => ("ROLE_NOT_FOUND", "its role no longer exists"),
             Self::Locked => ("LOCKED", "its beneficiary, requester or scope is locked or deactivated"),
+            Self::Other { reason, message } => (*reason, message.as_str()),
         };
         v1::Objection { reason: reason.to_owned(), message: message.to_owned() }
     }
@@ -242,7 +249,6 @@ impl From<ApprovalStatus> for v1::ApprovalStatus {
 
 fn status(details: &mut Details<'_>, request: &AccessRequest, awaits_caller: bool) -> Result<ApprovalStatus, Error> {
     let obstacle = obstacle(details.node, details.source, details.tenant, request)?;
-    let awaits_caller = awaits_caller && !obstacle.is_some_and(Obstacle::is_final);
     Ok(ApprovalStatus { request: details.of(request)?, obstacle, awaits_caller })
 }
 
@@ -252,43 +258,46 @@ fn obstacle(
     tenant: &TenantId,
     request: &AccessRequest,
 ) -> Result<Option<Obstacle>, ViewError> {
-    let is_pending = request.state == RequestState::Pending;
     // The clock, memberships and locks are those of the present.
-    if source.is_historical() || !is_pending && !matches!(request.state, RequestState::Cancelled { .. }) {
+    if source.is_historical() {
+        return Ok(None);
+    }
+    if request.is_open() {
+        return present_obstacle(node, tenant, request);
+    }
+    if !matches!(request.state, RequestState::Cancelled { .. }) {
         return Ok(None);
     }
     let reads = node.reads();
     let version = reads.entitlement(source, tenant, &request.entitlement)?.found.map(|found| found.modified);
     let is_outdated = version != Some(request.entitlement_version);
-    if !is_pending {
-        // A change after the cancellation was not its cause. An import may give both records one revision.
-        let is_last_change = version == Some(request.modified) && request.created < request.modified;
-        let is_cause = is_outdated && (is_last_change || reads.ended_with_entitlement(tenant, request)?);
-        return Ok(is_cause.then_some(Obstacle::EntitlementChanged));
-    }
-    let beneficiary = Subject::Object(request.beneficiary.clone());
-    Ok(if is_outdated {
-        Some(Obstacle::EntitlementChanged)
-    } else if renews_ended_grant(node, source, tenant, request)? {
-        Some(Obstacle::GrantEnded)
-    } else if node.wall().latest() >= request.expires {
-        Some(Obstacle::Expired)
-    } else if reads.role(source, tenant, &request.role)?.found.is_none() {
-        Some(Obstacle::RoleMissing)
-    } else if reads.is_request_locked(tenant, request)? {
-        Some(Obstacle::Locked)
-    } else {
-        let is_eligible = reads.concerns(source, tenant, Concern::Entitlement(&request.entitlement), &beneficiary)?;
-        (!is_eligible).then_some(Obstacle::NotEligible)
-    })
+    // A change after the cancellation was not its cause. An import may give both records one revision.
+    let is_last_change = version == Some(request.modified) && request.created < request.modified;
+    let is_cause = is_outdated && (is_last_change || reads.ended_with_entitlement(tenant, request)?);
+    Ok(is_cause.then_some(Obstacle::EntitlementChanged))
 }
 
-fn renews_ended_grant(
-    node: &Node,
-    source: &Source,
-    tenant: &TenantId,
-    request: &AccessRequest,
-) -> Result<bool, ViewError> {
-    let Some(grant) = node.reads().renewed_by(source, tenant, &request.id)? else { return Ok(false) };
-    Ok(node.reads().grant(source, tenant, &grant)?.found.is_none_or(|grant| !grant.state.is_live()))
+fn present_obstacle(node: &Node, tenant: &TenantId, request: &AccessRequest) -> Result<Option<Obstacle>, ViewError> {
+    let Some(refusal) = node.reads().preview_last_approval(tenant, request)? else { return Ok(None) };
+    Ok(Some(match refusal.reason() {
+        // The request was decided after it was read.
+        "REQUEST_CLOSED" | "REQUEST_NOT_FOUND" | "GRANT_EXISTS" => return Ok(None),
+        "ENTITLEMENT_CHANGED" => Obstacle::EntitlementChanged,
+        "GRANT_ENDED" | "GRANT_NOT_FOUND" => Obstacle::GrantEnded,
+        "REQUEST_EXPIRED" => Obstacle::Expired,
+        "NOT_ENTITLED" => Obstacle::NotEligible,
+        "ROLE_NOT_FOUND" => Obstacle::RoleMissing,
+        "LOCKED" => Obstacle::Locked,
+        reason => Obstacle::Other { reason, message: refusal.to_string() },
+    }))
+}
+
+/// Returns whether the caller can approve a request, or deny a pending one whose obstacle may pass.
+fn awaits(call: &CallContext, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
+    let can = |verdict| call.node.reads().can_review(tenant, &call.admission, ReviewOf::Request(&request.id, verdict));
+    Ok(match present_obstacle(&call.node, tenant, request)? {
+        None => can(Verdict::Approve)?,
+        Some(obstacle) if obstacle.is_final() => false,
+        Some(_) => can(Verdict::Approve)? || request.state == RequestState::Pending && can(Verdict::Deny)?,
+    })
 }

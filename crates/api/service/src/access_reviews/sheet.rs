@@ -1,6 +1,7 @@
 //! All grants of an access review, and which of them the caller can decide.
 
-use portcullis_model::{AccessReviewId, Grant, ReviewedGrant, TenantId, limit};
+use portcullis_machine::elevation::ReviewOf;
+use portcullis_model::{AccessReview, AccessReviewId, Grant, ReviewedGrant, TenantId, limit};
 use portcullis_node::{Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
@@ -35,7 +36,7 @@ impl Service {
         let source = call.source(message.consistency.as_ref()).await?;
         let reads = call.node.reads();
         let review = reads.access_review(&source, &tenant, &id)?.found.ok_or_else(|| missing(&id))?;
-        let awaits_caller = reads.certifies(&tenant, call.admission.actor.person())?(&review);
+        let awaits_caller = awaits(&call, &tenant, &review)?;
         let page = reads.reviewed_grants(&source, &tenant, &id, None, limit::REVIEWED_GRANTS_MAX)?;
         let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
         let own = own(&call, &tenant, &grants)?;
@@ -49,16 +50,23 @@ impl Service {
     }
 }
 
-/// Returns whether a review has an undecided grant that is not the caller's own.
+fn awaits(call: &CallContext, tenant: &TenantId, review: &AccessReview) -> Result<bool, ViewError> {
+    Ok(review.undecided() > 0 && call.node.reads().can_review(tenant, &call.admission, ReviewOf::Access(&review.id))?)
+}
+
+/// Returns whether a review has an undecided grant that the caller can decide.
 pub(super) fn has_work(
     call: &CallContext,
     source: &Source,
     tenant: &TenantId,
-    id: &AccessReviewId,
+    review: &AccessReview,
 ) -> Result<bool, ViewError> {
+    if !awaits(call, tenant, review)? {
+        return Ok(false);
+    }
     let mut after = None;
     loop {
-        let page = call.node.reads().reviewed_grants(source, tenant, id, after.as_deref(), SEARCH_PAGE)?;
+        let page = call.node.reads().reviewed_grants(source, tenant, &review.id, after.as_deref(), SEARCH_PAGE)?;
         let undecided = page.items.into_iter().filter(|(item, grant)| is_undecided(call, item, grant));
         if own(call, tenant, &undecided.map(|(_, grant)| grant).collect::<Vec<_>>())?.contains(&false) {
             return Ok(true);

@@ -146,8 +146,8 @@ reasons! {
             "The grant has reached its maximum duration.",
             "Make a new request.";
         NO_SUCH_TERM: FailedPrecondition,
-            "The grant's constraints do not allow renewing it, keeping it alive or consuming it. The message says \
-             why.",
+            "The grant's constraints do not allow renewing it, keeping it alive, consuming it or approving its use. \
+             The message says why.",
             "None.";
         ROLE_ELEVATED_ONLY: FailedPrecondition,
             "The role, or one that it inherits, is available only through an approved request.",

@@ -1,6 +1,6 @@
 //! Reads of access reviews and the grants under review.
 
-use portcullis_model::{AccessReview, AccessReviewId, Grant, Object, ReviewedGrant, Subject, TenantId};
+use portcullis_model::{AccessReview, AccessReviewId, Grant, Object, ReviewedGrant, TenantId};
 use portcullis_storage::state::Page;
 
 use crate::facets::Reads;
@@ -69,22 +69,5 @@ impl Reads<'_> {
         grants: &[Grant],
     ) -> Result<Vec<bool>, ViewError> {
         self.node.reader.own_grants(tenant, self.node.wall(), holder, grants).map_err(|error| ViewError::failed(&error))
-    }
-
-    /// Returns a predicate that matches open reviews with undecided grants that `who` can currently decide.
-    pub fn certifies(
-        self,
-        tenant: &TenantId,
-        who: &Subject,
-    ) -> Result<impl Fn(&AccessReview) -> bool + use<>, ViewError> {
-        let groups = match who {
-            Subject::Object(object) => Some(self.memberships(tenant, object)?),
-            Subject::Userset { .. } | Subject::Wildcard(_) => None,
-        };
-        let now = self.node.wall().latest();
-        Ok(move |review: &AccessReview| {
-            let is_reviewer = groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers));
-            is_reviewer && review.is_open() && now < review.due && review.undecided() > 0
-        })
     }
 }

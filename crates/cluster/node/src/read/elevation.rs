@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::elevation::{
-    Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, approved_renewals, current_reviewers,
+    Memberships, Preview, RequestAccess, RequestTerms, ReviewOf, StrictRequest, approved_renewals, current_reviewers,
 };
 use portcullis_machine::membership::{Bound, Graph};
 use portcullis_machine::{Command, IdempotencyRecord, IdempotencyRecordKey, Outcome, since};
@@ -14,6 +14,7 @@ use portcullis_model::{
 };
 use portcullis_storage::state::{HistoryError, LatestReader, Page, RequestsByAge, StoreError};
 
+use crate::Admission;
 use crate::facets::Reads;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
@@ -243,7 +244,7 @@ impl Reads<'_> {
         Ok(if let Some(Ok(Outcome::Request(request))) = self.recorded(key)? { Some(*request) } else { None })
     }
 
-    /// Lists the requests that match the filter and `predicate` and, if a reviewer is given, await its review.
+    /// Lists the requests that match the filter and `predicate` and, if a reviewer is given, name it at their current step.
     pub fn access_requests(
         self,
         source: &Source,
@@ -254,9 +255,8 @@ impl Reads<'_> {
         max: usize,
     ) -> Result<Listed<Page<AccessRequest>>, ViewError> {
         let groups = reviewer.map(|reviewer| &reviewer.groups);
-        let predicate = |request: &AccessRequest| {
-            reviewer.is_none_or(|reviewer| reviewer.is_awaited_by(request)) && predicate(request)
-        };
+        let predicate =
+            |request: &AccessRequest| reviewer.is_none_or(|reviewer| reviewer.may_read(request)) && predicate(request);
         source.read(
             |past| past.access_requests(tenant, filter, &predicate, after, max),
             |present| present.access_requests(tenant, (filter, groups), &predicate, after, max),
@@ -342,9 +342,21 @@ impl Reads<'_> {
             .map_err(|error| ViewError::failed(&error))
     }
 
-    /// Returns whether a lock or a deactivation keeps a request from being approved, using the latest state.
-    pub fn is_request_locked(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
-        self.node.reader.is_request_locked(tenant, self.node.wall(), request).map_err(|error| ViewError::failed(&error))
+    /// Returns whether the state machine would accept a caller's review, using the latest state.
+    pub fn can_review(self, tenant: &TenantId, caller: &Admission, review: ReviewOf<'_>) -> Result<bool, ViewError> {
+        let caller = (&caller.actor, caller.token_groups());
+        let refusal = self.node.reader.preview_review(tenant, caller, self.node.wall(), review);
+        Ok(refusal.map_err(|error| ViewError::failed(&error))?.is_none())
+    }
+
+    /// Returns the refusal that the last approval of a request would get from any reviewer, using the latest state.
+    pub fn preview_last_approval(
+        self,
+        tenant: &TenantId,
+        request: &AccessRequest,
+    ) -> Result<Option<portcullis_machine::Refusal>, ViewError> {
+        let refusal = self.node.reader.preview_last_approval(tenant, self.node.wall(), request);
+        refusal.map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns whether the change that last modified a request also deleted or replaced its entitlement. It is `false` once that
@@ -395,14 +407,11 @@ impl Reads<'_> {
 impl Reviewer {
     /// Returns whether this subject has a part in a request, or is asked to review it.
     pub fn may_read(&self, request: &AccessRequest) -> bool {
-        !self.is_deactivated && (has_part_in(request, &self.who) || self.is_awaited_by(request))
+        !self.is_deactivated && (has_part_in(request, &self.who) || self.is_named_by(request))
     }
 
-    /// Returns whether a request awaits this reviewer.
-    pub fn is_awaited_by(&self, request: &AccessRequest) -> bool {
-        if self.is_deactivated || has_part_in(request, &self.who) {
-            return false;
-        }
+    /// Returns whether the current step of a request names this reviewer.
+    fn is_named_by(&self, request: &AccessRequest) -> bool {
         let mut known = self.known.borrow_mut();
         let entitlement = known.entry(request.entitlement.clone()).or_insert_with(|| {
             // An unreadable entitlement has no reviewers.

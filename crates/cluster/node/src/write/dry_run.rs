@@ -1,9 +1,10 @@
 //! Decides a write on this node's replica without proposing it.
 
 use portcullis_lease::Fault;
-use portcullis_machine::command::{Parties, Scope};
+use portcullis_machine::command::{Adds, Parties, Scope};
+use portcullis_machine::elevation::Elevation;
 use portcullis_machine::{Command, Outcome, Precondition, Refusal, VERSION_SUPPORTED, since};
-use portcullis_model::{Object, Revision, TenantId, Verified};
+use portcullis_model::{Object, Revision, TenantId, Verdict, Verified};
 use tokio::time::Instant;
 
 use crate::facets::Writes;
@@ -31,8 +32,8 @@ impl Writes<'_> {
         decided.map_err(|error| ViewError::failed(&error))
     }
 
-    /// Gives a write the token groups of its caller, if the state machine needs them. Before the cluster version in which it can
-    /// take them, the write is put to the same gate on this replica instead.
+    /// Gives a write the token groups of its caller. If the cluster's version lacks a rule that may refuse the write, that rule is
+    /// tested on this replica instead.
     pub async fn admit(
         self,
         request: &mut WriteRequest,
@@ -42,27 +43,22 @@ impl Writes<'_> {
         if self.node.process.faults.has(Fault::NoAdmission) {
             return Ok(());
         }
-        let is_party = request.proposal.declaration().parties != Parties::None;
-        // Any write to a tenant might lift a lock on its caller. In `system`, such a lock blocks the call.
-        let carries_groups = !groups.is_empty() && (is_party || request.tenant != TenantId::system());
-        let groups = carries_groups.then(|| Precondition::TokenGroups(groups.to_vec()));
         let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
-        if version >= since::ADMISSION {
-            request.preconditions.extend(groups);
-            return Ok(());
-        }
-        // These can take the last key of the administrators, or lift a restriction on the caller's key.
-        let concerns_keys = matches!(request.actor.verified, Verified::ApiKey(_))
-            && request.proposal.declaration().scope == Scope::Tenant
-            && (request.tenant == TenantId::system()
-                || matches!(request.proposal.command(), Command::DeleteLock(_) | Command::ReactivateSubject(_)));
-        if !is_party && !carries_groups && !concerns_keys {
-            return Ok(());
-        }
+        let mut groups = (!groups.is_empty()).then(|| Precondition::TokenGroups(groups.to_vec()));
+        let freshness = if version >= since::ADMISSION {
+            request.preconditions.extend(groups.take());
+            if version >= since::RELAY_AS_RIGHT { None } else { precheck_v11(request) }
+        } else {
+            needs_precheck_v10(request, groups.is_some()).then_some(Freshness::Linearizable)
+        };
+        let Some(freshness) = freshness else { return Ok(()) };
         let failed = |error: &dyn std::fmt::Display| WriteError::Failed(error.to_string());
-        let source = self.node.reads().source(Freshness::Linearizable, deadline).await;
         let unproven = |error| if let ViewError::NotFresh(_) = error { WriteError::NoLeader } else { failed(&error) };
-        let revision = source.map_err(unproven)?.revision();
+        if matches!(freshness, Freshness::MinimizeLatency) {
+            // The rows are then out of date only behind a long command.
+            self.node.reach_fresh(deadline).await.map_err(unproven)?;
+        }
+        let revision = self.node.reads().source(freshness, deadline).await.map_err(unproven)?.revision();
         let mut envelope = request.clone().stamp(version, self.node.wall(), [0; 16], [0; 16]);
         envelope.preconditions.extend(groups);
         let reader = self.node.reader.clone();
@@ -70,4 +66,38 @@ impl Writes<'_> {
         let refusal = refusal.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         refusal.map_or(Ok(()), |refusal| Err(WriteError::Refused { revision, refusal }))
     }
+}
+
+/// Returns the rows on which to test a write that the rules for relays or for emergency access may refuse. A retraction or a
+/// shorter duration may remove access, so it does not wait for long commands.
+fn precheck_v11(request: &WriteRequest) -> Option<Freshness> {
+    let Command::Elevate(step) = request.proposal.command() else { return None };
+    let is_relayed = request.actor.on_behalf_of.is_some();
+    let review = if let Elevation::Review(review) = step {
+        review
+    } else if let Elevation::ReviewRenewal(renewal) = step {
+        &renewal.review
+    } else {
+        return (is_relayed && matches!(step, Elevation::RetractReview(_))).then_some(Freshness::MinimizeLatency);
+    };
+    match review.verdict {
+        Verdict::Deny => None,
+        Verdict::Approve if review.shorter_ms.is_some() && !is_relayed => Some(Freshness::MinimizeLatency),
+        Verdict::Approve => Some(Freshness::Linearizable),
+    }
+}
+
+/// Returns whether admission may refuse a write that `apply` accepts up to cluster version 10.
+fn needs_precheck_v10(request: &WriteRequest, has_groups: bool) -> bool {
+    let declaration = request.proposal.declaration();
+    let is_system = request.tenant == TenantId::system();
+    // Any write to a tenant might lift a lock on its caller. A lock in `system` blocks the call, but rights over a tenant are
+    // given there too.
+    let gives_rights = declaration.adds != Adds::Not
+        && request.preconditions.iter().any(|precondition| matches!(precondition, Precondition::NotSuspended(_)));
+    // These can take the last key of the administrators, or lift a restriction on the caller's key.
+    let concerns_keys = matches!(request.actor.verified, Verified::ApiKey(_))
+        && declaration.scope == Scope::Tenant
+        && (is_system || matches!(request.proposal.command(), Command::DeleteLock(_) | Command::ReactivateSubject(_)));
+    declaration.parties != Parties::None || has_groups && (!is_system || gives_rights) || concerns_keys
 }

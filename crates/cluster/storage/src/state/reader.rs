@@ -8,12 +8,12 @@ use arc_swap::Guard;
 use portcullis_lease::Configuration;
 use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
 use portcullis_machine::elevation::access_review::CompleteReview;
-use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess};
+use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess, ReviewOf};
 use portcullis_machine::membership::Graph;
 use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
 use portcullis_model::{
     AccessRequest, Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision,
-    TenantId, Timestamp, Trust,
+    Subject, TenantId, Timestamp, Trust,
 };
 use portcullis_schema::Schema;
 
@@ -316,9 +316,30 @@ impl Reader {
         Graph::new(&**self.reads(), tenant, clock)?.ancestors(resource)
     }
 
-    /// Returns whether a lock or a deactivation keeps a request from being approved now.
-    pub fn is_request_locked(&self, tenant: &TenantId, clock: Clock, request: &AccessRequest) -> Read<bool> {
-        elevation::is_request_locked(&**self.reads(), tenant, clock, request)
+    /// See [`elevation::is_access_locked`].
+    pub fn is_access_locked(&self, tenant: &TenantId, clock: Clock, holder: &Subject, scope: &Object) -> Read<bool> {
+        elevation::is_access_locked(&**self.reads(), tenant, clock, holder, scope)
+    }
+
+    /// See [`elevation::preview_review`].
+    pub fn preview_review(
+        &self,
+        tenant: &TenantId,
+        caller: (&Actor, &[Object]),
+        clock: Clock,
+        review: ReviewOf<'_>,
+    ) -> Read<Option<portcullis_machine::Refusal>> {
+        elevation::preview_review(&**self.reads(), tenant, caller, clock, review)
+    }
+
+    /// See [`elevation::preview_last_approval`].
+    pub fn preview_last_approval(
+        &self,
+        tenant: &TenantId,
+        clock: Clock,
+        request: &AccessRequest,
+    ) -> Read<Option<portcullis_machine::Refusal>> {
+        elevation::preview_last_approval(&**self.reads(), tenant, clock, request)
     }
 
     /// Previews the current outcome of an access request.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::administrators::key_object;
 use crate::command::{Context, Parties, Stop};
-use crate::elevation::{Put, Refusal};
+use crate::elevation::{Put, Refusal, RequestTerms};
 use crate::erasure::{Personal, Visitor};
 use crate::membership::Graph;
 use crate::{Effect, Read, State, since};
@@ -50,12 +50,13 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, parties: Parties, effect
     if parties == Parties::Everyone {
         check_holders(context, effects)?;
         for request in requests(effects) {
-            let was_pending = |old: AccessRequest| old.state == RequestState::Pending;
             if matches!(request.state, RequestState::Approved { .. })
-                && context.state.access_request(context.tenant, &request.id)?.is_some_and(was_pending)
+                && let Some(old) = context.state.access_request(context.tenant, &request.id)?
             {
-                check_requester(context, request)?;
-                if context.version < since::ADMISSION {
+                if old.state == RequestState::Pending {
+                    check_requester(context, request)?;
+                }
+                if context.version < since::ADMISSION && !request.is_open() {
                     check_approvers(context, request)?;
                 }
             }
@@ -83,7 +84,7 @@ fn check_holders<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Resu
 }
 
 /// Refuses a holder that is restricted in `system`. The rules of elevation test it in the tenant, together with the scope.
-pub(crate) fn check_holder<S: State>(context: &Context<'_, S>, holder: &Subject) -> Result<(), Stop> {
+fn check_holder<S: State>(context: &Context<'_, S>, holder: &Subject) -> Result<(), Stop> {
     if !is_authenticated(context.actor) {
         return Ok(());
     }
@@ -93,7 +94,7 @@ pub(crate) fn check_holder<S: State>(context: &Context<'_, S>, holder: &Subject)
 }
 
 /// Refuses a request if anyone who made it is restricted.
-pub(crate) fn check_requester<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<(), Stop> {
+fn check_requester<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<(), Stop> {
     let groups = groups_of(context, &request.id, &request.requested_by)?;
     restricted(context, &request.requested_by, &groups)?
         .map_or(Ok(()), |(who, _)| Err(Refusal::PartyLocked(who).into()))
@@ -101,8 +102,9 @@ pub(crate) fn check_requester<S: State>(context: &Context<'_, S>, request: &Acce
 
 /// From [`since::ADMISSION`] on, the review has discarded such approvals. An older version cannot, so the request must wait.
 fn check_approvers<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<(), Stop> {
+    let is_strict = RequestTerms::of(context, &request.id)?.is_strict(context, request)?;
     for review in request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
-        if let Some(who) = restricted_approver(context, &request.id, &review.by, false)? {
+        if let Some(who) = restricted_approver(context, &request.id, &review.by, is_strict)? {
             return Err(Refusal::PartyLocked(who).into());
         }
     }
@@ -169,7 +171,7 @@ fn gives_up_own<S>(context: &Context<'_, S>, effects: &[Effect]) -> bool {
 }
 
 /// Returns the token groups that an actor had when it acted on a request.
-fn groups_of<S: State>(context: &Context<'_, S>, request: &RequestId, actor: &Actor) -> Read<Vec<Object>> {
+pub(crate) fn groups_of<S: State>(context: &Context<'_, S>, request: &RequestId, actor: &Actor) -> Read<Vec<Object>> {
     let callers = context.state.request_groups(context.tenant, request)?.into_iter().flat_map(|row| row.callers);
     Ok(callers.filter(|known| known.caller == actor.caller).flat_map(|known| known.groups).collect())
 }
@@ -191,14 +193,14 @@ fn restricted_in_system<S: State>(context: &Context<'_, S>, actor: &Actor, group
 }
 
 /// Any other caller can choose its name, and locks in `system` do not apply to it.
-pub(super) fn is_authenticated(actor: &Actor) -> bool {
+pub(crate) fn is_authenticated(actor: &Actor) -> bool {
     match actor.verified {
         Verified::ApiKey(_) | Verified::Certificate | Verified::Token => true,
         Verified::Internal | Verified::Assumed => false,
     }
 }
 
-fn restricted_in<S: State>(
+pub(crate) fn restricted_in<S: State>(
     context: &Context<'_, S>,
     tenant: &TenantId,
     actor: &Actor,

@@ -49,7 +49,7 @@ impl NotSuspended {
         if !is_exempt && locks.iter().any(is_on_group) {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
                 let is_caller = matches!(&context.actor.caller, Subject::Object(caller) if caller == subject);
-                let groups = if is_caller && context.version >= crate::since::ADMISSION { context.groups } else { &[] };
+                let groups = if is_caller && context.is_gated { context.groups } else { &[] };
                 let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
                 graph.lock_on_subject(&locks, subject)?.is_some()
             } else {

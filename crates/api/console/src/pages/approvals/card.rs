@@ -8,7 +8,7 @@ use portcullis_wire::v1::{self, AccessRequest};
 use super::{DECIDE, INBOX, REQUEST, WITHDRAW};
 use crate::pages::my_access;
 use crate::ui::{self, Tone};
-use crate::{Context, HOME};
+use crate::{Context, HOME, wording};
 
 /// The form field that stands for the permissions which the approver sees.
 pub(super) const SHOWN: &str = "shown";
@@ -22,7 +22,9 @@ pub(crate) fn state(ApprovalStatus { request, obstacle, .. }: &ApprovalStatus) -
         (Use::ToReview, _) => (Tone::Bad, "Emergency access, to review"),
         (Use::Right, _) => (Tone::Good, "Emergency access, justified"),
         (Use::Wrong, _) => (Tone::Bad, "Emergency access, not justified"),
-        (_, State::Pending) if obstacle.is_some_and(Obstacle::is_final) => (Tone::Bad, "Can no longer be approved"),
+        (_, State::Pending) if obstacle.as_ref().is_some_and(Obstacle::is_final) => {
+            (Tone::Bad, "Can no longer be approved")
+        }
         (_, State::Pending) if obstacle.is_some() => (Tone::Bad, "Cannot be approved now"),
         (_, State::Pending) if request.renews.is_empty() => (Tone::Warn, "Pending"),
         (_, State::Pending) => (Tone::Warn, "Renewal pending"),
@@ -50,7 +52,7 @@ pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Mar
     let risk = risk(cx, &request.beneficiary).await?;
     let gained = gained(cx, request).await?;
     let present_end = my_access::present_end(cx, request).await;
-    let is_pending = request.state() == State::Pending && !status.obstacle.is_some_and(Obstacle::is_final);
+    let is_pending = request.state() == State::Pending && !status.obstacle.as_ref().is_some_and(Obstacle::is_final);
     let is_for_self =
         request.requested_by.as_ref().is_some_and(|by| by.caller == request.beneficiary && by.on_behalf_of.is_empty());
     let facts = ui::facts(&[
@@ -85,7 +87,7 @@ pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Mar
                 }
                 span data-state { (state(status)) }
             }
-            @if let Some(obstacle) = status.obstacle { (explain(cx, request, obstacle)) }
+            @if let Some(obstacle) = &status.obstacle { (explain(cx, request, obstacle)) }
             (gained)
             @if !request.reason.is_empty() { p.quote { (request.reason) } }
             (facts)
@@ -113,14 +115,15 @@ async fn gained(cx: &Context, request: &AccessRequest) -> Result<Markup, Error> 
     Ok(html! { @if !gained.permissions.is_empty() { (ui::notice(Tone::Warn, &text)) } })
 }
 
-fn explain(cx: &Context, request: &AccessRequest, obstacle: Obstacle) -> Markup {
+fn explain(cx: &Context, request: &AccessRequest, obstacle: &Obstacle) -> Markup {
     let why = match obstacle {
         Obstacle::EntitlementChanged => "Its entitlement has been changed or deleted since this request was made.",
         Obstacle::GrantEnded => "The access that it would renew has ended.",
         Obstacle::Expired => "Its time for a decision has passed.",
-        Obstacle::NotEligible => "Its beneficiary is no longer eligible for the entitlement.",
+        Obstacle::NotEligible => "Its beneficiary or requester is no longer eligible for the entitlement.",
         Obstacle::RoleMissing => "Its role no longer exists.",
         Obstacle::Locked => "Its beneficiary, requester or scope is locked or deactivated.",
+        Obstacle::Other { message, .. } => return ui::notice(Tone::Warn, &ui::prose(&wording::reworded(message))),
     };
     let text = html! {
         (why)

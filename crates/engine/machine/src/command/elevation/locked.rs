@@ -1,24 +1,25 @@
 //! Locks in elevation. Locked access cannot be granted or extended, and a locked subject cannot request or approve.
 //! A deactivation counts as a lock on its subject. It can always give up its own access.
 
-use portcullis_model::{AccessRequest, Clock, Lock, Object, Subject, TenantId};
+use portcullis_model::{Actor, Clock, Lock, Object, Subject, TenantId, Verified};
 
 use super::Refusal;
 use super::membership::{Memberships, above};
 use crate::command::{Context, Stop};
-use crate::invariant::admission;
 use crate::membership::Graph;
 use crate::{Read, State, since};
 
-/// Returns whether a lock or a deactivation would refuse the last approval of a request.
-pub fn is_request_locked<S: State>(state: &S, tenant: &TenantId, clock: Clock, request: &AccessRequest) -> Read<bool> {
-    let version = state.active_version()?;
-    let context = Context::outside(state, version, tenant, &request.requested_by, clock);
-    let holder = Subject::Object(request.beneficiary.clone());
-    let checked = check_holder_and_scope(&context, &holder, &request.scope)
-        .and_then(|()| admission::check_holder(&context, &holder))
-        .and_then(|()| admission::check_requester(&context, request));
-    match checked {
+/// Returns whether a lock or a deactivation in the tenant covers a holder or a scope, for comparison with other lock rules.
+pub fn is_access_locked<S: State>(
+    state: &S,
+    tenant: &TenantId,
+    clock: Clock,
+    holder: &Subject,
+    scope: &Object,
+) -> Read<bool> {
+    let actor = Actor { caller: holder.clone(), on_behalf_of: None, verified: Verified::Assumed };
+    let context = Context::outside(state, state.active_version()?, tenant, &actor, clock);
+    match check_holder_and_scope(&context, holder, scope) {
         Ok(()) => Ok(false),
         Err(Stop::Refused(_)) => Ok(true),
         Err(Stop::Unreadable(unreadable)) => Err(unreadable),

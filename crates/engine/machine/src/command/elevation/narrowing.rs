@@ -4,11 +4,11 @@ mod v9;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Entitlement, Grant, Narrowed, Subject, Terms, Timestamp, limit};
+use portcullis_model::{AccessRequest, Entitlement, Grant, Narrowed, RequestState, Subject, Terms, Timestamp, limit};
 
 use super::period::{Period, over_capacity};
 use super::rules::{Allowance, Case, Occasion, request_of};
-use super::{Group, Put, eligibility};
+use super::{Group, Put, approved_renewals, eligibility};
 use crate::command::{Context, Stop, revoke};
 use crate::{Effect, Read, State, since};
 
@@ -75,9 +75,11 @@ fn covered<S: State>(
     else {
         return Ok(None);
     };
+    let period = Period::of(grant, Some(&terms), context.clock);
+    let request =
+        if context.version >= since::LATEST_APPROVAL { as_last_approved(context, request, period)? } else { request };
     let was_covered = old.policy.narrowed != Narrowed::Keep || request.entitlement_version == old.modified;
     let occasion = Occasion::Narrowing { grant, covered_by: was_covered.then_some(&old.policy), earlier };
-    let period = Period::of(grant, Some(&terms), context.clock);
     let assessment = Case { context, entitlement: new, request: &request, period, occasion }.assess()?;
     if !assessment.objections.is_empty() {
         return Ok(None);
@@ -91,6 +93,28 @@ fn covered<S: State>(
     let is_changed = (&clamped, &constrained) != (grant, &terms);
     let stays = !is_changed || new.policy.narrowed == Narrowed::Clamp;
     Ok(stays.then_some(Kept { grant: clamped, terms: constrained, is_changed }))
+}
+
+/// Returns a grant's request with the reviews and the claims by which the grant lasts until the end of its period.
+fn as_last_approved<S: State>(context: &Context<'_, S>, first: AccessRequest, period: Period) -> Read<AccessRequest> {
+    let Context { state, tenant, .. } = *context;
+    let mut approved =
+        approved_renewals(&first.id, |id| state.strict_request(tenant, id), |id| state.access_request(tenant, id))?;
+    approved.push(first.clone());
+    // The review of emergency access covers its renewals.
+    let reaches_end = |request: &&AccessRequest| {
+        let RequestState::Approved { at, .. } = request.state else { return false };
+        request.is_emergency() && approved.len() == 1
+            || period.ends <= request.start.unwrap_or(at).max(at).plus_ms(request.duration_ms)
+    };
+    // Only a strict entitlement needs an approval for more time. If none is recorded, the grant counts as a new request.
+    let is_strict = state.is_strict(tenant, &first.entitlement)?;
+    let Some(latest) = approved.iter().find(reaches_end).or(approved.first().filter(|_| !is_strict)) else {
+        return Ok(AccessRequest { reviews: Vec::new(), state: RequestState::Pending, ..first });
+    };
+    let AccessRequest { entitlement_version, reason, identity, requested_at, reviews, .. } = latest.clone();
+    let reason = first.reason.clone().or(reason);
+    Ok(AccessRequest { entitlement_version, reason, identity, requested_at, reviews, ..first })
 }
 
 /// Returns a grant and its constraints, tightened to an allowance.

@@ -37,8 +37,16 @@ impl RequestTerms {
         shortened_ms.into_iter().chain(self.total_ms).min()
     }
 
-    pub(super) fn of<S: State>(context: &Context<'_, S>, request: &RequestId) -> Read<Self> {
+    pub(crate) fn of<S: State>(context: &Context<'_, S>, request: &RequestId) -> Read<Self> {
         Ok(context.state.request_terms(context.tenant, request)?.unwrap_or_else(|| Self::none(request)))
+    }
+
+    /// Returns whether the request is reviewed by the rules of a strict entitlement.
+    pub(crate) fn is_strict<S: State>(&self, context: &Context<'_, S>, request: &AccessRequest) -> Read<bool> {
+        match &self.approval {
+            Some(rules) => Ok(rules.is_strict),
+            None => context.state.is_strict(context.tenant, &request.entitlement),
+        }
     }
 
     /// Lowers the limit to `total_ms`, unless the request shows such a limit already. Returns the effect that stores it.

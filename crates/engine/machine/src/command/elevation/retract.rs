@@ -1,8 +1,9 @@
 use portcullis_model::{AccessRequest, RequestId, Subject, TenantId, Verdict};
 use serde::{Deserialize, Serialize};
 
+use super::relay::is_relay;
 use super::request::decided;
-use super::review::{is_relay, open};
+use super::review::open;
 use super::rules::check_impersonator;
 use super::{Refusal, locked, remove_reviews};
 use crate::command::{Context, Decided, Stop};
@@ -39,7 +40,7 @@ impl RetractReview {
             let requested_by = &request.requested_by;
             let is_own = *caller == Subject::Object(request.beneficiary.clone())
                 || caller == requested_by.person()
-                || *caller == requested_by.caller && !is_relay(context, caller, &request)?;
+                || *caller == requested_by.caller && !is_relay(context, context.actor, context.groups, &request)?;
             if is_own && restriction::applies(context) {
                 return Err(Refusal::OwnRequest { who: caller.clone(), request: request.id }.into());
             }

@@ -1,10 +1,11 @@
 use portcullis_model::{
-    AccessRequest, Entitlement, Grant, GrantFilter, GrantId, Object, RequestId, RequestState, Review, RoleId, Step,
-    Subject, TenantId, Timestamp, Verdict,
+    AccessRequest, Entitlement, Grant, GrantId, Object, RequestId, RequestState, Review, RoleId, Step, Subject,
+    TenantId, Timestamp, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
 use super::approval::{ApprovalStatus, approval_status, steps_of, unapproved_step};
+use super::relay::is_relay;
 use super::request::decided;
 use super::rules::check_impersonator;
 use super::{Memberships, Refusal, RequestTerms, Sight, StrictRequest, holding, locked, narrowing, renewal, strict};
@@ -12,9 +13,6 @@ use crate::command::{Context, Decided, Stop};
 use crate::invariant::{admission, restriction};
 use crate::membership::is_among;
 use crate::{Effect, Read, State, Touch, WriteSet, since};
-
-/// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
-const RELAY: &str = "entitlement#relay";
 
 /// Approves or denies a request. The last approval creates the grant in the same commit. Emergency access is granted
 /// immediately, so its use is reviewed afterwards.
@@ -65,7 +63,6 @@ impl ReviewRequest {
         context: &Context<'_, S>,
         renews: Option<&GrantId>,
     ) -> Result<Decided<Box<AccessRequest>>, Stop> {
-        let clock = context.clock;
         let mut request = open(context, &self.request)?;
         let strict_state = StrictRequest::of(context, &self.request)?;
         if (&request.beneficiary, &request.role, &request.scope) != (&self.beneficiary, &self.role, &self.scope)
@@ -74,20 +71,13 @@ impl ReviewRequest {
             return Err(Refusal::RequestDiffers(self.request.clone()).into());
         }
         let is_judgement = request.awaits_judgement();
-        if !is_judgement && clock.latest() >= request.expires {
-            let (request, expires) = (request.id, request.expires);
-            return Err(Refusal::RequestExpired { request, expires }.into());
-        }
+        check_time(context, &request, self.verdict)?;
         let entitlement = Self::entitlement(context, &request)?;
         let stored = RequestTerms::of(context, &self.request)?;
         let steps = steps_of(&request, entitlement.as_ref(), Some(&stored));
         let awaited = current_step(steps, &request);
         let limit_ms = stored.limit_ms(&request);
-        let is_strict = self.verdict == Verdict::Approve
-            && match &stored.approval {
-                Some(rules) => rules.is_strict,
-                None => context.state.is_strict(context.tenant, &request.entitlement)?,
-            };
+        let is_strict = self.verdict == Verdict::Approve && stored.is_strict(context, &request)?;
         let binds_permissions = is_strict
             || self.verdict == Verdict::Approve && !is_judgement && context.version >= since::APPROVED_PERMISSIONS;
         let recorded =
@@ -99,7 +89,7 @@ impl ReviewRequest {
             discard_restricted(context, &mut request, is_strict)?;
         }
         let review = self.review(context, &request, steps, awaited)?;
-        if is_strict && let Some(who) = strict::approved_already(context, &request, context.actor)? {
+        if is_strict && let Some(who) = strict::approved_already(context, &request, context.actor, context.groups)? {
             return Err(Refusal::CallerApproved { who, request: request.id }.into());
         }
         request.reviews.push(review);
@@ -192,7 +182,7 @@ impl ReviewRequest {
             return Err(Refusal::OwnRequest { who, request: id() }.into());
         }
         let approves_own = self.verdict == Verdict::Approve && requested_by.caller == actor.caller;
-        if approves_own && restriction::applies(context) && !is_relay(context, &actor.caller, request)? {
+        if approves_own && restriction::applies(context) && !is_relay(context, actor, context.groups, request)? {
             return Err(Refusal::OwnRequest { who: actor.caller.clone(), request: id() }.into());
         }
         if request.reviews.iter().any(|review| *review.by.person() == who) {
@@ -273,6 +263,38 @@ impl<S: State> Conclusion<'_, '_, S> {
     }
 }
 
+/// Returns the effects of a request's last approval, whoever gives it.
+pub(super) fn last_approval<S: State>(context: &Context<'_, S>, id: &RequestId) -> Result<Vec<Effect>, Stop> {
+    let request = open(context, id)?;
+    check_time(context, &request, Verdict::Approve)?;
+    let entitlement = ReviewRequest::entitlement(context, &request)?;
+    let renews = StrictRequest::of(context, id)?.renews;
+    let terms = RequestTerms::of(context, id)?;
+    let conclusion =
+        Conclusion { context, entitlement: entitlement.as_ref(), request: &request, terms, renews: renews.as_ref() };
+    let (state, effects) = conclusion.of(ApprovalStatus::Agreed, false)?;
+    Ok(decided(context, AccessRequest { state, ..request }, effects).1)
+}
+
+/// Refuses a review after the request's deadline, and an approval of emergency access before its start. A denial then only
+/// revokes the booking, and a booking that has ended will never be used.
+fn check_time<S: State>(context: &Context<'_, S>, request: &AccessRequest, verdict: Verdict) -> Result<(), Stop> {
+    let Context { state, tenant, clock, .. } = *context;
+    if !request.awaits_judgement() {
+        if clock.latest() >= request.expires {
+            return Err(Refusal::RequestExpired { request: request.id.clone(), expires: request.expires }.into());
+        }
+    } else if verdict == Verdict::Approve
+        && (context.version >= since::EMERGENCY_START || context.is_precheck)
+        && let Some(grant) = state.grant(tenant, &request.id)?.filter(|grant| grant.state.is_live())
+        && let Some(start) = grant.window.start.filter(|start| clock.earliest() < *start)
+    {
+        let what = format!("has not started yet: approve its use after {start}, or deny it now");
+        return Err(Refusal::NoSuchTerm { grant: grant.id, what }.into());
+    }
+    Ok(())
+}
+
 /// Discards the approvals whose authors are restricted, before another is added.
 fn discard_restricted<S: State>(context: &Context<'_, S>, request: &mut AccessRequest, is_strict: bool) -> Read<()> {
     for review in std::mem::take(&mut request.reviews) {
@@ -317,31 +339,6 @@ pub(super) fn matching_rules<S: State>(
         }
     }
     Ok(matching)
-}
-
-/// Returns whether a caller may pass on both a request and its approvals, as a chat bot does.
-pub(super) fn is_relay<S: State>(
-    context: &Context<'_, S>,
-    caller: &Subject,
-    request: &AccessRequest,
-) -> Result<bool, Stop> {
-    let Context { state, tenant, clock, .. } = context;
-    let Ok(scope) = format!("entitlement:{tenant}/{}", request.entitlement).parse() else { return Ok(false) };
-    let Some(created) = state.tenant(tenant)?.map(|tenant| tenant.created) else { return Ok(false) };
-    // A move revokes the older grants, and translates the tenant's revision.
-    let created = if state.arrival(tenant)?.is_some() { portcullis_model::Revision::default() } else { created };
-    let system = TenantId::system();
-    let filter = GrantFilter { subject: Some(caller.clone()), role: None, scope: Some(scope) };
-    for grant in state.live_grants(&system, &filter, portcullis_model::limit::ENDED_BY_FILTER_MAX)? {
-        // An older grant was meant for a deleted tenant of the same name. A shard may copy a tenant together with a later grant.
-        let is_valid =
-            grant.created >= created && grant.state.gives() && grant.window.end.is_none_or(|end| clock.latest() < end);
-        let role = state.role(&system, &grant.role)?;
-        if is_valid && role.is_some_and(|role| role.permissions.iter().any(|named| named.to_string() == RELAY)) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Returns a request that awaits approval, or a review of its emergency use.

@@ -3,21 +3,19 @@
 //! Requests, approvals, renewals, narrowing and dry runs all put that question to [`Case::assess`]. It has one list of rules, and a
 //! rule applies on every [`Occasion`] unless the rule itself says why it does not.
 
+mod approval;
 mod v9;
 
 use std::num::NonZeroU64;
 
 use portcullis_model::{
-    AccessRequest, Entitlement, Grant, GrantFilter, Justification, Policy, Review, Subject, Terms, Timestamp, Verdict,
-    limit,
+    AccessRequest, Entitlement, Grant, GrantFilter, Justification, Policy, Subject, Terms, Timestamp, limit,
 };
 
-use super::approval::unapproved_step;
 use super::condition::{self, Answer};
 use super::eligibility::is_under;
 use super::period::{self, Period, over_capacity};
-use super::review::matching_rules;
-use super::{Group, Refusal, locked, weakening};
+use super::{Group, Refusal, locked};
 use crate::command::{Context, Stop};
 use crate::membership::{is_among, lies_within};
 use crate::{Read, State, since};
@@ -470,29 +468,9 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
             Occasion::Request(route) => route != Route::Reviewed || !policy.steps.is_empty(),
             // The reviews decide these, and `renewal` whether a renewal needs any.
             Occasion::Approval | Occasion::Renewal(_) => true,
-            Occasion::Narrowing { covered_by, .. } => {
-                self.is_unchanged(|policy| (&policy.steps, &policy.approve_if, policy.emergency))
-                    || covered_by.is_some_and(|old| !weakening::is_weaker(policy, old))
-                    || policy.emergency
-                    || is_automatic(self.context, policy, self.request, self.start())?
-                    || self.approvals_suffice()?
-            }
+            Occasion::Narrowing { covered_by, .. } => self.is_still_approved(covered_by)?,
         };
         if is_possible { Ok(()) } else { Err(Refusal::NobodyToAsk(self.entitlement.id.clone()).into()) }
-    }
-
-    /// Returns whether the request's approvers would complete the entitlement's steps if they approved again, in order.
-    fn approvals_suffice(&self) -> Result<bool, Stop> {
-        let steps = &self.entitlement.policy.steps;
-        let mut counted = Vec::new();
-        for review in self.request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
-            if let Some((index, step)) = unapproved_step(steps, &counted).and_then(|index| (0..).zip(steps).nth(index))
-            {
-                let counts_for = matching_rules(self.context, review.by.person(), Some(step))?;
-                counted.push(Review { step: index, counts_for, ..review.clone() });
-            }
-        }
-        Ok(!steps.is_empty() && unapproved_step(steps, &counted).is_none())
     }
 
     /// Checks that the limit on holders is kept at every moment of the rest of the period.

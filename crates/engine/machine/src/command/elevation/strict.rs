@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, Actor, GrantId, PermissionPattern, RequestId, Review, Role, RoleId, Step, Subject, Verdict,
+    AccessRequest, Actor, GrantId, Object, PermissionPattern, RequestId, Review, Role, RoleId, Step, Subject, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
-use super::review::{is_relay, matching_rules};
+use super::relay::is_relay;
+use super::review::matching_rules;
 use super::{Put, locked};
 use crate::command::{Context, Stop};
+use crate::invariant::admission;
 use crate::{Effect, Read, State};
 
 /// The additional state of a request that is under a strict entitlement, or that has some of its approvals.
@@ -92,7 +94,8 @@ pub(super) fn revalidate<S: State>(
         if review.verdict == Verdict::Approve {
             let matching = still_matching(context, &review, steps)?;
             review.counts_for.retain(|rule| matching.contains(rule));
-            if review.counts_for.is_empty() || approved_already(context, request, &review.by)?.is_some() {
+            let groups = admission::groups_of(context, &request.id, &review.by)?;
+            if review.counts_for.is_empty() || approved_already(context, request, &review.by, &groups)?.is_some() {
                 continue;
             }
         }
@@ -116,22 +119,24 @@ fn still_matching<S: State>(context: &Context<'_, S>, review: &Review, steps: &[
     }
 }
 
-/// Returns a subject that is behind both `actor` and one of the request's approvals.
+/// Returns a subject that is behind both `actor` and one of the request's approvals. `groups` are those in the actor's token.
 pub(super) fn approved_already<S: State>(
     context: &Context<'_, S>,
     request: &AccessRequest,
     actor: &Actor,
+    groups: &[Object],
 ) -> Result<Option<Subject>, Stop> {
-    let subjects = |actor: &Actor| -> Result<BTreeSet<Subject>, Stop> {
+    let subjects = |actor: &Actor, groups: &[Object]| -> Result<BTreeSet<Subject>, Stop> {
         let mut subjects = BTreeSet::from([actor.person().clone()]);
-        if actor.caller != *actor.person() && !is_relay(context, &actor.caller, request)? {
+        if actor.caller != *actor.person() && !is_relay(context, actor, groups, request)? {
             subjects.insert(actor.caller.clone());
         }
         Ok(subjects)
     };
-    let own = subjects(actor)?;
+    let own = subjects(actor, groups)?;
     for review in request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
-        if let Some(shared) = subjects(&review.by)?.intersection(&own).next() {
+        let groups = admission::groups_of(context, &request.id, &review.by)?;
+        if let Some(shared) = subjects(&review.by, &groups)?.intersection(&own).next() {
             return Ok(Some(shared.clone()));
         }
     }
