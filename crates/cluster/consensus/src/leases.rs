@@ -299,7 +299,14 @@ impl Leases {
             registered = Some(core.holder.appended(*position));
             let is_hidden =
                 |command: &Bytes| self.faults.has(Fault::MoveFenceUndeclared) && pending::is_move_step(command);
-            core.entries.push_back(Pending::new(*position, command.clone().filter(|command| !is_hidden(command))));
+            let entry = Pending::new(*position, command.clone().filter(|command| !is_hidden(command)));
+            if entry.is_large() {
+                // `APPLIED_KEPT` such entries would take gigabytes. A response with an older watermark is evaluated again.
+                let base = core.state.revision.0;
+                let last = core.entries.iter().rposition(|old| old.is_large() && old.position().index < base);
+                core.entries = core.entries.skip(last.map_or(0, |offset| offset + 1));
+            }
+            core.entries.push_back(entry);
         }
         let Some(registered) = registered else { return };
         core.syncs.0.get_or_insert(now);

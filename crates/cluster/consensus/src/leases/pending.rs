@@ -1,12 +1,16 @@
 //! Pending entries: those that are in the log but not yet in the state that serves reads.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use portcullis_lease::{AssumedBounds, Position};
 use portcullis_machine::{Command, Envelope, Extent, Head, Preamble, VERSION_SUPPORTED, WriteSet};
 use portcullis_model::TenantId;
-use portcullis_storage::codec;
+use portcullis_storage::resident::PendingOverlay;
+use portcullis_storage::{codec, state};
+
+/// The size from which a command is large: about 10,000 updates of relationships.
+const LARGE_BYTES: usize = 512 * 1_024;
 
 /// The empty write set, for tenants that an entry does not affect.
 static NOTHING: WriteSet = WriteSet { may_add: Vec::new(), may_remove: Vec::new() };
@@ -20,6 +24,16 @@ pub(crate) struct Pending {
     /// The declared write set. Decoded lazily, so that writes do not pay for it when there are no concurrent reads.
     write_set: OnceLock<Option<WriteSet>>,
     extent: OnceLock<Option<Extent>>,
+    /// For a large entry, the last overlay that was built with it for its tenant.
+    overlay: Mutex<Option<BuiltOverlay>>,
+}
+
+/// An overlay, with everything that it was built from.
+#[derive(Debug)]
+struct BuiltOverlay {
+    state: Weak<state::View>,
+    entries: Vec<Position>,
+    overlay: Arc<PendingOverlay>,
 }
 
 #[derive(Debug)]
@@ -38,19 +52,40 @@ pub(super) fn is_move_step(command: &Bytes) -> bool {
 
 impl Pending {
     pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
-        let content = command.map_or(Content::Nothing, Content::Command);
-        Arc::new(Self { position, content, only: OnceLock::new(), write_set: OnceLock::new(), extent: OnceLock::new() })
+        Self::with_content(position, command.map_or(Content::Nothing, Content::Command))
     }
 
     /// Creates a placeholder for all entries up to `position`.
     pub(super) fn unknown(position: Position) -> Arc<Self> {
+        Self::with_content(position, Content::Unknown)
+    }
+
+    fn with_content(position: Position, content: Content) -> Arc<Self> {
         Arc::new(Self {
             position,
-            content: Content::Unknown,
+            content,
             only: OnceLock::new(),
             write_set: OnceLock::new(),
             extent: OnceLock::new(),
+            overlay: Mutex::default(),
         })
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        matches!(&self.content, Content::Command(bytes) if bytes.len() >= LARGE_BYTES)
+    }
+
+    /// Returns the overlay of this entry's tenant, and builds it unless the last call had the same state and entries.
+    pub(super) fn overlay(
+        &self,
+        state: &Arc<state::View>,
+        entries: Vec<Position>,
+        build: impl FnOnce() -> Arc<PendingOverlay>,
+    ) -> Arc<PendingOverlay> {
+        let state = Arc::downgrade(state);
+        let mut last = self.overlay.lock().expect("INVARIANT: building an overlay does not panic");
+        last.take_if(|last| !last.state.ptr_eq(&state) || last.entries != entries);
+        Arc::clone(&last.get_or_insert_with(|| BuiltOverlay { state, entries, overlay: build() }).overlay)
     }
 
     pub(crate) fn position(&self) -> Position {

@@ -140,11 +140,27 @@ impl View {
             Arc::clone(cells.entry(tenant.clone()).or_default())
         };
         // Built outside the lock so that reads in other tenants do not wait.
-        Arc::clone(cell.get_or_init(|| {
-            // Applied entries are retained for older watermarks. Including them would make settled rows uncertain.
-            let pending = self.entries.iter().filter(|entry| entry.position().index > self.mark.base);
-            Arc::new(PendingOverlay::new(&self.state.resident, tenant, pending.map(|entry| entry.write_set_in(tenant))))
-        }))
+        Arc::clone(cell.get_or_init(|| self.build_overlay(tenant)))
+    }
+
+    fn build_overlay(&self, tenant: &TenantId) -> Arc<PendingOverlay> {
+        // Applied entries are retained for older watermarks. Including them would make settled rows uncertain.
+        let pending: Vec<&Arc<Pending>> = self
+            .entries
+            .iter()
+            .filter(|entry| entry.position().index > self.mark.base)
+            .filter(|entry| !entry.is_of_one_tenant() || entry.is_of(tenant.as_str()))
+            .collect();
+        let write_sets = pending.iter().map(|entry| entry.write_set_in(tenant));
+        let build = || Arc::new(PendingOverlay::new(&self.state.resident, tenant, write_sets));
+        // Each write of another tenant makes a new View, which must not repeat the work for a large entry. A position identifies
+        // an entry's contents, unless it is that of a placeholder.
+        match pending.iter().find(|entry| entry.is_large() && entry.is_of_one_tenant()) {
+            Some(large) if pending.iter().all(|entry| entry.is_known()) => {
+                large.overlay(&self.state, pending.iter().map(|entry| entry.position()).collect(), build)
+            }
+            Some(_) | None => build(),
+        }
     }
 }
 
@@ -299,6 +315,30 @@ mod tests {
         ] {
             assert_eq!(quiet.may_revoke(counted, &other), expected, "{counted:?}");
         }
+    }
+
+    #[test]
+    fn the_overlay_of_a_large_write_is_shared_until_its_tenant_or_the_state_changes() {
+        let then = |earlier: &View, tenant: &str, command| {
+            let position = Position::new(EPOCH, earlier.mark.registered.index + 1);
+            let envelope =
+                Envelope { version: VERSION_SUPPORTED, tenant: tenant.parse().unwrap(), ..envelope(command) };
+            let mut entries = earlier.entries.clone();
+            entries.push_back(Pending::new(position, Some(codec::encode(&envelope).into())));
+            let mark = Mark { registered: position, ..earlier.mark };
+            View { state: Arc::clone(&earlier.state), mark, entries, overlay: Mutex::default() }
+        };
+        let update = Update::Touch(format!("group:eng#member@user:{}", "a".repeat(1_000)).parse().unwrap());
+        let large = Command::WriteRelationships(WriteRelationships { updates: vec![update; 600] });
+        let acme = "acme".parse().unwrap();
+        let shares = |one: &View, other: &View| Arc::ptr_eq(&one.overlay(&acme), &other.overlay(&acme));
+
+        let first = then(&view([adds(), adds(), adds(), adds()]), "acme", large);
+        assert!(shares(&first, &then(&first, "other", revokes())));
+        let revoked = then(&first, "acme", revokes());
+        assert!(!shares(&first, &revoked));
+        let state = Arc::new(state::View::in_memory(<_>::default(), Revision(6)));
+        assert!(!shares(&revoked, &View { state, ..then(&revoked, "other", revokes()) }));
     }
 
     /// A user loses access by being added to a locked group.
