@@ -45,7 +45,7 @@ func (r Relationship) Parts() (resource Ref, relation string, subject Ref) {
 	return Ref(object), relation, Ref(holder)
 }
 
-// Updates are applied atomically, in the order of the fields. There can be 1,000 in all.
+// Updates are applied atomically, in the order of the fields. They must fit in 4 MiB.
 type Updates struct {
 	// Create fails if a relationship exists.
 	Create []Relationship

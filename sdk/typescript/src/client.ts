@@ -304,7 +304,7 @@ export class Client {
     return written(await this.#call(Grants.method.revokeGrants, request, options));
   }
 
-  /** Atomically creates, touches and deletes up to 1,000 relationships. */
+  /** Atomically creates, touches and deletes up to 4 MiB of relationships. */
   async writeRelationships(
     changes: RelationshipUpdates,
     options: WriteOptions = {},

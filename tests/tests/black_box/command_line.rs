@@ -266,10 +266,6 @@ async fn oversized_requests_are_refused() -> anyhow::Result<()> {
     shell.settle().await;
     let before = shell.everything().await;
 
-    let members: Vec<String> = (0..=limit::UPDATES_MAX).map(|nth| format!("group:eng#member@user:u{nth}")).collect();
-    let mut args = vec!["relationship", "touch"];
-    args.extend(members.iter().map(String::as_str));
-    shell.run(&args).await.assert_refused(&["1001", "the limit of 1000", "split the"]);
     let ids: Vec<String> = (0..=limit::UPDATES_MAX).map(|nth| format!("g{nth}")).collect();
     let mut args = vec!["revoke"];
     args.extend(ids.iter().map(String::as_str));

@@ -199,8 +199,14 @@ pub mod since {
     pub const EMERGENCY_START: u32 = 12;
     /// No command deletes, as a side effect, a relationship through which a lock covers others.
     pub const LOCK_PATHS: u32 = 12;
+    /// No step of a partial deletion allows what neither end state allows.
+    pub const SAFE_STEPS: u32 = 12;
     /// A large tenant's entries in the due indexes are deleted after the tenant, in slices.
     pub const DEFERRED_DUES: u32 = 12;
+    /// Only the size of its request limits the updates in a write of relationships.
+    pub const LARGE_WRITES: u32 = 12;
+    /// The history of a large change is deleted in slices, after the start of history has passed it.
+    pub const DEFERRED_COMPACTION: u32 = 12;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -147,7 +147,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let model = schema.clone().filter(Schema::is_model);
         let edition = state.edition_of_contexts()?;
         let relationships =
-            Relationships { state, tenant, clock, changes: Changes::default(), model, edition, scans: Rc::default() };
+            Relationships { state, tenant, clock, changes: Rc::default(), model, edition, scans: Rc::default() };
         Ok(Self {
             relationships,
             groups: Rc::default(),
@@ -184,7 +184,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
                 self.has_new_schema = true;
             }
         }
-        self.relationships.changes = Changes::of(tenant, effects);
+        self.relationships.changes = Rc::new(Changes::of(tenant, effects));
         // The index holds memberships as they are without the effects.
         if !effects.is_empty() {
             self.groups = Rc::default();
@@ -277,7 +277,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         for model in state.older_models_of(tenant)? {
             let mut older = self.variant(Some(model), clock)?;
             older.is_older = true;
-            older.relationships.changes = self.relationships.changes.clone();
+            older.relationships.changes = Rc::clone(&self.relationships.changes);
             found.extend(find(&older)?);
         }
         Ok(found.into_iter().min_by_key(|lock| &lock.id))

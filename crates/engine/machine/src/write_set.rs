@@ -5,6 +5,7 @@
 //! remove. Declaring too much makes readers wait. Declaring too little would make them wrong, so `apply` refuses a
 //! command whose effects do not lie within the declared set.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use portcullis_model::{
@@ -75,7 +76,7 @@ pub enum Touch {
 }
 
 /// The holders of grants under strict entitlements that a removal may affect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StrictHolders<'a> {
     None,
     One(&'a Object),
@@ -228,10 +229,9 @@ impl WriteSet {
         self.first_not_covered(std::slice::from_ref(effect)).is_none()
     }
 
-    /// Returns whether the command may end a grant that `holder` has under a strict entitlement.
-    pub fn covers_strict_holder(&self, tenant: &TenantId, holder: &Object) -> bool {
-        let mut touches = self.may_remove.iter().filter(|touch| touch.tenant() == tenant);
-        touches.any(|touch| [StrictHolders::All, StrictHolders::One(holder)].contains(&touch.strict_holders()))
+    /// Returns the holders whose grants under strict entitlements the command may end.
+    pub fn strict_holders(&self, tenant: &TenantId) -> BTreeSet<StrictHolders<'_>> {
+        self.may_remove.iter().filter(|touch| touch.tenant() == tenant).map(Touch::strict_holders).collect()
     }
 
     /// Returns the first undeclared effect.

@@ -301,7 +301,7 @@ class AsyncClient:
         delete: Iterable[str] = (),
         **options: Unpack[WriteOptions],
     ) -> WriteRelationshipsResponse:
-        """Atomically applies up to 1,000 updates such as `document:plan#viewer@user:alice`, in this order.
+        """Atomically applies up to 4 MiB of updates such as `document:plan#viewer@user:alice`, in this order.
 
         `create` fails if the relationship exists, and `touch` does not.
         """

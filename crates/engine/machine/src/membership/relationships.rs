@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use portcullis_model::{Clock, Qualifier, RelationName, Relationship, TenantId, Tuple, TupleFilter};
+use portcullis_model::{Clock, Qualifier, RelationName, Relationship, SubjectFilter, TenantId, Tuple, TupleFilter};
 use portcullis_schema::{Edition, Schema};
 
 use super::cache::Scans;
@@ -16,7 +16,7 @@ pub(super) struct Relationships<'a, S> {
     pub(super) state: &'a S,
     pub(super) tenant: &'a TenantId,
     pub(super) clock: Clock,
-    pub(super) changes: Changes<'a>,
+    pub(super) changes: Rc<Changes<'a>>,
     /// The OpenFGA model, which ignores the relationships that it does not allow.
     pub(super) model: Option<Schema>,
     pub(super) edition: Edition,
@@ -24,11 +24,13 @@ pub(super) struct Relationships<'a, S> {
 }
 
 /// The relationships that a command writes and deletes.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Changes<'a> {
     all: BTreeMap<&'a Relationship, Change<'a>>,
-    /// The keys of `all` that are not deleted. A command may delete many more than it writes.
-    written: Vec<&'a Relationship>,
+    /// The keys of `all` that are not deleted, ordered by the resource's id.
+    by_resource: Vec<&'a Relationship>,
+    /// The same, ordered by subject.
+    by_subject: Vec<&'a Relationship>,
 }
 
 #[derive(Clone, Copy)]
@@ -68,7 +70,24 @@ impl<'a> Changes<'a> {
         });
         let all: BTreeMap<_, _> = changes.collect();
         let written = all.iter().filter(|(_, change)| !matches!(change, Change::Deleted)).map(|(one, _)| *one);
-        Self { written: written.collect(), all }
+        let mut by_resource: Vec<&Relationship> = written.collect();
+        let mut by_subject = by_resource.clone();
+        by_resource.sort_by_key(|&one| &one.resource.key);
+        by_subject.sort_by_key(|&one| &one.subject);
+        Self { all, by_resource, by_subject }
+    }
+
+    /// Returns the written relationships that may match. Scanning all of them for each search would make a large write quadratic.
+    fn candidates(&self, filter: &TupleFilter) -> &[&'a Relationship] {
+        if let Some(subject) = filter.subject.as_ref().and_then(SubjectFilter::whole) {
+            let start = self.by_subject.partition_point(|one| one.subject < subject);
+            &self.by_subject[start..self.by_subject.partition_point(|one| one.subject <= subject)]
+        } else if let Some(key) = &filter.resource_key {
+            let start = self.by_resource.partition_point(|one| one.resource.key < *key);
+            &self.by_resource[start..self.by_resource.partition_point(|one| one.resource.key <= *key)]
+        } else {
+            &self.by_resource
+        }
     }
 
     /// Returns the relationships that the command writes or deletes.
@@ -123,7 +142,7 @@ impl<S: GraphSource> Relationships<'_, S> {
                 Some(Change::Plain | Change::Qualified(_)) => {}
             }
         }
-        for relationship in self.changes.written.iter().filter(|one| filter.matches(one)) {
+        for relationship in self.changes.candidates(filter).iter().filter(|one| filter.matches(one)) {
             edges.extend(self.get_stored((*relationship).clone())?);
         }
         // Implementations of `State` return different orders, and the order decides where a limit is reached.

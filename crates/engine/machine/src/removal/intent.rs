@@ -106,11 +106,12 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
             Command::ReplaceSubjects(replace) => Cow::Owned(replace.updates_in(state, tenant, ALL)?),
             command => Cow::Borrowed(command.updates()),
         };
+        let written: BTreeSet<&Relationship> =
+            change.effects.iter().filter_map(Effect::written).map(|(_, relationship)| relationship).collect();
         let mut later = BTreeSet::new();
         for update in updates.iter().rev().filter(|update| later.insert(update.relationship())) {
             let relationship = update.relationship();
             let restored = state.qualifier(tenant, update.relationship())?;
-            let is_written = |effect: &Effect| effect.written().is_some_and(|(_, written)| written == relationship);
             let tuple = match update {
                 Update::Delete(_) => {
                     effects.extend(restored.map(|_| delete(relationship.clone())));
@@ -121,10 +122,7 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
                 Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
                 Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
             };
-            if change.result.is_ok()
-                && restored.as_ref() != Some(&tuple.qualifier)
-                && !change.effects.iter().any(is_written)
-            {
+            if change.result.is_ok() && restored.as_ref() != Some(&tuple.qualifier) && !written.contains(relationship) {
                 effects.push(Effect::put(tenant.clone(), tuple));
             }
         }

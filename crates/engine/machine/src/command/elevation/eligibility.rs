@@ -3,7 +3,7 @@
 //! The rule reads a command's effects, so it covers every command that deletes or narrows a relationship, including expiries.
 //!
 //! INVARIANT: a grant ends here only if its role is that of a strict entitlement and the write set
-//! [covers its holder](WriteSet::covers_strict_holder). The pending-write overlay relies on both.
+//! [covers its holder](WriteSet::strict_holders). The pending-write overlay relies on both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,9 @@ use portcullis_model::{
 use super::Group;
 use super::membership::{Memberships, Written};
 use crate::command::{Context, Stop, revoke};
+use crate::impact::strictly_eligible;
 use crate::membership::{Bound, Graph};
-use crate::{Effect, Read, State, WriteSet};
+use crate::{Effect, Read, State, StrictHolders, WriteSet};
 
 /// The number of affected subjects up to which their grants are looked up, instead of those of every strict entitlement.
 const LOOKUPS_MAX: usize = 1_000;
@@ -96,6 +97,7 @@ fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: 
     } else {
         candidates(context, &subjects)?
     };
+    let declared = write_set.strict_holders(context.tenant);
     for (id, grants) in candidates {
         let Some(entitlement) = context.state.entitlement(context.tenant, &id)? else { continue };
         for grant in grants {
@@ -105,7 +107,7 @@ fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: 
                 continue;
             }
             // A restore may repeat, as a replacement, what the command only created.
-            if write_set.covers_strict_holder(context.tenant, holder) {
+            if declared.contains(&StrictHolders::All) || declared.contains(&StrictHolders::One(holder)) {
                 ended.extend(end(context, &id, vec![grant]));
             }
         }
@@ -124,10 +126,7 @@ fn leads_to_eligible<'a, S: State>(
     if known.is_empty() {
         return Ok(false);
     }
-    let mut eligible: BTreeSet<Subject> = BTreeSet::new();
-    for id in state.strict_entitlements(tenant)? {
-        eligible.extend(state.entitlement(tenant, &id)?.into_iter().flat_map(|entitlement| entitlement.policy.who));
-    }
+    let eligible = strictly_eligible(context.state, tenant)?;
     let mut pending: Vec<Subject> = known.iter().cloned().collect();
     let mut budget = limit::MEMBERSHIPS_MAX;
     while let Some(subject) = pending.pop() {

@@ -59,7 +59,7 @@ impl Update {
     }
 
     /// Returns the relationship's qualifier after the update, or `None` for a deletion.
-    pub(crate) fn qualifier_after(&self) -> Option<Qualifier> {
+    pub fn qualifier_after(&self) -> Option<Qualifier> {
         match self {
             Self::Create(_) | Self::Touch(_) => Some(Qualifier::default()),
             Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {
@@ -69,7 +69,7 @@ impl Update {
         }
     }
 
-    pub(crate) fn must_be_new(&self) -> bool {
+    pub fn must_be_new(&self) -> bool {
         match self {
             Self::Create(_) | Self::CreateQualified(_) => true,
             Self::Touch(_) | Self::TouchQualified(_) | Self::Delete(_) | Self::CreateIfAbsent(_) => false,
@@ -84,7 +84,8 @@ impl WriteRelationships {
             Update::CreateQualified(_) | Update::TouchQualified(_) => since::SCHEMAS,
             Update::CreateIfAbsent(_) => since::CREATE_IF_ABSENT,
         };
-        self.updates.iter().map(of_update).fold(since::FIRST, u32::max)
+        let of_size = if self.updates.len() > limit::UPDATES_MAX { since::LARGE_WRITES } else { since::FIRST };
+        self.updates.iter().map(of_update).fold(of_size, u32::max)
     }
 
     pub(crate) fn adds(&self) -> Adds {
@@ -146,7 +147,7 @@ impl WriteRelationships {
         schema: Option<&Schema>,
         older: &[Schema],
     ) -> Result<Decided<Counts>, Stop> {
-        if self.updates.len() > limit::UPDATES_MAX {
+        if context.version < since::LARGE_WRITES && self.updates.len() > limit::UPDATES_MAX {
             let given = self.updates.len() as u64;
             let max = limit::UPDATES_MAX as u64;
             return Err(Refusal::TooMany { what: "updates".to_owned(), given, max }.into());
