@@ -57,7 +57,9 @@ pub(crate) mod sod;
 mod table;
 pub(crate) mod target;
 pub(crate) mod tenant;
+mod tenant_copy;
 pub(crate) mod transmitter;
+mod update_plan;
 mod validate;
 mod validation_file;
 pub(crate) mod verify;
@@ -293,6 +295,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         command => command,
     };
     let is_slow = matches!(&command, Command::Shard(command) if command.is_slow())
+        || matches!(command, Command::Relationship(relationship::Command::Reconcile(_)))
         || matches!(command, Command::Cluster(cluster::Command::RemoveNode { .. }));
     let timeout = if is_slow && !global.has_timeout_flag { shard::CHANGE_TIMEOUT } else { global.timeout };
     let global = &Global { timeout, ..global.clone() };
@@ -318,14 +321,14 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Tenant(command) => tenant::run(&client, global, command).await?,
         Command::Role(command) => role::run(&client, output, command).await?,
         Command::Grant(grant) => grants::create(&client, output, grant).await?,
-        Command::Grants(command) => grants::run(&client, output, command).await?,
+        Command::Grants(command) => grants::run(&client, global, command).await?,
         Command::Revoke(revoke) => grants::revoke(&client, output, revoke).await?,
         Command::Entitlement(command) => entitlement::run(&client, output, command).await?,
         Command::External(command) => external::run(&client, output, command).await?,
         Command::Sod(command) => sod::run(&client, output, command).await?,
         Command::Request(command) => return request::run(&client, output, command).await,
         Command::Review(review) => request::review(&client, output, review).await?,
-        Command::Openfga(command) => return openfga::run(&client, output, command).await,
+        Command::Openfga(command) => return Box::pin(openfga::run(&client, global, command)).await,
         Command::Renew(renew) => own_grant::renew(&client, output, renew).await?,
         Command::Keepalive(grant) => own_grant::keep_alive(&client, output, grant).await?,
         Command::Relinquish(grant) => own_grant::relinquish(&client, output, grant).await?,
@@ -341,7 +344,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Schema(command) => schema::run(&client, output, command).await?,
         Command::Apply(flags) => return configuration::apply::run(&client, global, flags).await,
         Command::ConfigExport(flags) => configuration::export::run(&client, global, flags).await?,
-        Command::Relationship(command) => return relationship::run(&client, output, command).await,
+        Command::Relationship(command) => return relationship::run(&client, global, command).await,
         Command::Check(check) => return check::run(&client, output, check).await,
         Command::Lookup(lookup) => lookup::run(&client, output, lookup).await?,
         Command::Who(who) => who::run(&client, output, who).await?,

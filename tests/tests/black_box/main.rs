@@ -64,6 +64,7 @@ mod http_limits;
 mod inputs;
 mod interface;
 mod investigations;
+mod large_writes;
 mod lease_config;
 mod leases;
 mod limited_callers;

@@ -108,7 +108,7 @@ impl Stored {
 }
 
 /// Returns the tenant of calls that name none.
-async fn tenant(client: &Client, global: &Global) -> anyhow::Result<TenantId> {
+pub(super) async fn tenant(client: &Client, global: &Global) -> anyhow::Result<TenantId> {
     let mut name = global.tenant.clone();
     if name.is_empty() {
         let current = client.get_current_api_key(v1::GetCurrentApiKeyRequest::default()).await?;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use futures::TryStreamExt;
-use portcullis_cli::{Output, output, values};
+use portcullis_cli::{Global, Output, output, values};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, RelationName, Tuple, TupleFilter};
 use portcullis_wire::wire_tuple_filter;
@@ -103,7 +103,8 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<ExitCode> {
+    let output = global.output;
     let done = match command {
         Command::Create { relationships, write } => {
             update(client, output, Operation::Create, &relationships, write).await
@@ -123,7 +124,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 allow_partial: partial,
             };
             let answer = client.delete_relationships(request).await.map_err(|error| match error.reason() {
-                "FILTER_TOO_WIDE" => {
+                "FILTER_TOO_WIDE" if !partial => {
                     anyhow::Error::new(error).context("nothing was deleted (`--partial` deletes in steps)")
                 }
                 _ => error.into(),
@@ -152,9 +153,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
             Ok(())
         }
-        Command::Reconcile(command) => return reconcile::run(client, output, command).await,
+        Command::Reconcile(command) => return Box::pin(reconcile::run(client, global, command)).await,
         Command::Read { filter, as_of } => read(client, output, &filter, &as_of).await,
-        Command::Import(command) => import::run(client, output, command).await,
+        Command::Import(command) => import::run(client, global, command).await,
         Command::Export { as_of } => export(client, output, &as_of).await,
     };
     done.map(|()| ExitCode::SUCCESS)

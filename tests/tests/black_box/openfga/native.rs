@@ -11,6 +11,30 @@ use crate::curl;
 use crate::tenant_export::{assert_fails, run};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn apply_and_reconcile_know_all_models() -> anyhow::Result<()> {
+    let (cluster, folder) = (Cluster::start(1).await?, tempfile::tempdir()?);
+    let Sample { store, older, .. } = Sample::create(&Api::of(&cluster, 1)).await?;
+    let in_store = |line: &str| format!("--tenant|{}|{line}", store.id);
+    must(&cluster, &in_store("role|create|reader|--permission|doc#print")).await;
+    must(&cluster, &in_store("grant|user:zed|reader|doc:a")).await;
+    let roles = write_file(folder.path(), "roles.yaml", "roles: {reader: {permissions: [doc#can_view]}}")?;
+    let ran = run(&cluster, &in_store(&format!("apply|-f|{roles}|--dry-run"))).await;
+    assert!(ran.status == Some(1) && ran.stdout.contains("+ user:zed can_view doc:a"), "{ran:?}");
+
+    let schema = write_file(folder.path(), "schema.yaml", "schema: 'definition user {}'")?;
+    let ran = run(&cluster, &in_store(&format!("apply|-f|{schema}|--dry-run"))).await;
+    assert!(ran.stderr.contains(&format!("tenant `{}` is an OpenFGA store", store.id)), "{ran:?}");
+
+    let none = write_file(folder.path(), "none.txt", "")?;
+    let reconcile =
+        |filter: &str| in_store(&format!("relationship|reconcile|{none}|--max-deletions|1|--filter|{filter}"));
+    assert_eq!(run(&cluster, &reconcile("doc#bnaned")).await.status, Some(2));
+    must(&cluster, &reconcile("doc#banned")).await;
+    assert_eq!(older.viewers(USERS).await?, "ann bob cat eve");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_native_api_uses_the_newest_model() -> anyhow::Result<()> {
     let (cluster, folder) = (Cluster::start(1).await?, tempfile::tempdir()?);
     let Sample { store, older, .. } = Sample::create(&Api::of(&cluster, 1)).await?;
@@ -114,6 +138,20 @@ async fn the_scopes_of_kubernetes_apply_in_a_store() -> anyhow::Result<()> {
     ] {
         must(&cluster, &format!("--tenant|{}|{line}", store.id)).await;
         assert_eq!(verdict(&curl::post(&url, &review("ann", &[], "get", "a")).await?), expected, "{line}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subtracted_relation_of_a_model_is_still_access() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let model = "group#member: [user]\ndoc#viewer: [user]\ndoc#can_request: [user] but not viewer";
+    let store = Api::of(&cluster, 1).create_store("requests").await?.add_model(model).await?;
+    store.write("doc:a#viewer@user:eve group:frozen#member@user:eve").await?.ok();
+    for line in ["lock|add|group:frozen#member|--reason|test", "relationship|delete-by|*@user:eve|--partial|--limit|1"]
+    {
+        must(&cluster, &format!("--tenant|{}|{line}", store.id)).await;
+        assert!(!store.allows("doc:a#viewer@user:eve", "").await?, "{line}");
     }
     cluster.finish()
 }

@@ -3,17 +3,15 @@
 //! The change is one write, which carries the digest of the configuration that it was planned against. A dry run makes it on a local
 //! copy of the tenant.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
-use futures::TryStreamExt;
 use portcullis_cli::{Global, output, values};
 use portcullis_client::{Client, Kind, v1};
-use portcullis_machine::import::{Record, RecordKind};
-use portcullis_model::{GrantId, limit};
-use portcullis_server::parse_record;
+use portcullis_machine::Command;
+use portcullis_machine::import::Record;
+use portcullis_model::limit;
 use portcullis_wire as wire;
 use sha2::{Digest, Sha256};
 
@@ -25,10 +23,8 @@ use super::{Configuration, Stored, change, stepwise};
 use crate::args::Annotations;
 use crate::command::request::may_be_unknown_method;
 use crate::command::route;
+use crate::command::tenant_copy::{COPIED_MAX, TenantCopy, check_quotas};
 use crate::command::warnings::{Change, Remote};
-
-/// The most relationships, restrictions, and live grants with their requests, of a tenant that are copied.
-const COPIED_MAX: usize = 200_000;
 
 /// How often the configuration is read while others change it.
 const READS_MAX: usize = 10;
@@ -122,6 +118,8 @@ async fn attempt(client: &Client, global: &Global, wanted: &Wanted, is_first: bo
     if wanted.dry_run {
         report.access = Some(compare(client, &stored, &new, is_atomic).await?);
         report.print(global.output)?;
+        let command = Command::ApplyConfiguration(Box::new(portcullis_service::configuration_command(&request)?));
+        check_quotas(client, global, 0, || Ok(command)).await?;
         return Ok(ExitCode::from(output::DIFFERS));
     }
     let options = wanted.options.clone();
@@ -134,7 +132,7 @@ async fn attempt(client: &Client, global: &Global, wanted: &Wanted, is_first: bo
         });
         output::warnings(&applied?.warnings);
     } else {
-        let sandbox = Sandbox::new(copy(client, &stored).await?.0, values::now())?;
+        let sandbox = Sandbox::named(&stored.tenant, copy(client, &stored).await?.records, values::now())?;
         stepwise::apply(client, sandbox, &stored, &new, options).await?;
     }
     report.print(global.output)?;
@@ -180,10 +178,12 @@ fn parse_digest(text: &str) -> Result<String, &'static str> {
 /// will apply the files, so it has none.
 async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomic: bool) -> anyhow::Result<Comparison> {
     let old = &stored.configuration;
-    let (records, is_whole) = copy(client, stored).await?;
+    let copy = copy(client, stored).await?;
+    let has_older_models = copy.models().count() > 1;
+    let TenantCopy { records, is_whole } = copy;
     let universe = Universe::new(&records, [old, new]);
     let now = values::now();
-    let mut sandbox = Sandbox::new(records, now)?;
+    let mut sandbox = Sandbox::named(&stored.tenant, records, now)?;
     let before = sandbox.snapshot()?;
     if is_atomic {
         change::rehearse(&mut sandbox, old, new)
@@ -201,6 +201,7 @@ async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomi
         (old.entitlements != new.entitlements, "what can be requested under the changed entitlements"),
         (old.routes != new.routes, "which requests the changed route rules let pass"),
         (old.schema != new.schema, "access through contextual relationships, such as the groups in a token"),
+        (has_older_models, "checks that are pinned to an older model"),
     ] {
         comparison.not_compared.extend(is_left_out.then_some(what));
     }
@@ -221,41 +222,11 @@ async fn warn(client: &Client, new: &Configuration, pruned: &Configuration) -> a
     Ok(())
 }
 
-/// Returns the records that access and the rules for configuration depend on, and whether they are all. Of a tenant that is too
-/// large, only the configuration is returned.
-async fn copy(client: &Client, stored: &Stored) -> anyhow::Result<(Vec<Record>, bool)> {
-    let mut messages = client.export_tenant(v1::ExportTenantRequest { id: stored.tenant.to_string() }).await?;
-    let mut records = Vec::new();
-    let mut data = Vec::new();
-    let mut requested = BTreeSet::new();
-    let mut is_whole = true;
-    'export: while let Some(message) = messages.try_next().await? {
-        for line in message.records {
-            let record = parse_record(&line).context("cannot read the tenant: upgrade this program")?;
-            match record.kind() {
-                kind if kind <= RecordKind::Entitlement => records.push(record),
-                kind if kind > RecordKind::Request => break 'export,
-                _ if !bears_on_access(&record, &mut requested) => {}
-                _ if data.len() < COPIED_MAX => data.push(record),
-                _ => {
-                    (data, is_whole) = (Vec::new(), false);
-                    break 'export;
-                }
-            }
-        }
-    }
-    records.extend(data);
-    records.extend(stored.configuration.routes.values().map(|route| Record::Route(Box::new(route.clone()))));
-    Ok((records, is_whole))
-}
-
-/// A changed entitlement judges a live grant by its request and its renewals. `requested` collects the ids of those grants.
-fn bears_on_access(record: &Record, requested: &mut BTreeSet<GrantId>) -> bool {
-    if let Record::Grant(one) = record {
-        requested.extend((one.grant.state.is_live() && one.terms.is_some()).then(|| one.grant.id.clone()));
-        return one.grant.state.is_live();
-    }
-    let Record::Request(one) = record else { return true };
-    let renews = one.strict.as_ref().and_then(|strict| strict.renews.as_ref());
-    requested.contains(renews.unwrap_or(&one.request.id))
+/// Copies the tenant, with the route rules that the change was planned against.
+async fn copy(client: &Client, stored: &Stored) -> anyhow::Result<TenantCopy> {
+    let mut copy = TenantCopy::read(client, &stored.tenant).await?;
+    copy.records.retain(|record| !matches!(record, Record::Route(_)));
+    copy.records.extend(stored.configuration.routes.values().map(|route| Record::Route(Box::new(route.clone()))));
+    copy.records.sort_by_key(Record::kind);
+    Ok(copy)
 }

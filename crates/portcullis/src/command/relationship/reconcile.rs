@@ -1,32 +1,27 @@
 //! `portcullis relationship reconcile`: makes the relationships that match a filter equal to a file.
 
-mod influence;
-mod order;
-
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
-use portcullis_cli::{Output, output, values};
+use portcullis_cli::{Global, Output, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_machine::command::check_filter;
-use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, TupleFilter, limit};
-use portcullis_schema::Schema;
+use portcullis_machine::command::{Update, check_filter};
+use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, TupleFilter};
+use portcullis_schema::{Schema, compile};
 use portcullis_wire::wire_tuple_filter;
 use serde_json::json;
-use v1::relationship_update::Operation;
 
 use crate::args::{self, Annotations};
 use crate::command::import::{self, TableOptions};
-use crate::command::pages::all_pages;
-use influence::Links;
-use order::Size;
+use crate::command::tenant_copy::TenantCopy;
+use crate::command::update_plan::UpdatePlan;
+use crate::command::{configuration, schema};
 
 /// By default, a run may delete this many relationships, or one in this many if that is more.
 const DELETIONS_DEFAULT: usize = 10;
-const COMMIT_MAX: Size = Size { changes: limit::UPDATES_MAX, bytes: limit::MESSAGE_BYTES_MAX / 2 };
 
 /// `portcullis relationship reconcile`.
 #[derive(Debug, clap::Args)]
@@ -58,16 +53,14 @@ struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Action {
     Create,
-    /// Replaces this caveat and expiration.
-    Update(Qualifier),
+    /// Replaces the caveat and expiration.
+    Update,
     Delete,
 }
 
-pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> anyhow::Result<ExitCode> {
-    let schema = crate::command::schema::stored(client).await?;
-    let schema = schema.and_then(|text| portcullis_schema::compile(&text).ok());
-    // A misspelt filter matches nothing, which would leave the access in place.
-    check_filter(schema.as_ref(), &command.filter).map_err(|refusal| anyhow!("--filter: {refusal}"))?;
+pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) -> anyhow::Result<ExitCode> {
+    let output = global.output;
+    check_names(client, global, &command.filter).await?;
     let wanted = read(client, &command).await?;
     let now = values::now();
     let is_empty = wanted.values().all(|qualifier| has_expired(qualifier, now));
@@ -87,9 +80,13 @@ pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> 
         "nothing was written, because {deleted} of {stored} relationships would be deleted and the limit is {max}: check that \
          the file is complete, and pass `--max-deletions {deleted}`"
     );
-    let commits = plan(client, schema, &changes).await.context("nothing was written")?;
-    if !command.dry_run && !changes.is_empty() {
-        write(client, &commits, command.annotations.into()).await?;
+    let updates = changes.iter().map(update).collect();
+    let plan =
+        UpdatePlan::new(client, global, updates, command.annotations.into()).await.context("nothing was written")?;
+    if !command.dry_run {
+        plan.write().await?;
+    } else if !changes.is_empty() {
+        plan.check_quotas(global).await?;
     }
     let unchanged = stored - updated - deleted;
     let text = if command.dry_run {
@@ -107,6 +104,20 @@ pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> 
         Output::Csv => eprintln!("{text}"),
     }
     Ok(if command.dry_run && !changes.is_empty() { ExitCode::from(output::DIFFERS) } else { ExitCode::SUCCESS })
+}
+
+/// Refuses a misspelt filter, which would match nothing and leave the access in place.
+async fn check_names(client: &Client, global: &Global, filter: &TupleFilter) -> anyhow::Result<()> {
+    let newest = schema::stored(client).await?.and_then(|text| compile(&text).ok());
+    let Err(refusal) = check_filter(newest.as_ref(), filter) else { return Ok(()) };
+    // A store keeps the tuples of its older models.
+    if newest.as_ref().is_some_and(Schema::is_model) {
+        let copy = TenantCopy::read(client, &configuration::tenant(client, global).await?).await?;
+        if copy.models().filter_map(|text| compile(text).ok()).any(|model| check_filter(Some(&model), filter).is_ok()) {
+            return Ok(());
+        }
+    }
+    bail!("--filter: {refusal}")
 }
 
 /// Reads the file, all of which must be valid and match the filter.
@@ -147,7 +158,7 @@ async fn compare(
                 Some(qualifier) if qualifier == stored.qualifier => {}
                 Some(qualifier) if !has_expired(&qualifier, now) => {
                     let tuple = Tuple { relationship: stored.relationship, qualifier };
-                    changes.push(Change { action: Action::Update(stored.qualifier), tuple });
+                    changes.push(Change { action: Action::Update, tuple });
                 }
                 Some(_) | None => changes.push(Change { action: Action::Delete, tuple: stored }),
             }
@@ -169,56 +180,17 @@ fn has_expired(qualifier: &Qualifier, now: Timestamp) -> bool {
     qualifier.expires.is_some_and(|expires| expires <= now)
 }
 
-/// Divides the changes into commits, and reads what their order depends on.
-async fn plan(client: &Client, schema: Option<Schema>, changes: &[Change]) -> anyhow::Result<Vec<Vec<Change>>> {
-    if Size::of(changes).fits(COMMIT_MAX) {
-        return Ok(vec![changes.to_vec()]);
+fn update(Change { action, tuple }: &Change) -> Update {
+    match action {
+        Action::Create | Action::Update => Update::touch(tuple.clone()),
+        Action::Delete => Update::Delete(tuple.relationship.clone()),
     }
-    let mut links = Links::new(schema);
-    for lock in all_pages!(client.list_locks(v1::ListLocksRequest::default()).locks)? {
-        links.add_lock(lock.target.parse()?);
-    }
-    // Reading the whole tenant is needless if every change plainly gives access or takes it back.
-    if changes.iter().any(|change| links.may_take(&change.tuple.relationship) || order::holds_more(change).is_none()) {
-        let request = v1::ListGrantsRequest { active_only: true, ..Default::default() };
-        for grant in all_pages!(client.list_grants(request).grants)? {
-            links.add_grant(grant.subject.parse()?);
-        }
-        let mut messages = client.export_relationships(v1::ExportRelationshipsRequest::default()).await?;
-        while let Some(message) = messages.try_next().await? {
-            for text in message.relationships {
-                links.add(&text.parse::<Tuple>()?.relationship);
-            }
-        }
-    }
-    for change in changes {
-        links.add(&change.tuple.relationship);
-    }
-    Ok(order::commits(changes, &links, COMMIT_MAX)?)
-}
-
-async fn write(client: &Client, commits: &[Vec<Change>], options: v1::WriteOptions) -> anyhow::Result<()> {
-    let total: usize = commits.iter().map(Vec::len).sum();
-    let mut done = 0;
-    for commit in commits {
-        let update = |Change { action, tuple }: &Change| {
-            let operation = if *action == Action::Delete { Operation::Delete } else { Operation::Touch };
-            v1::RelationshipUpdate { operation: operation.into(), relationship: tuple.to_string() }
-        };
-        let updates = commit.iter().map(update).collect();
-        let request = v1::WriteRelationshipsRequest { tenant: String::new(), updates, options: Some(options.clone()) };
-        let progress =
-            || format!("at least {done} of {total} changes were written: remove the cause, and run it again");
-        client.write_relationships(request).await.with_context(progress)?;
-        done += commit.len();
-    }
-    Ok(())
 }
 
 fn print_change(output: Output, Change { action, tuple }: &Change) {
     let (sign, word) = match action {
         Action::Create => ('+', "create"),
-        Action::Update(_) => ('~', "update"),
+        Action::Update => ('~', "update"),
         Action::Delete => ('-', "delete"),
     };
     match output {
