@@ -31,7 +31,7 @@ var (
 		"CheckContextual", "BatchCheckContextual", "LookupPermissionsContextual", "ExplainContextual")
 
 	readPrefixes = []string{"Get", "List", "Read", "Prove"}
-	otherReads   = set("Status", "StateHash", "WhoAmI", "LocateTenants", "ValidateSchema")
+	otherReads   = set("Status", "StateHash", "WhoAmI", "LocateTenants", "ValidateSchema", "ClassifyUpdates")
 
 	// These writes have options, but no stored outcome that a repetition could return. Most return a secret.
 	unkeyedWrites = set("CreateApiKey", "RotateApiKey", "CreateJoinToken", "CreateWebhook", "CreateSlackWebhook",

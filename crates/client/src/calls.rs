@@ -107,8 +107,8 @@ impl Client {
         ///
         /// # Errors
         ///
-        /// `RELATIONSHIP_EXISTS` if a relationship to create exists, `TOO_MANY` for over 1,000 updates, and the
-        /// [schema errors](Error#schema-errors). Also the [common errors](Error#common-errors).
+        /// `RELATIONSHIP_EXISTS` if a relationship to create exists, `TOO_MANY` for over 1,000 updates before cluster
+        /// version 12, and the [schema errors](Error#schema-errors). Also the [common errors](Error#common-errors).
         ///
         /// # Examples
         ///
@@ -145,6 +145,14 @@ impl Client {
         /// `REVISION_NOT_RETAINED` if the requested revision is older than the retained history. Also the
         /// [common errors](Error#common-errors).
         read_relationships: Relationships, ReadRelationshipsRequest => ReadRelationshipsResponse, call, tenant
+    );
+    method!(
+        /// Says whether each update would give access, take it away, or may do both. Writes nothing.
+        ///
+        /// # Errors
+        ///
+        /// The [common errors](Error#common-errors).
+        classify_updates: Relationships, ClassifyUpdatesRequest => ClassifyUpdatesResponse, call, tenant
     );
     method!(
         /// Streams all matching relationships at one revision.

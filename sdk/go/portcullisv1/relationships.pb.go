@@ -78,6 +78,67 @@ func (OnConflict) EnumDescriptor() ([]byte, []int) {
 	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{0}
 }
 
+// What an update may do to access, under the schema or any model of a store, with the tenant's grants and locks.
+type Impact int32
+
+const (
+	// Never returned. Treat it, and any unknown value, as `IMPACT_BOTH`.
+	Impact_IMPACT_UNSPECIFIED Impact = 0
+	// It changes nothing.
+	Impact_IMPACT_NONE Impact = 1
+	// It takes no access away, like a new viewer or the deletion of a ban.
+	Impact_IMPACT_GIVES Impact = 2
+	// It gives no access, like a new ban or the deletion of a viewer.
+	Impact_IMPACT_TAKES Impact = 3
+	// It may do both, or may change who is eligible under a strict entitlement.
+	Impact_IMPACT_BOTH Impact = 4
+)
+
+// Enum value maps for Impact.
+var (
+	Impact_name = map[int32]string{
+		0: "IMPACT_UNSPECIFIED",
+		1: "IMPACT_NONE",
+		2: "IMPACT_GIVES",
+		3: "IMPACT_TAKES",
+		4: "IMPACT_BOTH",
+	}
+	Impact_value = map[string]int32{
+		"IMPACT_UNSPECIFIED": 0,
+		"IMPACT_NONE":        1,
+		"IMPACT_GIVES":       2,
+		"IMPACT_TAKES":       3,
+		"IMPACT_BOTH":        4,
+	}
+)
+
+func (x Impact) Enum() *Impact {
+	p := new(Impact)
+	*p = x
+	return p
+}
+
+func (x Impact) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Impact) Descriptor() protoreflect.EnumDescriptor {
+	return file_portcullis_v1_relationships_proto_enumTypes[1].Descriptor()
+}
+
+func (Impact) Type() protoreflect.EnumType {
+	return &file_portcullis_v1_relationships_proto_enumTypes[1]
+}
+
+func (x Impact) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Impact.Descriptor instead.
+func (Impact) EnumDescriptor() ([]byte, []int) {
+	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{1}
+}
+
 // The kind of update.
 type RelationshipUpdate_Operation int32
 
@@ -119,11 +180,11 @@ func (x RelationshipUpdate_Operation) String() string {
 }
 
 func (RelationshipUpdate_Operation) Descriptor() protoreflect.EnumDescriptor {
-	return file_portcullis_v1_relationships_proto_enumTypes[1].Descriptor()
+	return file_portcullis_v1_relationships_proto_enumTypes[2].Descriptor()
 }
 
 func (RelationshipUpdate_Operation) Type() protoreflect.EnumType {
-	return &file_portcullis_v1_relationships_proto_enumTypes[1]
+	return &file_portcullis_v1_relationships_proto_enumTypes[2]
 }
 
 func (x RelationshipUpdate_Operation) Number() protoreflect.EnumNumber {
@@ -547,7 +608,7 @@ type WriteRelationshipsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tenant. Defaults to `default`.
 	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// The updates, at most 1,000, applied in order.
+	// The updates, applied in order: as many as fit in a request of 4 MiB, or 1,000 before cluster version 12.
 	Updates []*RelationshipUpdate `protobuf:"bytes,2,rep,name=updates,proto3" json:"updates,omitempty"`
 	// Write options, such as the reason, idempotency key and preconditions.
 	Options       *WriteOptions `protobuf:"bytes,3,opt,name=options,proto3" json:"options,omitempty"`
@@ -682,7 +743,8 @@ type DeleteRelationshipsRequest struct {
 	// The maximum number of relationships to delete. The default and maximum is 100,000. If more match, nothing is
 	// deleted unless `allow_partial` is set.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Whether to delete `limit` relationships when more than that match.
+	// Whether to delete about `limit` relationships when more than that match. Relationships that both give and take access
+	// may have to be deleted together, so a step can be larger or smaller. Repeat the call while `more` is set.
 	AllowPartial  bool `protobuf:"varint,5,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1092,6 +1154,125 @@ func (x *DeleteObjectResponse) GetRevoked() uint64 {
 	return 0
 }
 
+// The request for `Relationships.ClassifyUpdates`.
+type ClassifyUpdatesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Defaults to `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The updates. Each is compared with the stored relationship, regardless of the others.
+	Updates       []*RelationshipUpdate `protobuf:"bytes,2,rep,name=updates,proto3" json:"updates,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClassifyUpdatesRequest) Reset() {
+	*x = ClassifyUpdatesRequest{}
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClassifyUpdatesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClassifyUpdatesRequest) ProtoMessage() {}
+
+func (x *ClassifyUpdatesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClassifyUpdatesRequest.ProtoReflect.Descriptor instead.
+func (*ClassifyUpdatesRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ClassifyUpdatesRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ClassifyUpdatesRequest) GetUpdates() []*RelationshipUpdate {
+	if x != nil {
+		return x.Updates
+	}
+	return nil
+}
+
+// The response of `Relationships.ClassifyUpdates`.
+type ClassifyUpdatesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The impact of each update, in order.
+	Impacts []Impact `protobuf:"varint,1,rep,packed,name=impacts,proto3,enum=portcullis.v1.Impact" json:"impacts,omitempty"`
+	// A log position that the answer is at least as fresh as.
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// The most updates that `WriteRelationships` takes, or 0 if only the size of its request limits them.
+	UpdatesMax    uint64 `protobuf:"varint,3,opt,name=updates_max,json=updatesMax,proto3" json:"updates_max,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClassifyUpdatesResponse) Reset() {
+	*x = ClassifyUpdatesResponse{}
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClassifyUpdatesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClassifyUpdatesResponse) ProtoMessage() {}
+
+func (x *ClassifyUpdatesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClassifyUpdatesResponse.ProtoReflect.Descriptor instead.
+func (*ClassifyUpdatesResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ClassifyUpdatesResponse) GetImpacts() []Impact {
+	if x != nil {
+		return x.Impacts
+	}
+	return nil
+}
+
+func (x *ClassifyUpdatesResponse) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *ClassifyUpdatesResponse) GetUpdatesMax() uint64 {
+	if x != nil {
+		return x.UpdatesMax
+	}
+	return 0
+}
+
 // The request for `Relationships.ReadRelationships`.
 type ReadRelationshipsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1111,7 +1292,7 @@ type ReadRelationshipsRequest struct {
 
 func (x *ReadRelationshipsRequest) Reset() {
 	*x = ReadRelationshipsRequest{}
-	mi := &file_portcullis_v1_relationships_proto_msgTypes[14]
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1304,7 @@ func (x *ReadRelationshipsRequest) String() string {
 func (*ReadRelationshipsRequest) ProtoMessage() {}
 
 func (x *ReadRelationshipsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_relationships_proto_msgTypes[14]
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1317,7 @@ func (x *ReadRelationshipsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRelationshipsRequest.ProtoReflect.Descriptor instead.
 func (*ReadRelationshipsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReadRelationshipsRequest) GetTenant() string {
@@ -1189,7 +1370,7 @@ type ReadRelationshipsResponse struct {
 
 func (x *ReadRelationshipsResponse) Reset() {
 	*x = ReadRelationshipsResponse{}
-	mi := &file_portcullis_v1_relationships_proto_msgTypes[15]
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1382,7 @@ func (x *ReadRelationshipsResponse) String() string {
 func (*ReadRelationshipsResponse) ProtoMessage() {}
 
 func (x *ReadRelationshipsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_relationships_proto_msgTypes[15]
+	mi := &file_portcullis_v1_relationships_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1395,7 @@ func (x *ReadRelationshipsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRelationshipsResponse.ProtoReflect.Descriptor instead.
 func (*ReadRelationshipsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_relationships_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReadRelationshipsResponse) GetRelationships() []string {
@@ -1311,7 +1492,15 @@ const file_portcullis_v1_relationships_proto_rawDesc = "" +
 	"\x14DeleteObjectResponse\x123\n" +
 	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\x04R\adeleted\x12\x18\n" +
-	"\arevoked\x18\x03 \x01(\x04R\arevoked\"\xe7\x01\n" +
+	"\arevoked\x18\x03 \x01(\x04R\arevoked\"m\n" +
+	"\x16ClassifyUpdatesRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12;\n" +
+	"\aupdates\x18\x02 \x03(\v2!.portcullis.v1.RelationshipUpdateR\aupdates\"\xa0\x01\n" +
+	"\x17ClassifyUpdatesResponse\x12/\n" +
+	"\aimpacts\x18\x01 \x03(\x0e2\x15.portcullis.v1.ImpactR\aimpacts\x123\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\x12\x1f\n" +
+	"\vupdates_max\x18\x03 \x01(\x04R\n" +
+	"updatesMax\"\xe7\x01\n" +
 	"\x18ReadRelationshipsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x129\n" +
 	"\x06filter\x18\x02 \x01(\v2!.portcullis.v1.RelationshipFilterR\x06filter\x12<\n" +
@@ -1328,12 +1517,19 @@ const file_portcullis_v1_relationships_proto_rawDesc = "" +
 	"\x17ON_CONFLICT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ON_CONFLICT_SKIP\x10\x01\x12\x15\n" +
 	"\x11ON_CONFLICT_TOUCH\x10\x02\x12\x14\n" +
-	"\x10ON_CONFLICT_FAIL\x10\x032\xdb\x06\n" +
+	"\x10ON_CONFLICT_FAIL\x10\x03*f\n" +
+	"\x06Impact\x12\x16\n" +
+	"\x12IMPACT_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vIMPACT_NONE\x10\x01\x12\x10\n" +
+	"\fIMPACT_GIVES\x10\x02\x12\x10\n" +
+	"\fIMPACT_TAKES\x10\x03\x12\x0f\n" +
+	"\vIMPACT_BOTH\x10\x042\xbd\a\n" +
 	"\rRelationships\x12i\n" +
 	"\x12WriteRelationships\x12(.portcullis.v1.WriteRelationshipsRequest\x1a).portcullis.v1.WriteRelationshipsResponse\x12l\n" +
 	"\x13DeleteRelationships\x12).portcullis.v1.DeleteRelationshipsRequest\x1a*.portcullis.v1.DeleteRelationshipsResponse\x12`\n" +
 	"\x0fReplaceSubjects\x12%.portcullis.v1.ReplaceSubjectsRequest\x1a&.portcullis.v1.ReplaceSubjectsResponse\x12W\n" +
-	"\fDeleteObject\x12\".portcullis.v1.DeleteObjectRequest\x1a#.portcullis.v1.DeleteObjectResponse\x12f\n" +
+	"\fDeleteObject\x12\".portcullis.v1.DeleteObjectRequest\x1a#.portcullis.v1.DeleteObjectResponse\x12`\n" +
+	"\x0fClassifyUpdates\x12%.portcullis.v1.ClassifyUpdatesRequest\x1a&.portcullis.v1.ClassifyUpdatesResponse\x12f\n" +
 	"\x11ReadRelationships\x12'.portcullis.v1.ReadRelationshipsRequest\x1a(.portcullis.v1.ReadRelationshipsResponse\x12p\n" +
 	"\x13ImportRelationships\x12).portcullis.v1.ImportRelationshipsRequest\x1a*.portcullis.v1.ImportRelationshipsResponse(\x010\x01\x12l\n" +
 	"\x11LoadRelationships\x12'.portcullis.v1.LoadRelationshipsRequest\x1a*.portcullis.v1.ImportRelationshipsResponse(\x010\x01\x12n\n" +
@@ -1351,75 +1547,83 @@ func file_portcullis_v1_relationships_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_relationships_proto_rawDescData
 }
 
-var file_portcullis_v1_relationships_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_portcullis_v1_relationships_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_portcullis_v1_relationships_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_portcullis_v1_relationships_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_portcullis_v1_relationships_proto_goTypes = []any{
 	(OnConflict)(0),                     // 0: portcullis.v1.OnConflict
-	(RelationshipUpdate_Operation)(0),   // 1: portcullis.v1.RelationshipUpdate.Operation
-	(*ImportRelationshipsRequest)(nil),  // 2: portcullis.v1.ImportRelationshipsRequest
-	(*LoadRelationshipsRequest)(nil),    // 3: portcullis.v1.LoadRelationshipsRequest
-	(*ImportRelationshipsResponse)(nil), // 4: portcullis.v1.ImportRelationshipsResponse
-	(*ExportRelationshipsRequest)(nil),  // 5: portcullis.v1.ExportRelationshipsRequest
-	(*ExportRelationshipsResponse)(nil), // 6: portcullis.v1.ExportRelationshipsResponse
-	(*RelationshipUpdate)(nil),          // 7: portcullis.v1.RelationshipUpdate
-	(*WriteRelationshipsRequest)(nil),   // 8: portcullis.v1.WriteRelationshipsRequest
-	(*WriteRelationshipsResponse)(nil),  // 9: portcullis.v1.WriteRelationshipsResponse
-	(*DeleteRelationshipsRequest)(nil),  // 10: portcullis.v1.DeleteRelationshipsRequest
-	(*DeleteRelationshipsResponse)(nil), // 11: portcullis.v1.DeleteRelationshipsResponse
-	(*ReplaceSubjectsRequest)(nil),      // 12: portcullis.v1.ReplaceSubjectsRequest
-	(*ReplaceSubjectsResponse)(nil),     // 13: portcullis.v1.ReplaceSubjectsResponse
-	(*DeleteObjectRequest)(nil),         // 14: portcullis.v1.DeleteObjectRequest
-	(*DeleteObjectResponse)(nil),        // 15: portcullis.v1.DeleteObjectResponse
-	(*ReadRelationshipsRequest)(nil),    // 16: portcullis.v1.ReadRelationshipsRequest
-	(*ReadRelationshipsResponse)(nil),   // 17: portcullis.v1.ReadRelationshipsResponse
-	(*WriteOptions)(nil),                // 18: portcullis.v1.WriteOptions
-	(*Position)(nil),                    // 19: portcullis.v1.Position
-	(*RelationshipFilter)(nil),          // 20: portcullis.v1.RelationshipFilter
-	(*Consistency)(nil),                 // 21: portcullis.v1.Consistency
+	(Impact)(0),                         // 1: portcullis.v1.Impact
+	(RelationshipUpdate_Operation)(0),   // 2: portcullis.v1.RelationshipUpdate.Operation
+	(*ImportRelationshipsRequest)(nil),  // 3: portcullis.v1.ImportRelationshipsRequest
+	(*LoadRelationshipsRequest)(nil),    // 4: portcullis.v1.LoadRelationshipsRequest
+	(*ImportRelationshipsResponse)(nil), // 5: portcullis.v1.ImportRelationshipsResponse
+	(*ExportRelationshipsRequest)(nil),  // 6: portcullis.v1.ExportRelationshipsRequest
+	(*ExportRelationshipsResponse)(nil), // 7: portcullis.v1.ExportRelationshipsResponse
+	(*RelationshipUpdate)(nil),          // 8: portcullis.v1.RelationshipUpdate
+	(*WriteRelationshipsRequest)(nil),   // 9: portcullis.v1.WriteRelationshipsRequest
+	(*WriteRelationshipsResponse)(nil),  // 10: portcullis.v1.WriteRelationshipsResponse
+	(*DeleteRelationshipsRequest)(nil),  // 11: portcullis.v1.DeleteRelationshipsRequest
+	(*DeleteRelationshipsResponse)(nil), // 12: portcullis.v1.DeleteRelationshipsResponse
+	(*ReplaceSubjectsRequest)(nil),      // 13: portcullis.v1.ReplaceSubjectsRequest
+	(*ReplaceSubjectsResponse)(nil),     // 14: portcullis.v1.ReplaceSubjectsResponse
+	(*DeleteObjectRequest)(nil),         // 15: portcullis.v1.DeleteObjectRequest
+	(*DeleteObjectResponse)(nil),        // 16: portcullis.v1.DeleteObjectResponse
+	(*ClassifyUpdatesRequest)(nil),      // 17: portcullis.v1.ClassifyUpdatesRequest
+	(*ClassifyUpdatesResponse)(nil),     // 18: portcullis.v1.ClassifyUpdatesResponse
+	(*ReadRelationshipsRequest)(nil),    // 19: portcullis.v1.ReadRelationshipsRequest
+	(*ReadRelationshipsResponse)(nil),   // 20: portcullis.v1.ReadRelationshipsResponse
+	(*WriteOptions)(nil),                // 21: portcullis.v1.WriteOptions
+	(*Position)(nil),                    // 22: portcullis.v1.Position
+	(*RelationshipFilter)(nil),          // 23: portcullis.v1.RelationshipFilter
+	(*Consistency)(nil),                 // 24: portcullis.v1.Consistency
 }
 var file_portcullis_v1_relationships_proto_depIdxs = []int32{
-	18, // 0: portcullis.v1.ImportRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
-	18, // 1: portcullis.v1.LoadRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
+	21, // 0: portcullis.v1.ImportRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
+	21, // 1: portcullis.v1.LoadRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
 	0,  // 2: portcullis.v1.LoadRelationshipsRequest.on_conflict:type_name -> portcullis.v1.OnConflict
-	19, // 3: portcullis.v1.ImportRelationshipsResponse.position:type_name -> portcullis.v1.Position
-	20, // 4: portcullis.v1.ExportRelationshipsRequest.filter:type_name -> portcullis.v1.RelationshipFilter
-	21, // 5: portcullis.v1.ExportRelationshipsRequest.consistency:type_name -> portcullis.v1.Consistency
-	19, // 6: portcullis.v1.ExportRelationshipsResponse.position:type_name -> portcullis.v1.Position
-	1,  // 7: portcullis.v1.RelationshipUpdate.operation:type_name -> portcullis.v1.RelationshipUpdate.Operation
-	7,  // 8: portcullis.v1.WriteRelationshipsRequest.updates:type_name -> portcullis.v1.RelationshipUpdate
-	18, // 9: portcullis.v1.WriteRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 10: portcullis.v1.WriteRelationshipsResponse.position:type_name -> portcullis.v1.Position
-	20, // 11: portcullis.v1.DeleteRelationshipsRequest.filter:type_name -> portcullis.v1.RelationshipFilter
-	18, // 12: portcullis.v1.DeleteRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 13: portcullis.v1.DeleteRelationshipsResponse.position:type_name -> portcullis.v1.Position
-	18, // 14: portcullis.v1.ReplaceSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 15: portcullis.v1.ReplaceSubjectsResponse.position:type_name -> portcullis.v1.Position
-	18, // 16: portcullis.v1.DeleteObjectRequest.options:type_name -> portcullis.v1.WriteOptions
-	19, // 17: portcullis.v1.DeleteObjectResponse.position:type_name -> portcullis.v1.Position
-	20, // 18: portcullis.v1.ReadRelationshipsRequest.filter:type_name -> portcullis.v1.RelationshipFilter
-	21, // 19: portcullis.v1.ReadRelationshipsRequest.consistency:type_name -> portcullis.v1.Consistency
-	19, // 20: portcullis.v1.ReadRelationshipsResponse.position:type_name -> portcullis.v1.Position
-	8,  // 21: portcullis.v1.Relationships.WriteRelationships:input_type -> portcullis.v1.WriteRelationshipsRequest
-	10, // 22: portcullis.v1.Relationships.DeleteRelationships:input_type -> portcullis.v1.DeleteRelationshipsRequest
-	12, // 23: portcullis.v1.Relationships.ReplaceSubjects:input_type -> portcullis.v1.ReplaceSubjectsRequest
-	14, // 24: portcullis.v1.Relationships.DeleteObject:input_type -> portcullis.v1.DeleteObjectRequest
-	16, // 25: portcullis.v1.Relationships.ReadRelationships:input_type -> portcullis.v1.ReadRelationshipsRequest
-	2,  // 26: portcullis.v1.Relationships.ImportRelationships:input_type -> portcullis.v1.ImportRelationshipsRequest
-	3,  // 27: portcullis.v1.Relationships.LoadRelationships:input_type -> portcullis.v1.LoadRelationshipsRequest
-	5,  // 28: portcullis.v1.Relationships.ExportRelationships:input_type -> portcullis.v1.ExportRelationshipsRequest
-	9,  // 29: portcullis.v1.Relationships.WriteRelationships:output_type -> portcullis.v1.WriteRelationshipsResponse
-	11, // 30: portcullis.v1.Relationships.DeleteRelationships:output_type -> portcullis.v1.DeleteRelationshipsResponse
-	13, // 31: portcullis.v1.Relationships.ReplaceSubjects:output_type -> portcullis.v1.ReplaceSubjectsResponse
-	15, // 32: portcullis.v1.Relationships.DeleteObject:output_type -> portcullis.v1.DeleteObjectResponse
-	17, // 33: portcullis.v1.Relationships.ReadRelationships:output_type -> portcullis.v1.ReadRelationshipsResponse
-	4,  // 34: portcullis.v1.Relationships.ImportRelationships:output_type -> portcullis.v1.ImportRelationshipsResponse
-	4,  // 35: portcullis.v1.Relationships.LoadRelationships:output_type -> portcullis.v1.ImportRelationshipsResponse
-	6,  // 36: portcullis.v1.Relationships.ExportRelationships:output_type -> portcullis.v1.ExportRelationshipsResponse
-	29, // [29:37] is the sub-list for method output_type
-	21, // [21:29] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	22, // 3: portcullis.v1.ImportRelationshipsResponse.position:type_name -> portcullis.v1.Position
+	23, // 4: portcullis.v1.ExportRelationshipsRequest.filter:type_name -> portcullis.v1.RelationshipFilter
+	24, // 5: portcullis.v1.ExportRelationshipsRequest.consistency:type_name -> portcullis.v1.Consistency
+	22, // 6: portcullis.v1.ExportRelationshipsResponse.position:type_name -> portcullis.v1.Position
+	2,  // 7: portcullis.v1.RelationshipUpdate.operation:type_name -> portcullis.v1.RelationshipUpdate.Operation
+	8,  // 8: portcullis.v1.WriteRelationshipsRequest.updates:type_name -> portcullis.v1.RelationshipUpdate
+	21, // 9: portcullis.v1.WriteRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
+	22, // 10: portcullis.v1.WriteRelationshipsResponse.position:type_name -> portcullis.v1.Position
+	23, // 11: portcullis.v1.DeleteRelationshipsRequest.filter:type_name -> portcullis.v1.RelationshipFilter
+	21, // 12: portcullis.v1.DeleteRelationshipsRequest.options:type_name -> portcullis.v1.WriteOptions
+	22, // 13: portcullis.v1.DeleteRelationshipsResponse.position:type_name -> portcullis.v1.Position
+	21, // 14: portcullis.v1.ReplaceSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
+	22, // 15: portcullis.v1.ReplaceSubjectsResponse.position:type_name -> portcullis.v1.Position
+	21, // 16: portcullis.v1.DeleteObjectRequest.options:type_name -> portcullis.v1.WriteOptions
+	22, // 17: portcullis.v1.DeleteObjectResponse.position:type_name -> portcullis.v1.Position
+	8,  // 18: portcullis.v1.ClassifyUpdatesRequest.updates:type_name -> portcullis.v1.RelationshipUpdate
+	1,  // 19: portcullis.v1.ClassifyUpdatesResponse.impacts:type_name -> portcullis.v1.Impact
+	22, // 20: portcullis.v1.ClassifyUpdatesResponse.position:type_name -> portcullis.v1.Position
+	23, // 21: portcullis.v1.ReadRelationshipsRequest.filter:type_name -> portcullis.v1.RelationshipFilter
+	24, // 22: portcullis.v1.ReadRelationshipsRequest.consistency:type_name -> portcullis.v1.Consistency
+	22, // 23: portcullis.v1.ReadRelationshipsResponse.position:type_name -> portcullis.v1.Position
+	9,  // 24: portcullis.v1.Relationships.WriteRelationships:input_type -> portcullis.v1.WriteRelationshipsRequest
+	11, // 25: portcullis.v1.Relationships.DeleteRelationships:input_type -> portcullis.v1.DeleteRelationshipsRequest
+	13, // 26: portcullis.v1.Relationships.ReplaceSubjects:input_type -> portcullis.v1.ReplaceSubjectsRequest
+	15, // 27: portcullis.v1.Relationships.DeleteObject:input_type -> portcullis.v1.DeleteObjectRequest
+	17, // 28: portcullis.v1.Relationships.ClassifyUpdates:input_type -> portcullis.v1.ClassifyUpdatesRequest
+	19, // 29: portcullis.v1.Relationships.ReadRelationships:input_type -> portcullis.v1.ReadRelationshipsRequest
+	3,  // 30: portcullis.v1.Relationships.ImportRelationships:input_type -> portcullis.v1.ImportRelationshipsRequest
+	4,  // 31: portcullis.v1.Relationships.LoadRelationships:input_type -> portcullis.v1.LoadRelationshipsRequest
+	6,  // 32: portcullis.v1.Relationships.ExportRelationships:input_type -> portcullis.v1.ExportRelationshipsRequest
+	10, // 33: portcullis.v1.Relationships.WriteRelationships:output_type -> portcullis.v1.WriteRelationshipsResponse
+	12, // 34: portcullis.v1.Relationships.DeleteRelationships:output_type -> portcullis.v1.DeleteRelationshipsResponse
+	14, // 35: portcullis.v1.Relationships.ReplaceSubjects:output_type -> portcullis.v1.ReplaceSubjectsResponse
+	16, // 36: portcullis.v1.Relationships.DeleteObject:output_type -> portcullis.v1.DeleteObjectResponse
+	18, // 37: portcullis.v1.Relationships.ClassifyUpdates:output_type -> portcullis.v1.ClassifyUpdatesResponse
+	20, // 38: portcullis.v1.Relationships.ReadRelationships:output_type -> portcullis.v1.ReadRelationshipsResponse
+	5,  // 39: portcullis.v1.Relationships.ImportRelationships:output_type -> portcullis.v1.ImportRelationshipsResponse
+	5,  // 40: portcullis.v1.Relationships.LoadRelationships:output_type -> portcullis.v1.ImportRelationshipsResponse
+	7,  // 41: portcullis.v1.Relationships.ExportRelationships:output_type -> portcullis.v1.ExportRelationshipsResponse
+	33, // [33:42] is the sub-list for method output_type
+	24, // [24:33] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_relationships_proto_init() }
@@ -1433,8 +1637,8 @@ func file_portcullis_v1_relationships_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_relationships_proto_rawDesc), len(file_portcullis_v1_relationships_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   16,
+			NumEnums:      3,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const (
 	Relationships_DeleteRelationships_FullMethodName = "/portcullis.v1.Relationships/DeleteRelationships"
 	Relationships_ReplaceSubjects_FullMethodName     = "/portcullis.v1.Relationships/ReplaceSubjects"
 	Relationships_DeleteObject_FullMethodName        = "/portcullis.v1.Relationships/DeleteObject"
+	Relationships_ClassifyUpdates_FullMethodName     = "/portcullis.v1.Relationships/ClassifyUpdates"
 	Relationships_ReadRelationships_FullMethodName   = "/portcullis.v1.Relationships/ReadRelationships"
 	Relationships_ImportRelationships_FullMethodName = "/portcullis.v1.Relationships/ImportRelationships"
 	Relationships_LoadRelationships_FullMethodName   = "/portcullis.v1.Relationships/LoadRelationships"
@@ -44,6 +45,9 @@ type RelationshipsClient interface {
 	// Atomically deletes every relationship, and revokes every grant, that names an object or one of its usersets on
 	// either side. Refused while a lock covers others through the object. Requires cluster version 10.
 	DeleteObject(ctx context.Context, in *DeleteObjectRequest, opts ...grpc.CallOption) (*DeleteObjectResponse, error)
+	// Says whether each update would give access, take it away, or may do both. Writes nothing. A change that needs several
+	// writes never allows what neither end state allows in this order: what takes, all that does both in one write, what gives.
+	ClassifyUpdates(ctx context.Context, in *ClassifyUpdatesRequest, opts ...grpc.CallOption) (*ClassifyUpdatesResponse, error)
 	// Lists the relationships that match a filter.
 	ReadRelationships(ctx context.Context, in *ReadRelationshipsRequest, opts ...grpc.CallOption) (*ReadRelationshipsResponse, error)
 	// Touches a stream of relationships in batches of 1,000, and streams back the progress. Each batch is atomic, several
@@ -98,6 +102,16 @@ func (c *relationshipsClient) DeleteObject(ctx context.Context, in *DeleteObject
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteObjectResponse)
 	err := c.cc.Invoke(ctx, Relationships_DeleteObject_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *relationshipsClient) ClassifyUpdates(ctx context.Context, in *ClassifyUpdatesRequest, opts ...grpc.CallOption) (*ClassifyUpdatesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClassifyUpdatesResponse)
+	err := c.cc.Invoke(ctx, Relationships_ClassifyUpdates_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -174,6 +188,9 @@ type RelationshipsServer interface {
 	// Atomically deletes every relationship, and revokes every grant, that names an object or one of its usersets on
 	// either side. Refused while a lock covers others through the object. Requires cluster version 10.
 	DeleteObject(context.Context, *DeleteObjectRequest) (*DeleteObjectResponse, error)
+	// Says whether each update would give access, take it away, or may do both. Writes nothing. A change that needs several
+	// writes never allows what neither end state allows in this order: what takes, all that does both in one write, what gives.
+	ClassifyUpdates(context.Context, *ClassifyUpdatesRequest) (*ClassifyUpdatesResponse, error)
 	// Lists the relationships that match a filter.
 	ReadRelationships(context.Context, *ReadRelationshipsRequest) (*ReadRelationshipsResponse, error)
 	// Touches a stream of relationships in batches of 1,000, and streams back the progress. Each batch is atomic, several
@@ -205,6 +222,9 @@ func (UnimplementedRelationshipsServer) ReplaceSubjects(context.Context, *Replac
 }
 func (UnimplementedRelationshipsServer) DeleteObject(context.Context, *DeleteObjectRequest) (*DeleteObjectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteObject not implemented")
+}
+func (UnimplementedRelationshipsServer) ClassifyUpdates(context.Context, *ClassifyUpdatesRequest) (*ClassifyUpdatesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClassifyUpdates not implemented")
 }
 func (UnimplementedRelationshipsServer) ReadRelationships(context.Context, *ReadRelationshipsRequest) (*ReadRelationshipsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadRelationships not implemented")
@@ -311,6 +331,24 @@ func _Relationships_DeleteObject_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Relationships_ClassifyUpdates_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClassifyUpdatesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RelationshipsServer).ClassifyUpdates(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Relationships_ClassifyUpdates_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RelationshipsServer).ClassifyUpdates(ctx, req.(*ClassifyUpdatesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Relationships_ReadRelationships_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReadRelationshipsRequest)
 	if err := dec(in); err != nil {
@@ -376,6 +414,10 @@ var Relationships_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteObject",
 			Handler:    _Relationships_DeleteObject_Handler,
+		},
+		{
+			MethodName: "ClassifyUpdates",
+			Handler:    _Relationships_ClassifyUpdates_Handler,
 		},
 		{
 			MethodName: "ReadRelationships",

@@ -9,7 +9,7 @@ import {
 } from "./gen/portcullis/v1/relationships_pb.js";
 
 const DECISION = /^(Check|BatchCheck|LookupPermissions|Explain)(Contextual)?$/;
-const READ = /^(Get|List|Read|Prove|Locate)[A-Z]|^(Status|StateHash|ValidateSchema|WhoAmI)$/;
+const READ = /^(Get|List|Read|Prove|Locate)[A-Z]|^(ClassifyUpdates|Status|StateHash|ValidateSchema|WhoAmI)$/;
 const REMOVAL = /^(Apply|Delete|Revoke|Replace|Update|Edit)[A-Z]/;
 const OTHER_REMOVALS = new Set([
   "ApproveAccessRequest",

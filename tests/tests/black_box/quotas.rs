@@ -10,6 +10,7 @@ use v1::relationship_update::Operation::{self, Delete, Touch};
 
 use crate::checks::{VIEWER, make_viewer, may_view, views};
 use crate::credentials::write as write_file;
+use crate::folder::Folder;
 use crate::secured::Secured;
 
 const TENANT: &str = "acme";
@@ -46,7 +47,7 @@ fn assert_over<T: std::fmt::Debug>(result: Result<T, Error>, says: &str) -> Erro
     let error = result.expect_err("the quota is exceeded");
     assert_eq!((error.kind(), error.reason()), (Kind::TooMuch, "QUOTA_EXCEEDED"), "{error}");
     let message = error.to_string();
-    assert!(message.contains(&format!("tenant `acme` has used up its quota of {says}")), "{message}");
+    assert!(message.contains(&format!("tenant `acme` would exceed its quota of {says}")), "{message}");
     assert!(message.contains("`tenant quota`"), "{message}");
     error
 }
@@ -179,11 +180,50 @@ async fn no_quota_refuses_a_write_that_only_narrows() -> anyhow::Result<()> {
             "relationship create doc:a#banned@user:x doc:b#reader@user:x",
             &write_wider,
         ] {
-            node.run(&node.root, line).await?.assert_refused(&["used up its quota"]);
+            node.run(&node.root, line).await?.assert_refused(&["would exceed its quota"]);
         }
         node.cluster.finish()?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dry_runs_report_quotas() -> anyhow::Result<()> {
+    let (node, folder) = start_with_grants().await?;
+    node.set_up("revoke eve\ntenant quota default --grants 1 --storage-mib 0").await?;
+    let wider = write_file(folder.path(), "wider.zed", &format!("{SCHEMA}\ndefinition page {{}}"))?;
+    for line in [&format!("schema check {wider}"), "--as user:eve request create now --for 30m --dry-run"] {
+        let ran = node.run(&node.root, line).await?;
+        let said = format!("{}{}", ran.stdout, ran.stderr);
+        assert!(said.contains("would exceed its quota"), "{line}: {said}");
+    }
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_are_classified_without_being_written() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = make_tenant(&cluster, 1).await?;
+    client.write_relationships(write(&[(Touch, "ann")])).await?;
+    let classify = async || -> anyhow::Result<Vec<v1::Impact>> {
+        let updates = write(&[(Touch, "ann"), (Touch, "bob"), (Delete, "ann")]).updates;
+        Ok(client.classify_updates(v1::ClassifyUpdatesRequest { updates, ..<_>::default() }).await?.impacts().collect())
+    };
+    assert_eq!(classify().await?, [v1::Impact::None, v1::Impact::Gives, v1::Impact::Takes]);
+    client.create_lock(requests::lock("l", "group:eng#member")).await?;
+    assert_eq!(classify().await?, [v1::Impact::None, v1::Impact::Both, v1::Impact::Both]);
+    for (operation, text) in [
+        (Delete, "group:eng#membr@user:ann"),
+        (Touch, "group:eng#membr@user:ann"),
+        (Operation::Create, "group:eng#member@user:ann"),
+    ] {
+        let updates = vec![v1::RelationshipUpdate { operation: operation.into(), relationship: text.to_owned() }];
+        let classified =
+            client.classify_updates(v1::ClassifyUpdatesRequest { updates: updates.clone(), ..<_>::default() }).await;
+        let written = client.write_relationships(v1::WriteRelationshipsRequest { updates, ..<_>::default() }).await;
+        assert_eq!(classified.unwrap_err().reason(), written.unwrap_err().reason());
+    }
+    cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,7 +244,7 @@ async fn no_quota_refuses_a_relationship_that_extends_a_lock() -> anyhow::Result
     ))
     .await?;
     for line in ["relationship create team:d#member@user:eve", "relationship create team:d#parent@team:e"] {
-        node.run(&node.root, line).await?.assert_refused(&["used up its quota"]);
+        node.run(&node.root, line).await?.assert_refused(&["would exceed its quota"]);
     }
     node.cluster.finish()
 }
@@ -347,4 +387,57 @@ mod slow {
         cluster.agreed_hash().await?;
         cluster.finish()
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wildcard_is_exempt_only_if_it_may_extend_a_lock() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    let schema = "definition user {}\ndefinition team {\n relation member: user | user:* | team#member\n relation paid: user\n \
+        permission staff = member & paid\n}";
+    folder.pipe("schema write -", schema.as_bytes()).await?.done();
+    folder.run("relationship create team:a#member@team:b#member team:c#paid@user:eve").await?.done();
+    folder.run("lock add team:a#member --reason test").await?.done();
+    folder.run("tenant quota default --relationships 0").await?.done();
+    folder.run("relationship create team:c#member@user:*").await?.assert_refused(&["quota"]);
+    folder.run("relationship create team:b#member@user:*").await?.done();
+    folder.run("lock add team:c#staff --reason test").await?.done();
+    folder.run("relationship create team:c#member@user:*").await?.done();
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_apply_that_widens_an_entitlement_is_not_exempt() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    let apply = async |who: &str, max: &str, approve: &str| {
+        let policy = format!("role: r, scope: 'doc:a', who: [{who}], max: {max}, approve: ['{approve}']");
+        let file = format!("roles: {{r: {{permissions: [doc#view]}}}}\nentitlements: {{e: {{{policy}}}}}");
+        folder.pipe("apply -f -", file.as_bytes()).await
+    };
+    assert_eq!(apply("user:a", "2h", "1 of user:x").await?.status, Some(0));
+    folder.run("tenant quota default --writes-per-s 0").await?.done();
+    apply("user:a, user:b", "3h", "1 of user:x").await?.assert_refused(&["quota"]);
+    apply("user:a", "3h", "1 of user:x").await?.assert_refused(&["quota"]);
+    apply("user:a", "2h", "1 of user:x,user:y").await?.assert_refused(&["quota"]);
+    assert_eq!(apply("user:a", "1h", "2 of user:x,user:y").await?.status, Some(0));
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dry_runs_of_imports_report_quotas() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    folder.run("role create r --permission doc#view").await?.done();
+    folder.run("relationship create group:g#member@user:a").await?.done();
+    folder.run("tenant quota default --relationships 2 --grants 1").await?.done();
+    for (noun, fitting, excess) in [
+        ("relationship", "group:g#member@user:a\ngroup:g#member@user:b", "group:g#member@user:c"),
+        ("grants", "subject,role,scope\nuser:a,r,doc:a", "user:b,r,doc:a"),
+    ] {
+        let line = format!("{noun} import - --dry-run");
+        assert_eq!(folder.pipe(&line, fitting.as_bytes()).await?.status, Some(0));
+        folder.pipe(&line, format!("{fitting}\n{excess}").as_bytes()).await?.assert_refused(&["quota"]);
+    }
+    cluster.finish()
 }

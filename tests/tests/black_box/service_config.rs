@@ -9,7 +9,7 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 
 /// How the names of reads begin.
 const READS: &str =
-    "BatchCheck Check Explain Export Get List Lookup Prove Read Report StateHash Status Validate Watch WhoAmI";
+    "BatchCheck Check Classify Explain Export Get List Lookup Prove Read Report StateHash Status Validate Watch WhoAmI";
 /// Writes whose retry cannot return the first result, such as a new secret.
 const NOT_REPEATABLE: &str = "CreateApiKey CreateJoinToken CreateSlackWebhook CreateWebhook EraseSubject ImportAuthority RotateApiKey RotateAuthority RotateSigningKey";
 

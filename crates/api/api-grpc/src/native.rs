@@ -200,6 +200,7 @@ services! {
         delete_relationships;
         replace_subjects;
         delete_object;
+        classify_updates;
         read_relationships;
     }
     Reports {

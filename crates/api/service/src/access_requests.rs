@@ -322,9 +322,21 @@ async fn preview(
         let message = if reason == locked && !sees_all { unnamed.to_owned() } else { refusal.to_string() };
         v1::Objection { reason: reason.to_owned(), message }
     };
+    let mut objections: Vec<_> = preview.objections.iter().map(objection).collect();
+    let command = Box::new(request_access.clone()).proposal().generating_id(call.message.id.is_empty());
+    let write = call.write_request(tenant.clone(), call.message.options.as_ref(), command).await?;
+    let mut request = preview.request.as_ref().map(wire::wire_access_request);
+    match call.node.metering().check_storage(&write.untyped()) {
+        Ok(()) => {}
+        Err(portcullis_node::WriteError::OverQuota(over)) => {
+            objections.push(v1::Objection { reason: "QUOTA_EXCEEDED".to_owned(), message: over.to_string() });
+            request = None;
+        }
+        Err(problem) => return Err(error::write(&problem)),
+    }
     Ok(v1::CreateAccessRequestResponse {
-        request: preview.request.as_ref().map(wire::wire_access_request),
-        objections: preview.objections.iter().map(objection).collect(),
+        request,
+        objections,
         reviewers: preview.reviewers.iter().map(ToString::to_string).collect(),
         position: None,
         usable_for: None,

@@ -1,20 +1,21 @@
 //! Relationships: the writes that other APIs share, and `portcullis.v1.Relationships`.
 
 mod bulk;
+mod impact;
 mod objects;
 pub(crate) mod reading;
 mod schema_check;
 
 use futures::{StreamExt, TryStreamExt};
-use portcullis_machine::Precondition;
 use portcullis_machine::command::{DeleteRelationships, DeleteTuples, Update, WriteRelationships};
 use portcullis_machine::outcome::{Counts, Deleted};
+use portcullis_machine::{Precondition, since};
 use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, CallContext, Caller, position};
-use crate::{Error, Request, Service, Stream, Streamed, error, paging};
+use crate::{Error, Request, Service, Stream, Streamed, error, paging, reason};
 
 impl Service {
     pub async fn import_relationships(
@@ -60,11 +61,15 @@ impl Service {
         if given.is_empty() {
             return Err(error::invalid("updates", "at least one update is required"));
         }
-        if given.len() > limit::UPDATES_MAX {
-            return Err(error::too_many("updates", given.len(), limit::UPDATES_MAX));
+        if given.len() > limit::UPDATES_MAX && !call.supports(since::LARGE_WRITES) {
+            return Err(reason::TOO_MANY.error(format!(
+                "{} updates exceed the limit of {} before cluster version {}: split the request, or upgrade every node",
+                given.len(),
+                limit::UPDATES_MAX,
+                since::LARGE_WRITES
+            )));
         }
-        let parse = |(index, given)| update(given).map_err(|error| error.within(&format!("updates[{index}]")));
-        let updates = given.iter().enumerate().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let updates = updates(given)?;
         call.check_deletions(&tenant, &updates).await?;
         let written = call.write(tenant, call.message.options.as_ref(), WriteRelationships { updates }).await?;
         let position = Some(position(&self.node, &written));
@@ -157,6 +162,11 @@ impl CallContext {
         let Deleted { deleted, more } = written.outcome;
         Ok((self.token(written.revision), deleted, more))
     }
+}
+
+fn updates(given: &[v1::RelationshipUpdate]) -> Result<Vec<Update>, FieldError> {
+    let parse = |(index, given)| update(given).map_err(|error| error.within(&format!("updates[{index}]")));
+    given.iter().enumerate().map(parse).collect()
 }
 
 fn update(update: &v1::RelationshipUpdate) -> Result<Update, FieldError> {

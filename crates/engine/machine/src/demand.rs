@@ -1,18 +1,19 @@
 //! What a command demands of its tenant's quotas.
 //!
 //! The leader asks this before it proposes a write, so nothing here is replicated. In doubt a command is taken to narrow access:
-//! exceeding a quota slightly is harmless, and refusing a restriction is not.
+//! exceeding a quota slightly is harmless, and refusing a restriction is not. A part that narrows exempts no other part.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod configuration;
 
-use portcullis_model::{Clock, Lock, Qualifier, Relationship, RequestState, Revision, Subject, TenantId, TypeName};
+use std::collections::BTreeMap;
+
+use portcullis_model::{Clock, Lock, Object, Relationship, RequestState, Revision, Subject, TenantId};
 use portcullis_schema::{Change, ChangeKind, Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
-use crate::configuration::ApplyConfiguration;
 use crate::idp::{Expected, Provision};
+use crate::impact::{Classifier, Difference, Use, ends_no_later};
 use crate::membership::{Bound, Containers, Graph};
-use crate::openfga::{Exclusions, older_models};
 use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 
 /// What a command would add to the data that quotas measure.
@@ -52,7 +53,7 @@ impl Demand {
                 let is_lowered = old.zip(set.score).is_some_and(|(old, new)| new < old.score);
                 Self { narrows: !is_lowered, ..Self::default() }
             }
-            QuotaClass::Configuration(change) => Self::of_configuration(state, tenant, change)?,
+            QuotaClass::Configuration(change) => configuration::demand(state, tenant, change)?,
             QuotaClass::Members(change) => Self::of_provision(state, envelope, change)?,
             QuotaClass::Review(review)
                 if state.access_request(tenant, &review.request)?.is_some_and(|one| one.awaits_judgement()) =>
@@ -68,40 +69,40 @@ impl Demand {
 
     fn of_updates<S: State>(state: &S, envelope: &Envelope, updates: &[Update]) -> Read<Self> {
         let tenant = &envelope.tenant;
-        let exclusions = Exclusions::of(state, tenant)?;
         let locks = state.locks(tenant)?;
-        let locked = if exclusions.is_store() { locked_relations(state, tenant, &locks)? } else { BTreeSet::new() };
-        let mut known = BTreeMap::new();
-        let mut may_restrict = |relationship: &Relationship| {
-            let Relationship { resource, relation, .. } = relationship;
-            let members = Subject::Userset { object: resource.clone(), relation: relation.clone() };
-            let is_exclusion = || {
-                exclusions.contains(relationship)
-                    || locked.contains(&(resource.object_type.clone(), relation.to_string()))
-            };
-            locks.iter().any(|lock| *lock.target.as_subject() == members)
-                || *known.entry((resource.object_type.clone(), relation.clone())).or_insert_with(is_exclusion)
-        };
+        let classifier = Classifier::of_restrictions(state, tenant, &locks)?;
         // The last update of a relationship wins.
         let last: BTreeMap<&Relationship, &Update> = updates.iter().map(|one| (one.relationship(), one)).collect();
         let mut new = 0_u64;
         let mut gone = 0;
-        let mut narrows = true;
-        let mut takes = false;
+        let mut widens = false;
+        let mut removes = updates.is_empty();
         for (relationship, update) in last {
-            match (state.qualifier(tenant, relationship)?, update) {
-                (old, Update::Delete(_)) => gone += u64::from(old.is_some()),
-                (old, _) if may_restrict(relationship) => takes |= old != update.qualifier_after(),
-                (None, _) if extends_lock(state, envelope, &locks, relationship)? => takes = true,
-                (None, _) => (new, narrows) = (new + 1, false),
-                (Some(old), Update::TouchQualified(tuple)) => narrows &= may_be_narrower(&tuple.qualifier, &old),
-                (Some(_), _) => narrows = false,
-            }
+            let old = state.qualifier(tenant, relationship)?;
+            let uses = classifier.uses(relationship);
+            let Some(after) = update.qualifier_after() else {
+                gone += u64::from(old.is_some());
+                removes = true;
+                continue;
+            };
+            let Some(Difference { grows, shrinks }) = classifier.difference(old.as_ref(), update) else {
+                // A repeated ban must succeed like the first.
+                removes |= uses.takes();
+                continue;
+            };
+            let may_take = match &old {
+                Some(old) => (grows && uses.takes()) || (shrinks && uses.gives() && ends_no_later(&after, old)),
+                None if uses.has(Use::Subtracted) => true,
+                // A probe would not do: a model ignores a tuple of the wrong form, and an arrow brings in others than the subject.
+                None if uses.has(Use::LockedMembers) && (classifier.is_store() || uses.has(Use::Followed)) => true,
+                // One lock must not exempt every group and container from the quota.
+                None => uses.takes() && extends_lock(state, envelope, &locks, relationship)?,
+            };
+            removes |= may_take;
+            widens |= !may_take;
+            new += u64::from(old.is_none() && !may_take);
         }
-        // OpenFGA has no quotas, so its clients would not know to send the removals alone.
-        if exclusions.is_store() && (takes || gone > 0) {
-            return Ok(Self::NARROWS);
-        }
+        let narrows = removes && !widens;
         Ok(Self { adds_grant: false, relationships: new.saturating_sub(gone), adds_bytes: new > gone, narrows })
     }
 
@@ -134,27 +135,6 @@ impl Demand {
         )
     }
 
-    /// Counts what the single commands would, on balance: new roles, the first route rules, and a schema that only adds.
-    fn of_configuration<S: State>(state: &S, tenant: &TenantId, change: &ApplyConfiguration) -> Read<Self> {
-        let (mut created, mut deleted) = (0, 0);
-        for (id, new) in &change.roles {
-            created += usize::from(new.is_some() && !state.has_role(tenant, id)?);
-            deleted += usize::from(new.is_none());
-        }
-        let schema = change.schema.as_ref().map(|schema| Self::of_schema(state, tenant, schema)).transpose()?;
-        // Like a schema that takes access away, an addition to it is free if the change also rewrites or deletes an item.
-        let only_creates = change.roles.len() == created && change.entitlements.is_empty();
-        let has_first_routes = !change.routes.put.is_empty() && state.routes(tenant)?.is_empty();
-        let grows = created > deleted || has_first_routes || only_creates && schema.is_some_and(|it| it.adds_bytes);
-        let mut narrows = change.roles.len() > created
-            || schema.is_some_and(|it| it.narrows)
-            || !(change.separations.is_empty() && change.routes.put.is_empty() && change.routes.delete.is_empty());
-        for id in change.entitlements.keys() {
-            narrows = narrows || state.entitlement(tenant, id)?.is_some();
-        }
-        Ok(if grows { Self::BYTES } else { Self { narrows, ..Self::default() } })
-    }
-
     fn of_provision<S: State>(state: &S, envelope: &Envelope, change: &Provision) -> Read<Self> {
         if change.relation.is_none() && !change.is_active {
             return Ok(Self::NARROWS);
@@ -166,27 +146,24 @@ impl Demand {
     }
 }
 
-/// Returns the relations of a store from which some model takes the members of a locked userset. A probe would not do, because a
-/// model ignores a tuple of the wrong form.
-fn locked_relations<S: State>(state: &S, tenant: &TenantId, locks: &[Lock]) -> Read<BTreeSet<(TypeName, String)>> {
-    let mut relations = BTreeSet::new();
-    for lock in locks {
-        let Subject::Userset { object, relation } = lock.target.as_subject() else { continue };
-        for model in state.schema(tenant)?.into_iter().chain(older_models(state, tenant)?) {
-            let read = model.dependencies(&object.object_type, relation.as_str()).into_iter().flatten();
-            relations.extend(read.map(|it| (it.object_type, model.stored_name(it.name.as_str()).to_owned())));
-        }
-    }
-    Ok(relations)
-}
-
 /// Returns whether a new relationship may bring its subject under a lock, or its resource under that of a parent.
 fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relationship: &Relationship) -> Read<bool> {
-    let (Subject::Object(who) | Subject::Userset { object: who, .. }) = &relationship.subject else { return Ok(false) };
-    if locks.is_empty() {
-        return Ok(false);
+    let members = Subject::Userset { object: relationship.resource.clone(), relation: relationship.relation.clone() };
+    if locks.iter().any(|lock| *lock.target.as_subject() == members) {
+        return Ok(true);
     }
-    // An object stands in for the members of its userset.
+    if !matches!(relationship.subject, Subject::Object(_))
+        && may_lock_only_some(state, &envelope.tenant, locks, relationship)?
+    {
+        return Ok(true);
+    }
+    // An object stands in for the members of its userset, and one without relationships for those of a wildcard.
+    let who = &match &relationship.subject {
+        Subject::Object(object) | Subject::Userset { object, .. } => object.clone(),
+        Subject::Wildcard(of) => {
+            format!("{of}:portcullis-probe").parse::<Object>().expect("INVARIANT: the key is valid")
+        }
+    };
     let probe = Relationship { subject: Subject::Object(who.clone()), ..relationship.clone() };
     let effects = [Effect::PutRelationship { tenant: envelope.tenant.clone(), relationship: probe }];
     let graph = || Graph::new(state, &envelope.tenant, Clock::from(envelope.stamp));
@@ -201,8 +178,18 @@ fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relati
     Ok(!before.is_member(who, lock.target.as_subject(), Bound::Upper)?)
 }
 
-/// Returns whether a relationship with the qualifier `new` may hold less often than with `old`, and lasts no longer.
-fn may_be_narrower(new: &Qualifier, old: &Qualifier) -> bool {
-    let ends_no_later = old.expires.is_none_or(|old| new.expires.is_some_and(|new| new <= old));
-    new != old && ends_no_later && (new.caveat.is_some() || old.caveat.is_none())
+/// Returns whether a locked userset that reads the relation has an intersection or an exclusion. No probe then stands for a whole set.
+fn may_lock_only_some<S: State>(
+    state: &S,
+    tenant: &TenantId,
+    locks: &[Lock],
+    relationship: &Relationship,
+) -> Read<bool> {
+    let Some(schema) = state.schema(tenant)? else { return Ok(false) };
+    let written = (relationship.resource.object_type.clone(), relationship.relation.clone());
+    Ok(locks.iter().any(|lock| {
+        let Subject::Userset { object, relation } = lock.target.as_subject() else { return false };
+        let read = schema.polarities([(&object.object_type, relation.as_str())]);
+        read.positive.contains(&written) && (read.has_intersection || !read.negative.is_empty())
+    }))
 }

@@ -23,6 +23,7 @@ mod envelope;
 pub mod erasure;
 mod expansion;
 mod extent;
+mod impact;
 mod invariant;
 pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
@@ -47,6 +48,7 @@ pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use expansion::{Holdings, expansion};
 pub use extent::{EntryFilter, Extent, Preamble, Selected};
+pub use impact::{Classifier, Impact};
 pub use invariant::Invariant;
 pub use invariant::administrators::{key_object, key_of_secret};
 pub use invariant::custom_roles::is_custom_role;

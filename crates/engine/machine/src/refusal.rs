@@ -337,6 +337,11 @@ pub enum Refusal {
          some: keep it, or lock the members themselves and remove this lock"
     )]
     LockedDefinition { id: LockId, object_type: TypeName, name: RelationName },
+    #[error(
+        "more than {max} of the matches, such as those of `{relation}`, both give and take access, so deleting them in steps could \
+         allow what is denied now: lock the affected subjects or resources themselves, and then delete with narrower filters"
+    )]
+    NoSafeStep { relation: RelationName, max: u64 },
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -378,7 +383,7 @@ impl Refusal {
             | Self::SigningKeysFull { .. }
             | Self::RoutesFull { .. }
             | Self::WebhooksFull { .. } => "TOO_MANY",
-            Self::FilterTooWide { .. } => "FILTER_TOO_WIDE",
+            Self::FilterTooWide { .. } | Self::NoSafeStep { .. } => "FILTER_TOO_WIDE",
             Self::IdempotencyKeyReused(_) => "IDEMPOTENCY_KEY_REUSED",
             Self::GrantDiffers(_) => "GRANT_DIFFERS",
             Self::AlreadyInitialised => "ALREADY_INITIALISED",

@@ -5,7 +5,8 @@ use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
     External, Grant, GrantFilter, GrantId, IdempotencyKey, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas,
     Relationship, RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject,
-    Tenant, TenantId, Terms, Timestamp, Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    Tenant, TenantId, Terms, Timestamp, Trust, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress,
+    WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -91,6 +92,8 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>>;
     /// Up to `max` live grants to usersets of `object`, in no particular order.
     fn userset_grants(&self, tenant: &TenantId, object: &Object, max: usize) -> Read<Vec<Grant>>;
+    /// The usersets of a type that have live grants.
+    fn granted_usersets(&self, tenant: &TenantId, of: &TypeName) -> Read<Vec<Subject>>;
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;

@@ -11,7 +11,7 @@ from .v1.relationships_pb2 import RelationshipUpdate, WriteRelationshipsRequest
 
 DECISIONS = ("BatchCheck", "Check", "Explain", "LookupPermissions")
 READS = (*DECISIONS, "Export", "Get", "List", "Locate", "Lookup", "Prove", "Read", "Report", "StateHash", "Status")
-READS_BY_NAME = ("CreateBackup", "ValidateSchema", "Watch", "WatchCheck", "WatchInParts", "WhoAmI")
+READS_BY_NAME = ("ClassifyUpdates", "CreateBackup", "ValidateSchema", "Watch", "WatchCheck", "WatchInParts", "WhoAmI")
 # A retry of these cannot return the first result, such as a new secret.
 NOT_REPEATABLE = ("CreateJoinToken", "EraseSubject", "ImportAuthority", "RotateAuthority", "RotateSigningKey")
 # How the names of the writes that can remove access begin.

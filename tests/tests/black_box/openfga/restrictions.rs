@@ -176,7 +176,8 @@ async fn no_quota_refuses_a_removal_under_any_model() -> anyhow::Result<()> {
     store.add_model(&NEWEST.replace(" or owner", "")).await?;
     // Only the older model subtracts the members of groups, and it also gives them access.
     let subtracting = store.add_model(&OLDER.replace("banned: [user]", "banned: [user, group#member]")).await?;
-    subtracting.write("group:ops#member@user:zoe doc:b#viewer@user:zoe").await?.ok();
+    subtracting.write("group:ops#member@user:zoe doc:b#viewer@user:zoe").await?.assert_refused(429, "storage");
+    subtracting.write("group:ops#member@user:zoe").await?.ok();
     store.add_model(NEWEST).await?;
 
     limit(v1::Quotas { relationships: Some(1), ..<_>::default() }).await?;

@@ -119,6 +119,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::DeleteRelationshipsRequest: [Write];
     v1::ReplaceSubjectsRequest: [Write];
     v1::DeleteObjectRequest: [Revoke, Write];
+    v1::ClassifyUpdatesRequest: [Read];
     v1::ReadRelationshipsRequest: [Read];
     v1::ExportRelationshipsRequest: [Read];
 

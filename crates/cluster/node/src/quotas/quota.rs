@@ -17,11 +17,12 @@ use serde::{Deserialize, Serialize};
 use crate::facets::Metering;
 use crate::quotas::accounts::Account;
 use crate::read::past::blocking;
+use crate::write::propose::WriteError;
 use crate::write::write_request::WriteRequest;
 
 /// A tenant has exhausted a quota. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("tenant `{tenant}` has used up its quota of {max} {}: {}", self.what(), self.remedy())]
+#[error("tenant `{tenant}` would exceed its quota of {max} {}: {}", self.what(), self.remedy())]
 pub struct OverQuota {
     pub tenant: TenantId,
     pub quota: Quota,
@@ -32,6 +33,19 @@ pub struct OverQuota {
 }
 
 impl OverQuota {
+    /// Returns the first quota of stored data that a demand exceeds, with its value.
+    pub fn first_exceeded(quotas: &Quotas, usage: Usage, demand: Demand) -> Option<(Quota, u64)> {
+        let reached = [
+            (Quota::Relationships, demand.relationships, usage.relationships),
+            (Quota::Grants, demand.adds_grant.into(), usage.grants),
+            (Quota::StorageBytes, demand.adds_bytes.into(), usage.bytes),
+        ];
+        reached.into_iter().find_map(|(quota, added, used)| {
+            let max = *quotas.get(&quota)?;
+            (added > 0 && used + added > max).then_some((quota, max))
+        })
+    }
+
     fn what(&self) -> &'static str {
         match self.quota {
             Quota::Grants => "grants",
@@ -159,7 +173,13 @@ impl Metering<'_> {
         view.resident.tenants().filter_map(|tenant| Some((tenant.clone(), self.measured(tenant)?))).collect()
     }
 
-    /// Returns the quota that a write would exceed, if any. Called on the leader.
+    /// Fails as the leader would if a write exceeds a quota of stored data, going by this replica. For dry runs.
+    pub fn check_storage(self, write_request: &WriteRequest) -> Result<(), WriteError> {
+        let over = self.over_quota(write_request).map_err(|error| WriteError::Failed(error.to_string()))?;
+        over.map_or(Ok(()), |over| Err(over.into()))
+    }
+
+    /// Returns the quota that a write would exceed, if any.
     pub(crate) fn over_quota(self, write_request: &WriteRequest) -> Read<Option<OverQuota>> {
         let view = self.node.reader.view();
         let quotas = view.resident.quotas(&write_request.tenant);
@@ -182,17 +202,7 @@ impl Metering<'_> {
     }
 
     fn exceeded(self, quotas: &Quotas, usage: Usage, write_request: &WriteRequest) -> Read<Option<(Quota, u64)>> {
-        let first_exceeded = |demand: Demand| {
-            let reached = [
-                (Quota::Relationships, demand.relationships, usage.relationships),
-                (Quota::Grants, demand.adds_grant.into(), usage.grants),
-                (Quota::StorageBytes, demand.adds_bytes.into(), usage.bytes),
-            ];
-            reached.into_iter().find_map(|(quota, added, used)| {
-                let max = *quotas.get(&quota)?;
-                (added > 0 && used + added > max).then_some((quota, max))
-            })
-        };
+        let first_exceeded = |demand| OverQuota::first_exceeded(quotas, usage, demand);
         // The exact demand costs reads, so it is determined only if the largest possible one would be refused.
         let declaration = write_request.proposal.declaration();
         if declaration.adds == Adds::Not {
@@ -242,7 +252,7 @@ mod tests {
     #[test]
     fn the_error_names_the_quota_and_the_remedy() {
         let over = OverQuota { tenant: "acme".parse().unwrap(), quota: Quota::Grants, max: 100, wait: None };
-        let expected = "tenant `acme` has used up its quota of 100 grants: revoke some, or raise the quota with `tenant \
+        let expected = "tenant `acme` would exceed its quota of 100 grants: revoke some, or raise the quota with `tenant \
          quota`";
         assert_eq!(over.to_string(), expected);
     }

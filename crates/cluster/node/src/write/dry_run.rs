@@ -1,9 +1,9 @@
 //! Decides a write on this node's replica without proposing it.
 
 use portcullis_lease::Fault;
-use portcullis_machine::command::{Adds, Parties, Scope};
+use portcullis_machine::command::{Adds, Parties, Scope, Update};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Command, Outcome, Precondition, Refusal, VERSION_SUPPORTED, since};
+use portcullis_machine::{Command, Impact, Outcome, Precondition, Refusal, VERSION_SUPPORTED, since};
 use portcullis_model::{Object, Revision, TenantId, Verdict, Verified};
 use tokio::time::Instant;
 
@@ -30,6 +30,13 @@ impl Writes<'_> {
         let envelope = request.stamp(version, self.node.wall(), [0; 16], [0; 16]);
         let decided = blocking(move || Ok(reader.dry_run(next, &envelope))).await?;
         decided.map_err(|error| ViewError::failed(&error))
+    }
+
+    /// Returns what each update may do to access, in this replica's latest state.
+    pub async fn classify(self, tenant: TenantId, updates: Vec<Update>) -> Result<Vec<Impact>, ViewError> {
+        let reader = self.node.reader.clone();
+        let impacts = blocking(move || Ok(reader.classify(&tenant, &updates))).await?;
+        impacts.map_err(|error| ViewError::failed(&error))
     }
 
     /// Gives a write the token groups of its caller. If the cluster's version lacks a rule that may refuse the write, that rule is

@@ -208,7 +208,8 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
             object_type: "group".parse().unwrap(),
             name: "member".parse().unwrap(),
         },
-        Some(Refusal::LockedDefinition { .. }) => return None,
+        Some(Refusal::LockedDefinition { .. }) => Refusal::NoSafeStep { relation: "member".parse().unwrap(), max: 7 },
+        Some(Refusal::NoSafeStep { .. }) => return None,
     })
 }
 

@@ -7,7 +7,7 @@ use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
     External, Grant, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
     RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject, Tenant, TenantId,
-    Terms, Timestamp, Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    Terms, Timestamp, Trust, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -140,6 +140,10 @@ impl State for Reads {
 
     fn userset_grants(&self, tenant: &TenantId, object: &Object, max: usize) -> Read<Vec<Grant>> {
         Ok(self.grants_to_usersets(tenant, object, max)?)
+    }
+
+    fn granted_usersets(&self, tenant: &TenantId, of: &TypeName) -> Read<Vec<Subject>> {
+        Ok(self.usersets_with_grants(tenant, of)?)
     }
 
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {

@@ -276,6 +276,17 @@ impl Reader {
         portcullis_machine::Demand::of(&**self.reads(), revision, envelope)
     }
 
+    /// Returns what each update may do to access in the latest state. Blocks on disk I/O.
+    pub fn classify(
+        &self,
+        tenant: &TenantId,
+        updates: &[portcullis_machine::command::Update],
+    ) -> Read<Vec<portcullis_machine::Impact>> {
+        let reads = self.reads();
+        let classifier = portcullis_machine::Classifier::of(&**reads, tenant)?;
+        updates.iter().map(|update| classifier.classify(&**reads, tenant, update)).collect()
+    }
+
     /// Returns whether a fact is true of the latest state.
     pub fn holds(&self, observed: &portcullis_machine::Observed) -> Read<bool> {
         observed.holds(&**self.reads())

@@ -30,6 +30,7 @@ mod shards;
 mod snapshots;
 mod speculative;
 mod stalls;
+mod steps;
 mod tenants;
 
 use std::fs;

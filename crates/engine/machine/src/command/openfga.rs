@@ -134,10 +134,6 @@ impl Exclusions {
         Ok(Self { schema, store })
     }
 
-    pub(crate) fn is_store(&self) -> bool {
-        self.store.is_some()
-    }
-
     pub(crate) fn has_schema(&self) -> bool {
         self.schema.is_some()
     }
@@ -178,6 +174,11 @@ pub(crate) fn older_models<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<S
     if state.active_version()? < since::OLDER_MODELS {
         return Ok(Vec::new());
     }
+    replaced_models(state, tenant)
+}
+
+/// Like [`older_models`], at any cluster version.
+pub(crate) fn replaced_models<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<Schema>> {
     let mut models = state.known_models(tenant).unwrap_or_default();
     if models.is_empty() && state.store(tenant)?.is_some() {
         // The links between models are not followed, because those of an imported store may be broken or form a cycle.

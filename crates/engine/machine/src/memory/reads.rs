@@ -5,7 +5,7 @@ use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
     External, Grant, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
     RequestId, ReviewedGrant, Revision, Risk, Role, RoleId, Route, Separation, SigningKeys, Subject, Tenant, TenantId,
-    Terms, Timestamp, Trust, Tuple, TupleFilter, Webhook, WebhookId, WebhookProgress, WitnessedHead,
+    Terms, Timestamp, Trust, Tuple, TupleFilter, TypeName, Webhook, WebhookId, WebhookProgress, WitnessedHead,
 };
 use portcullis_schema::Schema;
 
@@ -156,6 +156,12 @@ impl State for Memory {
         let live = self.live_grants(tenant, &GrantFilter::default(), usize::MAX)?.into_iter();
         let is_of = |grant: &Grant| matches!(&grant.subject, Subject::Userset { object, .. } if object == of);
         Ok(live.filter(is_of).take(max).collect())
+    }
+
+    fn granted_usersets(&self, tenant: &TenantId, of: &TypeName) -> Read<Vec<Subject>> {
+        let live = self.live_grants(tenant, &GrantFilter::default(), usize::MAX)?.into_iter();
+        let is_of = |subject: &Subject| matches!(subject, Subject::Userset { object, .. } if object.object_type == *of);
+        Ok(live.map(|grant| grant.subject).filter(is_of).collect())
     }
 
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {

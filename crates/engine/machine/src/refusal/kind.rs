@@ -98,6 +98,7 @@ impl Refusal {
             Self::InheritanceTooDeep { .. }
             | Self::TooMany { .. }
             | Self::FilterTooWide { .. }
+            | Self::NoSafeStep { .. }
             | Self::JoinTokensFull { .. }
             | Self::SigningKeysFull { .. }
             | Self::RoutesFull { .. }

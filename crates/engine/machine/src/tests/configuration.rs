@@ -43,8 +43,19 @@ fn a_restore_keeps_every_separation_that_a_change_replaces() {
 }
 
 #[test]
-fn a_change_that_only_creates_entitlements_does_not_narrow() {
-    for (parts, narrows) in [("create-entitlement new a doc:x user:ann", false), ("delete-entitlement e", true)] {
+fn a_change_narrows_only_if_no_part_adds() {
+    for (parts, narrows) in [
+        ("create-entitlement new a doc:x user:ann", false),
+        ("delete-entitlement e", true),
+        ("update-role a", true),
+        ("update-role a doc#a doc#b", false),
+        ("update-role a doc#a inherits b", false),
+        ("update-role a && create-entitlement new a doc:x user:ann", false),
+        ("create-entitlement e a doc:x user:ann,user:bob", false),
+        ("create-entitlement e a doc:x user:bob", true),
+        ("join s", false),
+        ("join s && separate s static 1 a,b,c", true),
+    ] {
         let envelope = last_change(&state_after(SETUP), &format!("apply-configuration {parts}")).0;
         assert_eq!(Demand::of(&state_after(SETUP), Revision(20), &envelope).unwrap().narrows, narrows, "{parts}");
     }

@@ -46,7 +46,7 @@ fn last_of(commands: &str) -> (Envelope, Change) {
 }
 
 #[test]
-fn quotas_count_no_write_that_may_remove_access_under_any_model() {
+fn quotas_count_no_update_that_may_remove_access_under_any_model() {
     let narrows = Demand { narrows: true, ..Demand::default() };
     let bytes = Demand { adds_bytes: true, ..Demand::default() };
     for (command, expected) in [
@@ -54,8 +54,12 @@ fn quotas_count_no_write_that_may_remove_access_under_any_model() {
         ("write-tuples under 1 create doc:a#guest@user:bob", Demand { relationships: 1, ..bytes }),
         ("write-tuples create doc:a#banned@user:ann", narrows),
         ("write-relationships create doc:a#banned@user:ann", narrows),
-        ("write-tuples create doc:a#banned@user:ann doc:a#viewer@user:bob", narrows),
-        ("write-tuples delete doc:a#viewer@user:ann create doc:b#viewer@user:ann doc:c#viewer@user:ann", narrows),
+        ("write-tuples create doc:a#banned@user:ann doc:a#viewer@user:bob", Demand { relationships: 1, ..bytes }),
+        (
+            "write-tuples delete doc:a#viewer@user:ann create doc:b#viewer@user:ann doc:c#viewer@user:ann",
+            Demand { relationships: 1, ..bytes },
+        ),
+        ("write-tuples delete doc:a#viewer@user:ann create doc:b#viewer@user:ann", Demand::default()),
         (&format!("write-model 3 {OLDER}"), narrows),
         (&format!("write-model 3 {NEWEST}"), bytes),
         ("write-assertions 1", bytes),

@@ -2,14 +2,16 @@
 
 use std::borrow::Cow;
 
-use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, Object, RoleId, Subject, TenantId, Timestamp};
+use portcullis_model::{
+    Grant, GrantFilter, GrantId, GrantState, Object, RoleId, Subject, TenantId, Timestamp, TypeName,
+};
 
 use super::InUse;
 use super::grant_lists::{GrantSelection, ended_keys};
 use crate::state::batch::Batch;
 use crate::state::cursor::Seekable;
 use crate::state::erasure::{ErasureAction, Row};
-use crate::state::keys::{Key, suffix};
+use crate::state::keys::{Key, suffix, texts};
 use crate::state::reads::{RawRow, Reads, StoreError, decode};
 use crate::state::row;
 use crate::state::source::{Source, TableReader};
@@ -72,6 +74,20 @@ impl Reads {
     ) -> Result<Vec<Grant>, StoreError> {
         let usersets = GRANT_BY_SUBJECT.prefix(self.keys, tenant).beginning(&format!("{object}#"));
         self.last_texts(&usersets).take(max).map(|id| self.require(&GRANT, tenant, &id?)).collect()
+    }
+
+    pub(crate) fn usersets_with_grants(&self, tenant: &TenantId, of: &TypeName) -> Result<Vec<Subject>, StoreError> {
+        let holders = GRANT_BY_SUBJECT.prefix(self.keys, tenant).beginning(&format!("{of}:"));
+        let mut usersets = Vec::new();
+        for row in self.rows(&holders) {
+            let (key, _) = row?;
+            let holder = texts(suffix(&key), 0).first().and_then(|text| text.parse::<Subject>().ok());
+            let holder = holder.ok_or_else(|| StoreError::malformed(&key))?;
+            if matches!(holder, Subject::Userset { .. }) && usersets.last() != Some(&holder) {
+                usersets.push(holder);
+            }
+        }
+        Ok(usersets)
     }
 
     /// Returns up to `max` live grants that are due in `index` at or before `by`.

@@ -5,11 +5,12 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use super::deactivate_subject::deactivate;
+use crate::command::relationships::delete_tuples::step;
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Put, remove_reviews};
 use crate::idp::Owner;
 use crate::invariant::lock_paths::LockPaths;
-use crate::{Effect, Read, State, Touch, WriteSet};
+use crate::{Effect, Read, Refusal, State, Touch, WriteSet, since};
 
 /// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships. It keeps the
 /// relationships through which a lock covers others.
@@ -92,8 +93,17 @@ impl OffboardSubject {
         let grants = live.iter().map(|grant| grant.id.clone()).collect();
         effects.extend(revoke(context, live).1);
 
-        let stored = self.deletable(context, batch.left + 1)?;
-        let relationships = batch.take(stored);
+        let paths = LockPaths::through(context, &self.subject)?;
+        let stored = self.deletable(context, &paths, batch.left + 1)?;
+        let mut relationships = batch.take(stored);
+        // The deactivation does not cover those whom an arrow bans through the subject, such as the members of a team.
+        if batch.more && context.version >= since::SAFE_STEPS && step::may_free_others(context, &relationships)? {
+            (relationships, batch.more) = match self.safe_step(context, &paths, relationships) {
+                // Everything else ends first, and the next batch is refused.
+                Err(Stop::Refused(_)) if !effects.is_empty() => (Vec::new(), true),
+                selected => selected?,
+            };
+        }
         effects.extend(relationships.iter().map(|relationship| Effect::DeleteRelationship {
             tenant: tenant.clone(),
             relationship: relationship.clone(),
@@ -103,9 +113,32 @@ impl OffboardSubject {
         Ok((Box::new(offboarded), effects))
     }
 
-    fn deletable<S: State>(&self, context: &Context<'_, S>, max: usize) -> Read<Vec<Relationship>> {
+    /// Returns the relationships to delete instead of `first`, and whether any remain.
+    fn safe_step<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        paths: &LockPaths<'_>,
+        first: Vec<Relationship>,
+    ) -> Result<(Vec<Relationship>, bool), Stop> {
+        if paths.is_empty() {
+            return step::select(context, &self.relationships(), first);
+        }
+        // No filter leaves out what a lock keeps, so the rest goes at once.
+        let max = limit::ENDED_BY_FILTER_MAX;
+        let all = self.deletable(context, paths, max + 1)?;
+        if all.len() > max {
+            return Err(Refusal::FilterTooWide { max: max as u64 }.into());
+        }
+        Ok((all, false))
+    }
+
+    fn deletable<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        paths: &LockPaths<'_>,
+        max: usize,
+    ) -> Read<Vec<Relationship>> {
         let Context { state, tenant, .. } = *context;
-        let paths = LockPaths::through(context, &self.subject)?;
         if paths.is_empty() {
             // Only this scan resumes where the previous batch ended.
             return state.relationships(tenant, &self.relationships(), max);

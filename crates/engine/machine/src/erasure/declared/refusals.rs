@@ -27,7 +27,7 @@ enums! {
         OwnRestriction { who, restriction }, LastAdministratorKey, DeactivationMissing(a), Deactivated(a),
         LockOnGrants(a), Import(a), RouteMissing(a), RouteConflict { id, other }, RoutesFull { max }, Idp(a),
         InvariantBroken(a), EntrySkipped(a), Shard(a), OpenFga(a), Configuration(a), LockPath { id, link },
-        LockedDefinition { id, object_type, name }
+        LockedDefinition { id, object_type, name }, NoSafeStep { relation, max }
     }
     crate::configuration::Refusal {
         Changed, TooLarge { given, max }, TooManyPatterns { max }, RoleNamed { role, by }, Item { verb, part, refusal }
