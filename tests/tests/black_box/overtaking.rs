@@ -18,6 +18,7 @@ use crate::scim::Provider;
 use crate::shared_signals::{ISSUER, key_set, signed};
 use crate::shell::run_in;
 
+mod bans;
 mod prerequisites;
 
 const NODES: [u64; 3] = [1, 2, 3];

@@ -488,18 +488,26 @@ impl<'n> Writes<'n> {
         let bytes = codec::encode(write_request).len();
         if cost.priority != Priority::Urgent {
             let deadline = Instant::now() + QUEUE_TIMEOUT;
-            let narrows = async {
+            let is_large = bytes > SMALL_WRITE_BYTES_MAX;
+            let is_single = !is_large && write_request.proposal.declaration().quota.items() <= 1;
+            let probed = tokio::sync::OnceCell::new();
+            let narrows = || probed.get_or_init(|| self.may_use_reserve(write_request));
+            let overtakes = async {
                 tokio::time::sleep(OVERTAKE_AFTER).await;
-                let is_large = bytes > SMALL_WRITE_BYTES_MAX;
-                let is_single = !is_large && write_request.proposal.declaration().quota.items() <= 1;
                 let raised = if is_single { Priority::Single } else { Priority::High };
                 let priority = if is_large { Priority::Normal } else { raised };
                 let turn = self.node.probes.acquire(tenant, Cost { slots: 1, priority }, deadline).await;
-                (turn.is_ok() && self.may_use_reserve(write_request).await).then_some(raised)
+                (turn.is_ok() && *narrows().await).then_some(raised)
             };
-            let queue_permit = self.node.writers.acquire_or_overtake(tenant, cost, deadline, narrows).await?;
-            let permit = self.node.write_budget.acquire(tenant, bytes, deadline).await;
-            return Ok((Some(queue_permit), permit.ok_or_else(|| Overloaded(tenant.clone()))?));
+            if let Ok(queue_permit) = self.node.writers.acquire_or_overtake(tenant, cost, deadline, overtakes).await
+                && let Some(permit) = self.node.write_budget.acquire(tenant, bytes, deadline).await
+            {
+                return Ok((Some(queue_permit), permit));
+            }
+            // A single ban proceeds like a single deletion. Lists are refused, or a block list could fill the log ahead of it.
+            if !(is_single && *narrows().await) {
+                return Err(Overloaded(tenant.clone()));
+            }
         }
         let is_bulk = cost.slots > 1;
         let queue_permit = if is_bulk {
