@@ -54,6 +54,7 @@ impl ExtendGrant {
         }
         locked::check_holder_and_scope(context, subject, scope)?;
         let Some(mut terms) = terms else { return Err(lacks(context.version, &grant, wording::NOT_RENEWABLE)) };
+        let mut recorded = Vec::new();
         if let Extension::Renew(requested_ms) = self.how {
             let allowance = self.renewed(context, &grant, &terms, requested_ms, approved)?;
             let agreed = allowance.ends;
@@ -61,7 +62,10 @@ impl ExtendGrant {
                 && let Some((request, effects)) =
                     super::renewal::request_if_needed(context, self, &grant, &terms, agreed)?
             {
-                return Ok((GrantOrRequest::Request(request), effects));
+                if request.is_open() {
+                    return Ok((GrantOrRequest::Request(request), effects));
+                }
+                recorded = effects;
             }
             if context.version >= since::UNIFORM_ELEVATION {
                 let ends = Period::of(&grant, Some(&terms), context.clock).ends;
@@ -89,10 +93,11 @@ impl ExtendGrant {
         super::check_grant(context, &grant)?;
         let tenant = context.tenant.clone();
         let grant = Box::new(grant);
-        let effects = vec![
+        let mut effects = vec![
             Effect::PutGrant { tenant: tenant.clone(), grant: grant.clone() },
             Effect::Elevation { tenant, put: Put::Terms(Box::new(terms)) },
         ];
+        effects.extend(recorded);
         Ok((GrantOrRequest::Grant(grant), effects))
     }
 

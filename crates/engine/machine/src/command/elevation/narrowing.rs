@@ -76,10 +76,18 @@ fn covered<S: State>(
         return Ok(None);
     };
     let period = Period::of(grant, Some(&terms), context.clock);
-    let request =
-        if context.version >= since::LATEST_APPROVAL { as_last_approved(context, request, period)? } else { request };
+    let approval = latest_approval(context, &request, period)?;
+    // As in a renewal, the other rules see the first reason with the latest claims.
+    let request = AccessRequest {
+        entitlement_version: approval.entitlement_version,
+        reason: request.reason.clone().or(approval.reason.clone()),
+        identity: approval.identity.clone(),
+        requested_at: approval.requested_at,
+        ..request
+    };
     let was_covered = old.policy.narrowed != Narrowed::Keep || request.entitlement_version == old.modified;
-    let occasion = Occasion::Narrowing { grant, covered_by: was_covered.then_some(&old.policy), earlier };
+    let occasion =
+        Occasion::Narrowing { grant, approval: &approval, covered_by: was_covered.then_some(&old.policy), earlier };
     let assessment = Case { context, entitlement: new, request: &request, period, occasion }.assess()?;
     if !assessment.objections.is_empty() {
         return Ok(None);
@@ -95,26 +103,21 @@ fn covered<S: State>(
     Ok(stays.then_some(Kept { grant: clamped, terms: constrained, is_changed }))
 }
 
-/// Returns a grant's request with the reviews and the claims by which the grant lasts until the end of its period.
-fn as_last_approved<S: State>(context: &Context<'_, S>, first: AccessRequest, period: Period) -> Read<AccessRequest> {
+/// Returns the approved request by which a grant lasts until the end of its period. Time that was added without a request rests on
+/// the approval before it.
+fn latest_approval<S: State>(context: &Context<'_, S>, first: &AccessRequest, period: Period) -> Read<AccessRequest> {
     let Context { state, tenant, .. } = *context;
-    let mut approved =
+    if context.version < since::LATEST_APPROVAL {
+        return Ok(first.clone());
+    }
+    let renewals =
         approved_renewals(&first.id, |id| state.strict_request(tenant, id), |id| state.access_request(tenant, id))?;
-    approved.push(first.clone());
-    // The review of emergency access covers its renewals.
+    // A reviewer may have shortened a renewal so much that it added no time.
     let reaches_end = |request: &&AccessRequest| {
         let RequestState::Approved { at, .. } = request.state else { return false };
-        request.is_emergency() && approved.len() == 1
-            || period.ends <= request.start.unwrap_or(at).max(at).plus_ms(request.duration_ms)
+        period.ends <= request.start.unwrap_or(at).max(at).plus_ms(request.duration_ms)
     };
-    // Only a strict entitlement needs an approval for more time. If none is recorded, the grant counts as a new request.
-    let is_strict = state.is_strict(tenant, &first.entitlement)?;
-    let Some(latest) = approved.iter().find(reaches_end).or(approved.first().filter(|_| !is_strict)) else {
-        return Ok(AccessRequest { reviews: Vec::new(), state: RequestState::Pending, ..first });
-    };
-    let AccessRequest { entitlement_version, reason, identity, requested_at, reviews, .. } = latest.clone();
-    let reason = first.reason.clone().or(reason);
-    Ok(AccessRequest { entitlement_version, reason, identity, requested_at, reviews, ..first })
+    Ok(renewals.iter().chain([first]).find(reaches_end).or(renewals.first()).unwrap_or(first).clone())
 }
 
 /// Returns a grant and its constraints, tightened to an allowance.

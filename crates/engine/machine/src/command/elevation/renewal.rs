@@ -1,5 +1,5 @@
 //! Renewals under strict entitlements. One that goes beyond the approved time becomes an access request, whose last approval extends
-//! the grant.
+//! the grant. An automatic approval is recorded in the same way, so that narrowing can test it again.
 
 use portcullis_model::{
     AccessRequest, Grant, GrantId, RequestId, RequestState, Subject, TenantId, Terms, Timestamp, Verdict,
@@ -10,7 +10,7 @@ use super::request::decided;
 use super::rules::is_automatic;
 use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest, condition, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, State, WriteSet, since};
+use crate::{Effect, Read, State, WriteSet, since};
 
 /// The number of latest renewals whose parties count as those of the grant. It also ends a cycle that an import made.
 const RENEWALS_FOLLOWED_MAX: usize = 1_000;
@@ -42,15 +42,25 @@ pub fn approved_renewals<E>(
     state: impl Fn(&RequestId) -> Result<Option<StrictRequest>, E>,
     request: impl Fn(&RequestId) -> Result<Option<AccessRequest>, E>,
 ) -> Result<Vec<AccessRequest>, E> {
-    let mut approved = Vec::new();
+    let mut all = renewals(grant, state, request)?;
+    all.retain(|renewal| matches!(renewal.state, RequestState::Approved { .. }));
+    Ok(all)
+}
+
+fn renewals<E>(
+    grant: &GrantId,
+    state: impl Fn(&RequestId) -> Result<Option<StrictRequest>, E>,
+    request: impl Fn(&RequestId) -> Result<Option<AccessRequest>, E>,
+) -> Result<Vec<AccessRequest>, E> {
+    let mut all = Vec::new();
     let mut next = state(grant)?.and_then(|first| first.renewal);
     for _ in 0..RENEWALS_FOLLOWED_MAX {
         let Some(id) = next else { break };
         let Some(row) = state(&id)?.filter(|row| row.renews.as_ref() == Some(grant)) else { break };
-        approved.extend(request(&id)?.filter(|renewal| matches!(renewal.state, RequestState::Approved { .. })));
+        all.extend(request(&id)?);
         next = row.renewal;
     }
-    Ok(approved)
+    Ok(all)
 }
 
 /// Extends the grant of a renewal that has its last approval.
@@ -70,7 +80,7 @@ pub(super) fn approved<S: State>(
     Ok(extension.extend(context, Some(request))?.1)
 }
 
-/// Creates a request if renewing the grant until `requested_end` needs approval.
+/// Creates a request if renewing the grant until `requested_end` needs approval. It is pending, or approved automatically.
 pub(super) fn request_if_needed<S: State>(
     context: &Context<'_, S>,
     extension: &ExtendGrant,
@@ -108,10 +118,15 @@ pub(super) fn request_if_needed<S: State>(
         ..first
     };
     let policy = &entitlement.policy;
-    if is_reviewed_later || is_automatic(context, policy, &request, condition::start_of(context, grant))? {
+    if is_reviewed_later {
         return Ok(None);
     }
-    if policy.steps.is_empty() {
+    if is_automatic(context, policy, &request, condition::start_of(context, grant))? {
+        if context.version < since::LATEST_APPROVAL {
+            return Ok(None);
+        }
+        request.state = RequestState::Approved { at: clock.reading, use_found: None };
+    } else if policy.steps.is_empty() {
         return Err(Refusal::NobodyToAsk(id.clone()).into());
     }
     locked::check_person(context, context.actor.person())?;
@@ -119,8 +134,8 @@ pub(super) fn request_if_needed<S: State>(
         return Err(Refusal::RequestExists(request.id).into());
     }
     let renewed = StrictRequest::of(context, &grant.id)?;
-    if let Some(earlier) = &renewed.renewal
-        && let Some(earlier) = state.access_request(tenant, earlier)?
+    if request.is_open()
+        && let Some(earlier) = last_for_review(context, &renewed)?
         && earlier.is_open()
         && earlier.entitlement_version == entitlement.modified
         && clock.latest() < earlier.expires
@@ -128,12 +143,46 @@ pub(super) fn request_if_needed<S: State>(
         return Err(Refusal::RenewalPending { grant: grant.id.clone(), request: earlier.id }.into());
     }
     request.duration_ms = requested_end.0.abs_diff(clock.earliest().0);
-    // Each renewal names the one before it, so that their parties can be found.
-    let renewal = if context.version >= since::RENEWAL_PARTIES { renewed.renewal.clone() } else { None };
+    let renewal = predecessor(context, &renewed, &request)?;
     let effects = vec![
         StrictRequest { renewal: Some(request.id.clone()), ..renewed }.put(context),
         StrictRequest { renews: Some(grant.id.clone()), renewal, ..StrictRequest::of(context, &request.id)? }
             .put(context),
     ];
     Ok(Some(decided(context, request, effects)))
+}
+
+/// Returns the latest renewal of a grant that needed a review.
+fn last_for_review<S: State>(context: &Context<'_, S>, renewed: &StrictRequest) -> Read<Option<AccessRequest>> {
+    let Context { state, tenant, .. } = *context;
+    let request = |id: &RequestId| state.access_request(tenant, id);
+    if context.version < since::LATEST_APPROVAL {
+        return renewed.renewal.as_ref().map_or(Ok(None), request);
+    }
+    let all = renewals(&renewed.request, |id| state.strict_request(tenant, id), request)?;
+    Ok(all.into_iter().find(|renewal| !was_automatic(renewal)))
+}
+
+/// Returns the renewal that a new one names, so that their parties can be found. It skips an automatic one that it supersedes, or
+/// frequent renewals would push the approvers past [`RENEWALS_FOLLOWED_MAX`].
+fn predecessor<S: State>(
+    context: &Context<'_, S>,
+    renewed: &StrictRequest,
+    new: &AccessRequest,
+) -> Read<Option<RequestId>> {
+    let Some(id) = renewed.renewal.as_ref().filter(|_| context.version >= since::RENEWAL_PARTIES) else {
+        return Ok(None);
+    };
+    if was_automatic(new)
+        && let Some(last) = context.state.access_request(context.tenant, id)?
+        && was_automatic(&last)
+        && last.requester() == new.requester()
+    {
+        return Ok(StrictRequest::of(context, id)?.renewal);
+    }
+    Ok(Some(id.clone()))
+}
+
+fn was_automatic(renewal: &AccessRequest) -> bool {
+    matches!(renewal.state, RequestState::Approved { .. }) && renewal.reviews.is_empty()
 }

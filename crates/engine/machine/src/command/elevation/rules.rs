@@ -42,6 +42,8 @@ pub(super) enum Occasion<'a> {
     /// The entitlement of a live grant is changed.
     Narrowing {
         grant: &'a Grant,
+        /// The request or renewal by which the grant lasts until its end.
+        approval: &'a AccessRequest,
         /// The previous policy, if it is known to have covered the grant. A term that is unchanged is not tested again, or an
         /// unrelated edit would revoke grants whose conditions depend on the time.
         covered_by: Option<&'a Policy>,
@@ -468,7 +470,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
             Occasion::Request(route) => route != Route::Reviewed || !policy.steps.is_empty(),
             // The reviews decide these, and `renewal` whether a renewal needs any.
             Occasion::Approval | Occasion::Renewal(_) => true,
-            Occasion::Narrowing { covered_by, .. } => self.is_still_approved(covered_by)?,
+            Occasion::Narrowing { approval, covered_by, .. } => self.is_still_approved(approval, covered_by)?,
         };
         if is_possible { Ok(()) } else { Err(Refusal::NobodyToAsk(self.entitlement.id.clone()).into()) }
     }

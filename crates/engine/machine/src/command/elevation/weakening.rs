@@ -16,10 +16,13 @@ pub(super) fn is_weaker(old: &Policy, new: &Policy) -> bool {
         Some(_) => new.approve_if != old.approve_if,
         None => new.steps.is_empty(),
     };
-    // Each old step needs its own counterpart, in the same order.
-    let mut remaining = new.steps.iter();
-    let keeps_steps = old.steps.iter().all(|old| remaining.any(|new| implies(new, old)));
-    is_automatic || new.emergency && !old.emergency || !keeps_steps
+    is_automatic || new.emergency && !old.emergency || !completes(&new.steps, &old.steps)
+}
+
+/// Returns whether all reviews that complete `steps` also complete `others`. Each of those needs its own counterpart, in order.
+pub(super) fn completes(steps: &[Step], others: &[Step]) -> bool {
+    let mut remaining = steps.iter();
+    others.iter().all(|other| remaining.any(|step| implies(step, other)))
 }
 
 /// Returns whether every way to complete `new` also completes `old`, with no higher threshold for denials.
