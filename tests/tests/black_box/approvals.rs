@@ -250,7 +250,7 @@ async fn a_relay_is_whom_a_check_allows_and_a_booking_is_not_approved_early() ->
         .await?;
         let lena = node.holder("user:lena", "reviewer", "default").await?;
         node.run(&lena, "review approve night").await?.assert_refused(&["has not started yet"]);
-        assert_eq!(node.by(&lena, "request list --to-review -o json").await?, "");
+        assert!(node.by(&lena, "request list --to-review").await?.contains("night"), "it can still be denied");
         node.by(&lena, "review deny night --reason r").await?;
 
         let bot = node.holder("service:bot", "bot", "default").await?;

@@ -292,12 +292,12 @@ fn present_obstacle(node: &Node, tenant: &TenantId, request: &AccessRequest) -> 
     }))
 }
 
-/// Returns whether the caller can approve a request, or deny a pending one whose obstacle may pass.
+/// Returns whether the caller can approve a request, or deny one whose obstacle may pass.
 fn awaits(call: &CallContext, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
     let can = |verdict| call.node.reads().can_review(tenant, &call.admission, ReviewOf::Request(&request.id, verdict));
     Ok(match present_obstacle(&call.node, tenant, request)? {
         None => can(Verdict::Approve)?,
         Some(obstacle) if obstacle.is_final() => false,
-        Some(_) => can(Verdict::Approve)? || request.state == RequestState::Pending && can(Verdict::Deny)?,
+        Some(_) => can(Verdict::Approve)? || can(Verdict::Deny)?,
     })
 }
