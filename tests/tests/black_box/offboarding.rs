@@ -239,3 +239,19 @@ async fn offboarding_a_group_names_what_remains() -> anyhow::Result<()> {
     }
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offboarding_a_group_names_a_grant_to_any_of_its_usersets() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let schema = "use grants
+        definition user {}
+        definition group { relation admin: user }
+        definition server { permission restart = granted }";
+    cluster.client(1).write_schema(v1::WriteSchemaRequest { schema: schema.to_owned(), ..Default::default() }).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    folder.run("role create operator --permission server#restart").await?.done();
+    cluster.client(1).create_grant(requests::grant("theirs", "group:ops#admin", "operator", "server:db")).await?;
+    let ran = folder.run("offboard group:ops").await?;
+    assert!(ran.stderr.contains("`theirs`") && !ran.stderr.contains("had no grants"), "{ran:?}");
+    cluster.finish()
+}

@@ -1,7 +1,7 @@
 //! `portcullis offboard`.
 
 use std::cell::RefCell;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use anyhow::Context;
 use clap::Args;
@@ -9,6 +9,7 @@ use portcullis_cli::{Global, output};
 use portcullis_client::v1::OffboardedKind;
 use portcullis_client::{Client, Error, v1};
 use portcullis_model::Object;
+use portcullis_schema::{Definition, Member, compile};
 
 use super::all_tenants::{self, SYSTEM};
 use super::{coverage, write_options};
@@ -142,7 +143,7 @@ async fn warn_about_nothing_ended(client: &Client, ended: &Ended, all_tenants: b
     coverage::report_near_misses(client, request).await;
 }
 
-/// Names a relationship or a grant on an object, or for its members. Offboarding leaves those. A read fails if the schema lacks the
+/// Names a relationship or a grant on an object, or for its usersets. Offboarding leaves those. A read fails if the schema lacks the
 /// type, which then has none.
 async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<String> {
     let client = client.for_tenant(tenant);
@@ -162,7 +163,16 @@ async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<S
             return Some(format!("`{found}`"));
         }
     }
-    let mut filters = vec![v1::GrantFilter { subject: format!("{object}#member"), ..Default::default() }];
+    // Without a schema, only `member` can have a grant.
+    let schema = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
+    let schema = schema.and_then(|read| compile(&read.schema).ok());
+    let definition = schema.as_ref().and_then(|schema| schema.definition(&object_type.parse().ok()?));
+    let names: BTreeSet<&str> =
+        definition.into_iter().flat_map(Definition::members).map(Member::name).chain(["member"]).collect();
+    let mut filters: Vec<_> = names
+        .iter()
+        .map(|name| v1::GrantFilter { subject: format!("{object}#{name}"), ..Default::default() })
+        .collect();
     // In `system`, the grants on a subject are its API keys.
     if tenant != SYSTEM {
         filters.push(v1::GrantFilter { scope: object.to_owned(), ..Default::default() });
