@@ -4,7 +4,7 @@
 //! access in place.
 
 use portcullis_machine::Refusal;
-use portcullis_machine::command::{Update, check_filter, check_relationship};
+use portcullis_machine::command::{Update, check_filter, check_relationship, check_storable};
 use portcullis_model::{RelationName, TenantId, TupleFilter};
 use portcullis_node::{Freshness, WriteError};
 use portcullis_schema::Schema;
@@ -19,6 +19,21 @@ impl CallContext {
         let check =
             |schemas: &[Schema]| deleted().try_for_each(|one| in_any(schemas, |it| check_relationship(it, one)));
         self.check_schemas(tenant, check).await
+    }
+
+    /// Refuses updates that the schema does not allow, for a call that never reaches the state machine.
+    pub(super) async fn check_updates(&self, tenant: &TenantId, updates: &[Update]) -> Result<(), Error> {
+        let check = |schema: Option<&Schema>, update: &Update| match update {
+            Update::Delete(relationship) => check_relationship(schema, relationship),
+            Update::Create(relationship) | Update::Touch(relationship) => {
+                check_storable(schema, &relationship.clone().into())
+            }
+            Update::CreateQualified(tuple) | Update::TouchQualified(tuple) | Update::CreateIfAbsent(tuple) => {
+                check_storable(schema, tuple)
+            }
+        };
+        self.check_schemas(tenant, |schemas| updates.iter().try_for_each(|one| in_any(schemas, |it| check(it, one))))
+            .await
     }
 
     /// Refuses a deletion by a filter that names something which the schema lacks.
