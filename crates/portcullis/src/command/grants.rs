@@ -6,7 +6,7 @@ mod sheet;
 use std::time::Duration;
 
 use clap::Subcommand;
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Label, Object, RoleId, Subject};
 use portcullis_wire::{timestamp, wire_timestamp};
@@ -61,7 +61,8 @@ pub(crate) enum Command {
 }
 
 /// Lists, shows or imports grants.
-pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<()> {
+    let output = global.output;
     let tenant = String::new();
     match command {
         Command::List { subject, role, scope, session, tag, active, standing, as_of } => {
@@ -91,7 +92,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 ]
             });
         }
-        Command::Import(command) => import::run(client, output, command).await?,
+        Command::Import(command) => import::run(client, global, command).await?,
         Command::Get { id, as_of } => get(client, output, id, &as_of).await?,
     }
     Ok(())

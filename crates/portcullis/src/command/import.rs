@@ -10,10 +10,13 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, bail};
 use futures::{TryStreamExt, stream};
 use indicatif::ProgressBar;
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, output};
 use portcullis_client::{Client, Error, Kind, v1};
+use portcullis_machine::Command;
+use portcullis_machine::command::{Update, WriteRelationships};
 use portcullis_model::limit;
 
+use super::tenant_copy::check_quotas;
 use super::{revision, write_options};
 use crate::args::Write;
 use parse::Format;
@@ -53,7 +56,8 @@ enum OnConflict {
 }
 
 /// Parses and validates the whole file before anything is written, so that an invalid line changes nothing.
-pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, global: &Global, import: Import) -> anyhow::Result<()> {
+    let output = global.output;
     let (spool, format) = parse(&import.file, &import.table)?;
     if format == (Format::ValidationFile { has_schema: true }) {
         let file = import.file.display();
@@ -68,6 +72,12 @@ pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyh
     let template = v1::LoadRelationshipsRequest { options, on_conflict: on_conflict.into(), ..Default::default() };
     let mut last = validate(client, &import.file, &spool, format, template.clone()).await?;
     if import.dry_run {
+        // Quotas count only new relationships, whatever happens to existing ones.
+        let command = || {
+            let updates = spool.relationships().map(|record| Ok(Update::touch(record?.1.parse()?)));
+            Ok(Command::WriteRelationships(WriteRelationships { updates: updates.collect::<anyhow::Result<_>>()? }))
+        };
+        Box::pin(check_quotas(client, global, spool.count, command)).await?;
         output::one(output, &last, |last| format!("{} read, all valid; nothing was written", last.written));
         return Ok(());
     }

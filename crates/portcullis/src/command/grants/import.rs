@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_cli::values::{self, Deadline};
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::parse::{self, DateOrder, TimeDefaults};
 use portcullis_model::{Timestamp, TypeName};
@@ -18,6 +18,7 @@ use v1::grant::State;
 use super::sheet::{self, Row};
 use super::{filter, time, wire_duration};
 use crate::args::Write;
+use crate::command::tenant_copy::check_grant_quotas;
 use crate::command::warnings::{self, Change};
 use crate::command::write_options;
 
@@ -73,7 +74,8 @@ enum Action {
 }
 
 /// Checks all rows and looks up their grants, then creates the missing ones in the order of the file.
-pub(super) async fn run(client: &Client, output: Output, import: Import) -> anyhow::Result<()> {
+pub(super) async fn run(client: &Client, global: &Global, import: Import) -> anyhow::Result<()> {
+    let output = global.output;
     ensure!(
         import.write.idempotency_key.is_none(),
         "--idempotency-key does not apply to `grants import`, which is always safe to repeat: leave it out"
@@ -91,6 +93,9 @@ pub(super) async fn run(client: &Client, output: Output, import: Import) -> anyh
             })?;
         }
         created += usize::from(!matches!(action, Action::Keep(_)));
+    }
+    if import.dry_run {
+        check_grant_quotas(client, global, created as u64).await?;
     }
     let table: Vec<Vec<String>> = rows.iter().zip(&actions).map(|(row, action)| cells(row, action)).collect();
     output::rows(output, &["line", "id", "subject", "role", "scope", "end", "result"], &table);
