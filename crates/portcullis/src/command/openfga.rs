@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, output};
 use portcullis_client::Client;
 use portcullis_model::Ulid;
 use tokio::signal::unix::{SignalKind, signal};
@@ -55,9 +55,9 @@ pub(crate) struct Import {
     skip_tuples: bool,
 }
 
-pub(crate) async fn run(client: &Client, output: Output, Command::Import(flags): Command) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(client: &Client, global: &Global, Command::Import(flags): Command) -> anyhow::Result<ExitCode> {
     let source = Source::open(&flags).await?;
-    let mut copy = Copy::begin(client, &source, &flags).await.map_err(with_remedy)?;
+    let mut copy = Copy::begin(client, global, &source, &flags).await.map_err(with_remedy)?;
     copy.catch_up().await.map_err(with_remedy)?;
     if flags.follow {
         follow(&mut copy).await?;
@@ -68,7 +68,7 @@ pub(crate) async fn run(client: &Client, output: Output, Command::Import(flags):
     };
     let counts = [copy.models.len(), copy.tuples.len(), copy.changes, compared.checks, compared.differences.len()];
     let row = [source.store.id.clone()].into_iter().chain(counts.map(|count| count.to_string())).collect();
-    output::rows(output, &["store", "models", "tuples", "changes", "compared", "different"], &[row]);
+    output::rows(global.output, &["store", "models", "tuples", "changes", "compared", "different"], &[row]);
     output::warnings(&compared.differences);
     Ok(if compared.differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -38,6 +38,9 @@ fn rewrite(text: &str) -> Value {
 
 fn reference(text: &str) -> Value {
     let (subject, condition) = text.split_once(" with ").unwrap_or((text, ""));
+    if let Some(object_type) = subject.strip_suffix(":*") {
+        return json!({"type": object_type, "wildcard": {}, "condition": condition});
+    }
     match subject.split_once('#') {
         Some((object_type, relation)) => json!({"type": object_type, "relation": relation, "condition": condition}),
         None => json!({"type": subject, "condition": condition}),

@@ -7,13 +7,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
+use portcullis_cli::Global;
 use portcullis_client::{Client, Error};
+use portcullis_machine::command::{Update, check_tuple};
 use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, Ulid};
 use portcullis_openfga::{model, tuple};
 use portcullis_schema::Schema;
 use portcullis_wire::openfga::v1;
 
 use super::source::{PAGE_SIZE, Source};
+use crate::command::update_plan::Phases;
 
 /// How long before its newest tuple the changes of the source are replayed from. Its nodes' clocks may differ by this much.
 const OVERLAP_MS: i64 = 60_000;
@@ -25,6 +28,8 @@ type Tuples = BTreeMap<Relationship, Qualifier>;
 pub(super) struct Copy<'a> {
     pub(super) client: &'a Client,
     pub(super) source: &'a Source,
+    /// The options, with the store as their tenant.
+    global: Global,
     /// The models that are here, oldest first.
     pub(super) models: Vec<(Ulid, Schema)>,
     /// The tuples that are here.
@@ -68,10 +73,17 @@ impl Skipped {
 
 impl<'a> Copy<'a> {
     /// Copies the store as it is. Nothing is created unless its newest model can be translated.
-    pub(super) async fn begin(client: &'a Client, source: &'a Source, flags: &super::Import) -> anyhow::Result<Self> {
+    pub(super) async fn begin(
+        client: &'a Client,
+        global: &Global,
+        source: &'a Source,
+        flags: &super::Import,
+    ) -> anyhow::Result<Self> {
         let (models, tuples, token, start_time) = Default::default();
         let skipped = Skipped { allows_tuples: flags.skip_tuples, named: RefCell::default() };
-        let mut copy = Self { client, source, models, tuples, changes: 0, token, start_time, skipped };
+        let mut global = global.clone();
+        global.tenant.clone_from(&source.store.id);
+        let mut copy = Self { client, source, global, models, tuples, changes: 0, token, start_time, skipped };
         copy.new_models().await?.last().map(translated).transpose()?;
         let v1::GetStoreResponse { id, name, .. } = &source.store;
         let existing = client.openfga().get_store(v1::GetStoreRequest { store_id: id.clone() }).await;
@@ -253,54 +265,127 @@ impl<'a> Copy<'a> {
         changes.retain(|it, _| {
             !matches!(&it.subject, portcullis_model::Subject::Userset { object, relation } if (object, relation) == (&it.resource, &it.relation))
         });
-        let (mut by_model, mut left_out): (BTreeMap<Ulid, Vec<Tuple>>, _) = (BTreeMap::new(), 0);
-        for (relationship, qualifier) in changes.iter().filter_map(|(key, wanted)| Some((key, wanted.clone()?))) {
-            let wanted = Tuple { relationship: relationship.clone(), qualifier };
-            // The newest model may ignore the tuple, but the one that it was written under allows it.
-            let allows =
-                |(_, model): &&(Ulid, Schema)| portcullis_machine::command::check_tuple(model, &wanted).is_ok();
-            let model = self.models.iter().rev().find(allows).with_context(|| {
-                format!("no copied model allows its tuple `{}`: delete the tuple there", text(&tuple::key(&wanted)))
-            });
-            match self.skipped.tuple(model)? {
-                Some((id, _)) => by_model.entry(id.clone()).or_default().push(wanted),
-                None => left_out += usize::from(!self.tuples.contains_key(relationship)),
+        let mut updates = Vec::new();
+        for (relationship, wanted) in changes {
+            if let Some(qualifier) = wanted {
+                let wanted = Tuple { relationship: relationship.clone(), qualifier };
+                if self.skipped.tuple(self.model_of(&wanted))?.is_some() {
+                    updates.push(Update::touch(wanted));
+                    continue;
+                }
+            }
+            if self.tuples.contains_key(&relationship) {
+                updates.push(Update::Delete(relationship));
             }
         }
-        self.changes += changes.len() - left_out;
-        let store_id = &self.source.store.id;
-        let stale: Vec<&Relationship> = changes.keys().filter(|key| self.tuples.contains_key(key)).collect();
-        for batch in stale.chunks(TUPLES_PER_WRITE) {
-            let keys = batch.iter().map(|relationship| tuple::key(&(*relationship).clone().into()));
-            let tuple_keys =
-                keys.map(|it| v1::TupleKeyWithoutCondition { user: it.user, relation: it.relation, object: it.object });
-            let deletes =
-                Some(v1::WriteRequestDeletes { tuple_keys: tuple_keys.collect(), on_missing: "ignore".to_owned() });
-            self.client
-                .openfga()
-                .write(v1::WriteRequest { store_id: store_id.clone(), deletes, ..Default::default() })
-                .await?;
-            for relationship in batch {
-                self.tuples.remove(relationship);
-            }
+        self.changes += updates.len();
+        if self.is_one_write(&updates) {
+            self.write(&updates).await
+        } else {
+            Box::pin(self.write_in_order(&updates)).await
         }
-        for (id, tuples) in by_model {
-            let largest = tuples.iter().map(|one| one.qualifier.to_string().len()).max().unwrap_or(0);
-            for batch in tuples.chunks((WRITE_BYTES_MAX / (4 * largest + 1)).clamp(1, TUPLES_PER_WRITE)) {
-                let tuple_keys = batch.iter().map(tuple::key).collect();
-                let writes = Some(v1::WriteRequestWrites { tuple_keys, on_duplicate: "ignore".to_owned() });
-                let request = v1::WriteRequest {
-                    store_id: store_id.clone(),
-                    writes,
-                    deletes: None,
-                    authorization_model_id: id.to_string(),
-                };
-                self.client.openfga().write(request).await?;
-                self.tuples.extend(batch.iter().map(|one| (one.relationship.clone(), one.qualifier.clone())));
-            }
+    }
+
+    /// Writes so that no revision allows what neither end state allows. If that is impossible it warns, because a migration must finish.
+    async fn write_in_order(&mut self, updates: &[Update]) -> anyhow::Result<()> {
+        let native = self.client.for_tenant(&self.source.store.id);
+        let Phases { takes, both, atomic, gives } = Phases::new(&native, &self.global, updates).await?;
+        self.write(&takes).await?;
+        // Only the native API replaces a tuple or takes more than 100, and only OpenFGA's writes under an older model.
+        let is_native = self.models.last().is_some_and(|(_, newest)| allows_all(newest, &both));
+        if self.is_one_write(&both) {
+            self.write(&both).await?;
+        } else if let Some(request) = atomic.filter(|_| is_native) {
+            native.write_relationships(request).await?;
+            self.record(&both);
+        } else {
+            portcullis_cli::output::warnings(&[format!(
+                "{} changes may both give and take access, and need several writes: send no checks to the copy until the import ends",
+                both.len()
+            )]);
+            self.write(&both).await?;
+        }
+        self.write(&gives).await
+    }
+
+    /// The newest model may ignore a tuple, but the one that it was written under allows it.
+    fn model_of(&self, wanted: &Tuple) -> anyhow::Result<Ulid> {
+        let found = self.models.iter().rev().find(|(_, model)| check_tuple(model, wanted).is_ok());
+        found.map(|(id, _)| id.clone()).with_context(|| {
+            format!("no copied model allows its tuple `{}`: delete the tuple there", text(&tuple::key(wanted)))
+        })
+    }
+
+    fn is_one_write(&self, updates: &[Update]) -> bool {
+        updates.len() <= batch_size(updates)
+            && updates.iter().filter_map(written).all(|one| !self.tuples.contains_key(&one.relationship))
+            && (updates.is_empty() || self.models.iter().any(|(_, model)| allows_all(model, updates)))
+    }
+
+    /// Writes through OpenFGA's API, in one request if possible.
+    async fn write(&mut self, updates: &[Update]) -> anyhow::Result<()> {
+        if self.is_one_write(updates) {
+            return self.send(updates).await;
+        }
+        let stale = updates.iter().map(Update::relationship).filter(|it| self.tuples.contains_key(it));
+        let stale: Vec<Update> = stale.cloned().map(Update::Delete).collect();
+        self.send(&stale).await?;
+        let mut by_model = BTreeMap::<Ulid, Vec<Update>>::new();
+        for wanted in updates.iter().filter_map(written) {
+            by_model.entry(self.model_of(&wanted)?).or_default().push(Update::touch(wanted));
+        }
+        for updates in by_model.into_values() {
+            self.send(&updates).await?;
         }
         Ok(())
     }
+
+    /// Sends updates that one model allows, and that replace no tuple.
+    async fn send(&mut self, updates: &[Update]) -> anyhow::Result<()> {
+        for batch in updates.chunks(batch_size(updates)) {
+            let mut writes = v1::WriteRequestWrites { tuple_keys: Vec::new(), on_duplicate: "ignore".to_owned() };
+            let mut deletes = v1::WriteRequestDeletes { tuple_keys: Vec::new(), on_missing: "ignore".to_owned() };
+            for update in batch {
+                if let Some(wanted) = written(update) {
+                    writes.tuple_keys.push(tuple::key(&wanted));
+                } else {
+                    let v1::TupleKey { user, relation, object, .. } = tuple::key(&update.relationship().clone().into());
+                    deletes.tuple_keys.push(v1::TupleKeyWithoutCondition { user, relation, object });
+                }
+            }
+            let model = self.models.iter().rev().find(|(_, model)| allows_all(model, batch));
+            let request = v1::WriteRequest {
+                store_id: self.source.store.id.clone(),
+                writes: (!writes.tuple_keys.is_empty()).then_some(writes),
+                deletes: (!deletes.tuple_keys.is_empty()).then_some(deletes),
+                authorization_model_id: model.map(|(id, _)| id.to_string()).unwrap_or_default(),
+            };
+            self.client.openfga().write(request).await?;
+            self.record(batch);
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, updates: &[Update]) {
+        for update in updates {
+            self.tuples.remove(update.relationship());
+            self.tuples.extend(written(update).map(|one| (one.relationship, one.qualifier)));
+        }
+    }
+}
+
+fn written(update: &Update) -> Option<Tuple> {
+    Some(Tuple { qualifier: update.qualifier_after()?, relationship: update.relationship().clone() })
+}
+
+fn allows_all(model: &Schema, updates: &[Update]) -> bool {
+    updates.iter().filter_map(written).all(|one| check_tuple(model, &one).is_ok())
+}
+
+fn batch_size(updates: &[Update]) -> usize {
+    let largest =
+        updates.iter().filter_map(Update::qualifier_after).map(|one| one.to_string().len()).max().unwrap_or(0);
+    (WRITE_BYTES_MAX / (4 * largest + 1)).clamp(1, TUPLES_PER_WRITE)
 }
 
 /// Returns all tuples of one side, and the latest of their times in milliseconds.
