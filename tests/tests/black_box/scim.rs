@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::callers::{assert_on_no_disk, key_of, right};
 use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::curl::{Reply, send};
+use crate::large_writes::revision;
 use crate::offboarding::{deactivate, reactivate};
 use crate::shell::run_by;
 
@@ -454,5 +455,30 @@ async fn nothing_else_in_a_request_blocks_its_removals() -> anyhow::Result<()> {
     idp.patch_at(1, &eng, json!([members("add", "gone")])).await?.assert_refused(400, "create it first");
     let misspelt = json!([set("title", "t".into()), set("activ", false.into())]);
     idp.patch_at(1, &ann, misspelt).await?.assert_refused(400, "`activ`");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_group_loses_its_members_before_it_leaves_a_banned_parent() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let key = key_of(cluster.client(1), "user:root").await?.key;
+    let idp = Provider { cluster: &cluster, key: &key, tenant: "default" };
+    let run = async |line: &str| run_by(&cluster, &key, &line.split(' ').collect::<Vec<_>>()).await;
+    let schema = "definition user {}\ndefinition team { relation member: user }\ndefinition group { relation member: user | team#member }
+        definition doc {\n relation viewer: team#member\n relation banned: group#member\n permission view = viewer - banned\n}";
+    let folder = tempfile::tempdir()?;
+    run(&format!("schema write {}", crate::credentials::write(folder.path(), "schema.zed", schema)?)).await?.done();
+    run("scim enable --group=team:{displayName}").await?.done();
+    let team = idp.create("/Groups", json!({"displayName": "in"})).await?;
+    run("scim enable --group=group:{displayName}").await?.done();
+    idp.create("/Groups", json!({"displayName": "out", "members": [{"value": id(&team)}]})).await?;
+    run("relationship create team:in#member@user:eve doc:a#viewer@team:in#member doc:a#banned@group:out#member")
+        .await?
+        .done();
+    let first = revision(&cluster).await?;
+    assert_eq!(idp.at(1, &format!("DELETE {team}"), &Value::Null).await?.status, 204);
+    for at in first..=revision(&cluster).await? {
+        assert_eq!(run(&format!("check user:eve view doc:a --at {at}")).await?.status, Some(1), "at {at}");
+    }
     cluster.finish()
 }

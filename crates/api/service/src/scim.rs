@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use portcullis_machine::command::RevokeByFilter;
-use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, Provision, ProvisionWithAliases};
+use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, ProvisionWithAliases};
 use portcullis_machine::{Operation, since};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
 use portcullis_node::{Right, Written};
@@ -188,7 +188,10 @@ impl Session {
         loop {
             let id = Arc::clone(&id);
             let parse = parse.clone();
-            let planned = self.read(move |directory| directory.plan(stored_kind(kind), &id, parse()?)).await?;
+            let mut planned = self.read(move |directory| directory.plan(stored_kind(kind), &id, parse()?)).await?;
+            if self.call.supports(since::LARGE_WRITES) {
+                planned.join_if_nested();
+            }
             match self.provision(planned).await {
                 Err(error) if is_outdated(&error) && Instant::now() < end => {}
                 Err(error) if is_outdated(&error) => return Err(error.with(|details| details.code = Code::Unavailable)),
@@ -222,6 +225,8 @@ impl Session {
     async fn delete(&mut self, kind: Kind, id: String) -> Result<(), Error> {
         if kind == Kind::User {
             self.remove_if_held_up(protocol::Kind::User, &id, || Some(Removals::deactivation())).await?;
+        } else if self.delete_group_if_held_up(id.clone()).await? {
+            return Ok(());
         }
         let entry = self.read(move |directory| directory.require(kind, &id)).await?;
         if kind == Kind::User {
@@ -244,6 +249,23 @@ impl Session {
         }
         let Entry { id, object, relation, .. } = entry;
         self.deprovision(Deprovision { id, object, relation, max: limit::UPDATES_MAX as u64 }).await
+    }
+
+    /// Deletes a group as this node last saw it, if a fresh read would have to wait. Returns whether it did.
+    async fn delete_group_if_held_up(&mut self, id: String) -> Result<bool, Error> {
+        let Some(call) = self.call.if_held_up(&self.tenant).await? else { return Ok(false) };
+        let mut early = Self { call, tenant: self.tenant.clone() };
+        let find = move |directory: &Directory<'_>| {
+            let group = directory.require(Kind::Group, &id)?;
+            Ok(directory.parents_of_other_form(&group)?.is_empty().then_some(group))
+        };
+        let Ok(Some(group)) = early.read(find).await else { return Ok(false) };
+        let Entry { id, object, relation, .. } = group.clone();
+        early.deprovision(Deprovision { id, object, relation, max: limit::UPDATES_MAX as u64 }).await?;
+        let member = group.subject();
+        let joined_meanwhile = self.read(move |directory| directory.parents_of_other_form(&group)).await?;
+        self.leave(joined_meanwhile, &member).await?;
+        Ok(true)
     }
 
     /// Deactivates a user under all its names, and offboards those other than its object. Returns the refusal if a lock keeps one.
@@ -318,24 +340,47 @@ impl Session {
             relation: group.relation.clone(),
             max: 1,
         };
-        let parents = self.read(move |directory| directory.parents_of_other_form(&group)).await?;
+        let child = group.clone();
+        let parents = self.read(move |directory| directory.parents_of_other_form(&child)).await?;
         if !parents.is_empty() {
             // A lock on one of them refuses the deletion, and could not once the group has left.
             let request = self.call.write_request(self.tenant.clone(), None, deletion.proposal().untyped()).await?;
             self.call.dry_run(request).await?;
+            // Members that stayed would escape the parents' bans, and still have the group's own access.
+            self.remove_all_members(&group).await?;
         }
-        for Entry { id, object, relation, .. } in parents {
-            let removal = Provision {
-                id,
-                object,
-                relation,
-                expected: Expected::Any,
-                profile: None,
-                is_active: true,
-                add: Vec::new(),
-                remove: vec![member.clone()],
-                only_restricts: true,
+        self.leave(parents, &member).await
+    }
+
+    /// Also removes those that SCIM did not add.
+    async fn remove_all_members(&mut self, group: &Entry) -> Result<(), Error> {
+        let Some(relation) = &group.relation else { return Ok(()) };
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let object = group.object.clone();
+            let relation = relation.clone();
+            let next = move |directory: &Directory<'_>| {
+                Ok(directory.rows.scim_members(
+                    directory.tenant,
+                    (&object, &relation),
+                    after.as_deref(),
+                    limit::UPDATES_MAX,
+                )?)
             };
+            let page = self.read(next).await?;
+            if !page.items.is_empty() {
+                self.write(self.tenant.clone(), plan::removal(group.clone(), page.items)).await?;
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn leave(&mut self, parents: Vec<Entry>, member: &Subject) -> Result<(), Error> {
+        for parent in parents {
+            let removal = plan::removal(parent, vec![member.clone()]);
             // A parent that was deleted meanwhile has no members left.
             if let Err(error) = self.write(self.tenant.clone(), removal).await
                 && !is_outdated(&error)

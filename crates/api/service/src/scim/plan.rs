@@ -27,6 +27,25 @@ pub(super) struct Plan {
     pub(super) aliases: BTreeSet<Object>,
 }
 
+impl Plan {
+    /// Joins the commands if a user may be a member before and after them by different paths. Between them, it would escape the
+    /// group's bans and locks, and lose its strict grants.
+    pub(super) fn join_if_nested(&mut self) {
+        let removed = || self.commands.iter().flat_map(|command| &command.remove);
+        let added = || self.commands.iter().flat_map(|command| &command.add).map(|member| &member.subject);
+        let is_nested = removed().chain(added()).any(|member| matches!(member, Subject::Userset { .. }));
+        if !is_nested || added().next().is_none() || !(1..=limit::ENDED_BY_FILTER_MAX).contains(&removed().count()) {
+            return;
+        }
+        for later in self.commands.split_off(1) {
+            let first = &mut self.commands[0];
+            first.remove.extend(later.remove);
+            first.add.extend(later.add);
+            first.only_restricts = false;
+        }
+    }
+}
+
 impl Edit {
     pub(super) fn create(kind: protocol::Kind, body: &[u8]) -> Result<Self, protocol::Error> {
         Document::parse(kind, body).map(|(document, members)| Self::Create(document, members))
@@ -151,6 +170,21 @@ impl Directory<'_> {
     }
 }
 
+/// Returns the command that takes members out of a group.
+pub(super) fn removal(Entry { id, object, relation, .. }: Entry, remove: Vec<Subject>) -> Provision {
+    Provision {
+        id,
+        object,
+        relation,
+        expected: Expected::Any,
+        profile: None,
+        is_active: true,
+        add: Vec::new(),
+        remove,
+        only_restricts: true,
+    }
+}
+
 /// Distributes the changes of members over commands, removals first. A replacement must see no other change between them.
 fn batches(first: Provision, (remove, add): (Vec<Subject>, Vec<Member>), is_exclusive: bool) -> Vec<Provision> {
     let expected = if is_exclusive { Expected::At(Revision(0)) } else { Expected::Any };
@@ -178,5 +212,36 @@ pub(crate) fn profile(document: &Document) -> Profile {
         external_id: document.text("externalId").map(str::to_owned),
         emails: document.emails(),
         attributes: document.to_text(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_replaced_by_a_nested_group_in_one_command() {
+        let id = Label::new("id").unwrap();
+        let first = Provision {
+            id: id.clone(),
+            object: "group:oncall".parse().unwrap(),
+            relation: "member".parse().ok(),
+            expected: Expected::Any,
+            profile: None,
+            is_active: true,
+            add: Vec::new(),
+            remove: Vec::new(),
+            only_restricts: true,
+        };
+        for (added, expected) in
+            [("user:new", vec![(1_000, true), (1, false)]), ("group:day#member", vec![(1_001, false)])]
+        {
+            let remove = (0..limit::UPDATES_MAX).map(|n| format!("user:{n}").parse().unwrap()).collect();
+            let add = vec![Member { id: id.clone(), subject: added.parse().unwrap() }];
+            let mut plan = Plan { commands: batches(first.clone(), (remove, add), true), aliases: BTreeSet::new() };
+            plan.join_if_nested();
+            let commands: Vec<_> = plan.commands.iter().map(|one| (one.updates().len(), one.only_restricts)).collect();
+            assert_eq!(commands, expected);
+        }
     }
 }
