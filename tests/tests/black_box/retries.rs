@@ -8,7 +8,6 @@ use futures::FutureExt;
 use futures::future::{join_all, try_join_all};
 use portcullis_client::{Client, Options, v1};
 use portcullis_tests::{Cluster, requests};
-use portcullis_wire::v1::grants_client::GrantsClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -128,29 +127,6 @@ async fn lose_response(mut stream: TcpStream, received: Arc<AtomicUsize>) -> any
             stream.write_all(&[&[0, 0, 4, RESET, 0][..], &head[5..], &[0, 0, 0, CANCEL][..]].concat()).await?;
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_automatic_retry_needs_a_key_unless_it_reads_or_revokes() -> anyhow::Result<()> {
-    let cluster = Cluster::start(1).await?;
-    make_viewer(cluster.client(1)).await?;
-    let mut stock = GrantsClient::new(cluster.client(1).channel());
-    for request in [keyed(""), v1::CreateGrantRequest { options: None, ..keyed("") }] {
-        let refused = stock.create_grant(retried(request)).await.unwrap_err();
-        assert!(refused.message().contains("`options.idempotency_key`"), "{refused}");
-        assert_eq!(refused.metadata().get("grpc-retry-pushback-ms").unwrap(), "-1");
-    }
-    let granted = stock.create_grant(retried(keyed("key"))).await?.into_inner();
-    assert_eq!(stock.list_grants(retried(v1::ListGrantsRequest::default())).await?.into_inner().grants.len(), 1);
-    stock.revoke_grants(retried(requests::revoke(&id(&granted)))).await?;
-    cluster.finish()
-}
-
-/// Marks a request as gRPC's retry policy does.
-fn retried<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert("grpc-previous-rpc-attempts", 1_u32.into());
-    request
 }
 
 /// A grant with a generated id, so that applying it twice would create two grants.

@@ -13,7 +13,6 @@ mod inline;
 mod native;
 mod openfga;
 mod reflection;
-mod retries;
 mod router;
 mod status;
 

@@ -17,7 +17,7 @@ use tonic::service::Routes;
 use tonic::{Code, Response, Status, Streaming};
 
 use crate::convert::Messages;
-use crate::{retries, status};
+use crate::status;
 
 /// The result of a gRPC method.
 pub(crate) type Reply<T> = Result<Response<T>, Status>;
@@ -118,13 +118,9 @@ fn converted<T>(request: tonic::Request<T>) -> Request<T> {
 }
 
 pub(crate) fn decoded<T: Message + Default, R>(
-    method: Method<One<T>, R>,
-    request: Request<Bytes>,
+    _: Method<One<T>, R>,
+    Request { headers, connection, message }: Request<Bytes>,
 ) -> Result<Request<T>, Status> {
-    if let Some(refusal) = retries::refusal(method.path, &request) {
-        return Err(refusal);
-    }
-    let Request { headers, connection, message } = request;
     Ok(Request { headers, connection, message: rpc::decode(message)? })
 }
 
