@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_fault::Point;
-use portcullis_machine::command::{CompactHistory, SetHistoryRetention};
+use portcullis_machine::command::{CompactHistory, ExpireRelationships, SetHistoryRetention};
 use portcullis_machine::{Command, since};
 use portcullis_model::Revision;
 use portcullis_storage::state::CompactionRange;
@@ -34,6 +34,12 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
 /// Compacts the next expired changes after `seen`, and returns how long to wait before the next step.
 async fn compact_step(node: &Arc<Node>, seen: &mut Revision) -> Duration {
     let started = Instant::now();
+    if node.leader() == Some(node.id()) && node.reader.has_compaction_backlog().unwrap_or(false) {
+        let slice = Command::ExpireRelationships(ExpireRelationships { due: Vec::new() });
+        let is_applied = propose(node, node.reached_clock(), slice).await;
+        // Half of the time keeps up with a tenant that makes one large change after another.
+        return if is_applied { started.elapsed().min(POLL_EVERY) } else { POLL_EVERY };
+    }
     let Some(compactable) = compactable(node, *seen) else { return POLL_EVERY };
     let begins = node.reader.history_floor().unwrap_or_default();
     if compactable.replaces || compactable.upto.0.saturating_sub(begins.0) > IDLE_ENTRIES_MAX {

@@ -79,7 +79,7 @@ impl<'a> Batch<'a> {
             self.note_previous(position, effect)?;
         }
         self.note_store_changes(change)?;
-        self.clear_stale_dues(change, self.erasure.is_some())?;
+        self.clear_backlogs(change)?;
         let is_reset = matches!(change.command, Command::ResetTime(_))
             && change.resets_time(Timestamp(self.reads.get(&STAMP, Global, ())?.unwrap_or_default()));
         self.set(&STAMP, &change.at.0)?;
@@ -89,6 +89,18 @@ impl<'a> Batch<'a> {
         }
         let nameless = self.nameless(change)?;
         self.put(&CHANGE, Global, change.revision, nameless.as_ref().unwrap_or(change))
+    }
+
+    /// Clears one slice of each backlog for an expiry without items. An erasure clears all, because they contain names.
+    fn clear_backlogs(&mut self, change: &Change) -> Result<(), StoreError> {
+        if self.erasure.is_some() {
+            while self.clear_stale_dues()? {}
+            while self.compact_slice()? {}
+        } else if matches!(&change.command, Command::ExpireRelationships(it) if it.due.is_empty()) {
+            self.clear_stale_dues()?;
+            self.compact_slice()?;
+        }
+        Ok(())
     }
 
     /// Keeps a change for the archive if its record is not enough to replay it: it is an erasure, or it was stamped

@@ -4,19 +4,22 @@
 //! rows replaced at or before `floor` are unreachable. The change records identify those rows, so neither finding nor
 //! deleting them requires a scan of the history. The floor is set by a command, so every node has the same history at
 //! the same log entry.
+//!
+//! One change may have replaced 100,000 rows, and each costs a seek. Their keys then go to a backlog, which the leader clears in slices.
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::Effect;
 use portcullis_machine::elevation::Put;
+use portcullis_machine::{Effect, since};
 use portcullis_model::{Revision, Timestamp};
 
 use super::batch::Batch;
 use super::keys::{Key, lifetime};
-use super::reads::{Reads, StoreError};
+use super::reader::Reader;
+use super::reads::{RawRow, Reads, StoreError, decode};
 use super::source::Source;
 use super::table::Global;
-use super::tables::cluster::HISTORY_FLOOR;
+use super::tables::cluster::{COMPACTION_BACKLOG, HISTORY_FLOOR, VERSION};
 use super::tables::replaced;
 use super::tables::requests::REQUEST_GROUPS;
 use super::time_position::TimeResets;
@@ -24,7 +27,9 @@ use super::time_position::TimeResets;
 /// The maximum number of changes examined in one step.
 const CHANGES_MAX: usize = 1_000;
 /// The maximum number of effects examined in one step, unless a single change has more.
-const EFFECTS_MAX: usize = 10_000;
+pub(super) const EFFECTS_MAX: usize = 10_000;
+/// The number of rows in one slice of the backlog.
+pub(super) const SLICE_ROWS: usize = 2_000;
 
 /// How far history can be compacted in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,18 +74,51 @@ pub(super) fn compactable(
     Ok(compactable)
 }
 
-impl Batch<'_> {
-    /// Makes history begin at `floor`, and deletes the versions that are then unreachable.
-    pub(super) fn compact_history(&mut self, floor: Revision) -> Result<(), StoreError> {
-        for key in outdated(self.reads, floor)? {
-            self.write_version(key, None);
-        }
-        self.set(&HISTORY_FLOOR, &floor)
+impl Reader {
+    /// Returns whether the leader must propose another slice.
+    pub fn has_compaction_backlog(&self) -> Result<bool, StoreError> {
+        Ok(next_slice(&self.reads())?.is_some())
     }
 }
 
-/// Returns the history rows to delete when history begins at `floor`.
-fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
+impl Batch<'_> {
+    /// Makes history begin at `floor`, and deletes the versions that are then unreachable.
+    pub(super) fn compact_history(&mut self, floor: Revision) -> Result<(), StoreError> {
+        let rows = replaced_rows(self.reads, floor)?;
+        if rows.len() > EFFECTS_MAX && self.reads.get(&VERSION, Global, ())? >= Some(since::DEFERRED_COMPACTION) {
+            for (nth, slice) in (0..).zip(rows.chunks(SLICE_ROWS)) {
+                let keys = slice.iter().map(|key| key.as_bytes().to_vec()).collect();
+                self.put(&COMPACTION_BACKLOG, Global, (floor, nth), &keys)?;
+            }
+        } else {
+            self.delete_versions(&rows, floor)?;
+        }
+        self.set(&HISTORY_FLOOR, &floor)
+    }
+
+    /// Clears the next slice of the backlog, and returns whether there was one.
+    pub(super) fn compact_slice(&mut self) -> Result<bool, StoreError> {
+        let Some((key, value)) = next_slice(self.reads)? else { return Ok(false) };
+        let rows: Vec<Key> = decode::<Vec<Vec<u8>>>(&key, &value)?.iter().map(|row| Key::read(row)).collect();
+        self.delete_versions(&rows, self.reads.get(&HISTORY_FLOOR, Global, ())?.unwrap_or_default())?;
+        self.swap(None, &COMPACTION_BACKLOG.info, Key::read(&key), Some(&value), None)?;
+        Ok(true)
+    }
+
+    fn delete_versions(&mut self, rows: &[Key], floor: Revision) -> Result<(), StoreError> {
+        for key in outdated(self.reads, rows, floor)? {
+            self.write_version(key, None);
+        }
+        Ok(())
+    }
+}
+
+fn next_slice(reads: &Reads) -> Result<Option<RawRow>, StoreError> {
+    reads.rows(&COMPACTION_BACKLOG.prefix(reads.keys, Global)).next().transpose()
+}
+
+/// Returns the rows that were replaced between the start of history and `floor`.
+fn replaced_rows(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
     let before = reads.get(&HISTORY_FLOOR, Global, ())?.unwrap_or_default();
     let mut rows = BTreeSet::new();
     for change in reads.changes_after(before) {
@@ -96,6 +134,11 @@ fn outdated(reads: &Reads, floor: Revision) -> Result<Vec<Key>, StoreError> {
             }
         }
     }
+    Ok(rows.into_iter().collect())
+}
+
+/// Returns the versions of these rows that are unreachable when history begins at `floor`.
+fn outdated(reads: &Reads, rows: &[Key], floor: Revision) -> Result<Vec<Key>, StoreError> {
     let mut outdated = Vec::new();
     for row in rows {
         for version in reads.rows(&row.history()) {

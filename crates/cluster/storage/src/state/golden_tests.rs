@@ -52,6 +52,7 @@ fn global_keys() -> Vec<(&'static str, Key)> {
         ("Registration", shards::REGISTRATION.key(KEYS, Global, NodeId(3))),
         ("Owner", shards::OWNER.key(KEYS, Global, tenant)),
         ("StaleDues", tenants::STALE_DUES.key(KEYS, Global, tenant)),
+        ("CompactionBacklog", cluster::COMPACTION_BACKLOG.key(KEYS, Global, (Revision(0x0506), 7))),
         ("Withheld", shards::WITHHELD.key(KEYS, Global, tenant)),
         ("ListedMove", moves::LISTED_MOVE.key(KEYS, Global, tenant)),
         ("Transit", moves::TRANSIT.key(KEYS, Global, tenant)),

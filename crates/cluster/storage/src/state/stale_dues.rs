@@ -6,7 +6,6 @@
 //! INVARIANT: an entry counts only while the row that it names has its deadline. A new tenant of the same name therefore neither
 //! inherits a deadline nor loses one.
 
-use portcullis_machine::{Change, Command};
 use portcullis_model::{GrantId, GrantState, Relationship, TenantId, Timestamp};
 
 use super::batch::Batch;
@@ -104,19 +103,15 @@ impl Batch<'_> {
         self.put(&STALE_DUES, Global, tenant, &StaleDues { tenant: tenant.clone(), index: 0, after: Vec::new() })
     }
 
-    /// Clears one slice for an expiry without items. An erasure clears all, because the entries and the cursors contain names.
-    pub(super) fn clear_stale_dues(&mut self, change: &Change, is_erasure: bool) -> Result<(), StoreError> {
-        let mut is_wanted =
-            is_erasure || matches!(&change.command, Command::ExpireRelationships(it) if it.due.is_empty());
-        while is_wanted && let Some(cursor) = self.reads.next_stale_dues()? {
-            let (stale, next) = self.reads.stale_slice(&cursor)?;
-            for key in stale {
-                self.index(key, false);
-            }
-            self.put_or_delete(&STALE_DUES, Global, &cursor.tenant, next.as_ref())?;
-            is_wanted = is_erasure;
+    /// Clears the next slice, and returns whether there was one.
+    pub(super) fn clear_stale_dues(&mut self) -> Result<bool, StoreError> {
+        let Some(cursor) = self.reads.next_stale_dues()? else { return Ok(false) };
+        let (stale, next) = self.reads.stale_slice(&cursor)?;
+        for key in stale {
+            self.index(key, false);
         }
-        Ok(())
+        self.put_or_delete(&STALE_DUES, Global, &cursor.tenant, next.as_ref())?;
+        Ok(true)
     }
 }
 

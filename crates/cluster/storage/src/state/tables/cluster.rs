@@ -38,6 +38,9 @@ tables! {
     /// because the change records and the history floor determine them.
     #[kept(Limit("history-retention-s"))]
     HISTORY: Table<TenantId, (), ()> = Table::new(HISTORY_TAG, Kind::Unhashed, Erase::With(erasure::erase_version));
+    /// The keys of the rows whose compacted versions have yet to be deleted, by history floor and slice.
+    #[kept(Live)]
+    COMPACTION_BACKLOG: Table<Global, (Revision, u64), Vec<Vec<u8>>> = Table::opaque(0x1a, Kind::Unhashed, Erase::Skip);
 }
 
 /// The term and index of the last applied entry.

@@ -1,7 +1,7 @@
 //! Counts the work of commands that other tenants wait for.
 
 use portcullis_machine::command::{
-    CreateGrant, CreateRole, End, EraseSubject, ExpireRelationships, RaiseVersion, WriteSchema,
+    CompactHistory, CreateGrant, CreateRole, End, EraseSubject, ExpireRelationships, RaiseVersion, WriteSchema,
 };
 use portcullis_machine::elevation::{CreateSeparation, Elevation, Put};
 use portcullis_machine::{Effect, State, VERSION_SUPPORTED, since};
@@ -12,8 +12,10 @@ use super::scripts::apply_change;
 use super::*;
 use crate::golden_tests::elevation as samples;
 use crate::resident::PendingOverlay;
+use crate::state::compaction;
 use crate::state::cursor::VISITS;
 use crate::state::stale_dues::SLICE_ROWS;
+use crate::state::tables::cluster::HISTORY;
 use crate::state::tables::grants::{END_DUE, START_DUE};
 use crate::state::tables::relationships::TUPLE_DUE;
 
@@ -203,4 +205,49 @@ fn no_deadlines_are_left_by_a_small_tenant_an_old_version_or_an_erasure() {
         assert_eq!(due_entries(&bench), 0);
         assert!(!bench.store.reader().has_stale_dues().unwrap());
     }
+}
+
+/// Compacts a change that replaced more rows than one step takes. One version is newer than the floor.
+fn after_compaction(version: u32) -> Bench {
+    let mut bench = at_version(version);
+    fill(&mut bench, 0, 1);
+    let rewrite = |bench: &mut Bench, last: usize, year: u32| {
+        let tuple = |n| format!("doc:d{n}#viewer@user:a[expiration:{year}-01-01T00:00:00Z]").parse::<Tuple>().unwrap();
+        apply_change(bench, (0..=last).map(|n| Effect::put(tenant("t"), tuple(n))).collect());
+    };
+    rewrite(&mut bench, compaction::EFFECTS_MAX, 2097);
+    rewrite(&mut bench, compaction::EFFECTS_MAX, 2098);
+    let floor = bench.done(command(create_role("later")));
+    rewrite(&mut bench, 0, 2099);
+    bench.done(in_system(Command::CompactHistory(CompactHistory { floor })));
+    bench
+}
+
+fn versions(bench: &Bench) -> usize {
+    bench.store.reads.rows(&HISTORY.prefix(KEYS, &tenant("t"))).count()
+}
+
+#[test]
+fn a_large_change_is_compacted_in_slices() {
+    let kept = versions(&after_compaction(since::DEFERRED_COMPACTION - 1));
+    assert_eq!(kept, 1);
+    let mut bench = after_compaction(since::DEFERRED_COMPACTION);
+    assert!(versions(&bench) > compaction::EFFECTS_MAX);
+    bench.reopen();
+    while bench.store.reader().has_compaction_backlog().unwrap() {
+        let before = versions(&bench);
+        bench.done(in_system(Command::ExpireRelationships(ExpireRelationships { due: Vec::new() })));
+        assert!(before - versions(&bench) <= compaction::SLICE_ROWS);
+    }
+    assert_eq!(versions(&bench), kept);
+    assert_eq!(sum_of_all(&bench.store), bench.store.sum);
+}
+
+#[test]
+fn an_erasure_clears_the_backlog_of_a_compaction() {
+    let mut bench = after_compaction(since::DEFERRED_COMPACTION);
+    let erase = EraseSubject { subject: "user:b".parse().unwrap(), rows: Vec::new(), last: true };
+    bench.done(in_system(Command::EraseSubject(erase)));
+    assert!(!bench.store.reader().has_compaction_backlog().unwrap());
+    assert_eq!(versions(&bench), 1);
 }

@@ -10,7 +10,7 @@ use crate::{Effect, State, Touch, WriteSet};
 
 /// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
 ///
-/// Without items, it makes the store clear a slice of the expirations that deleted tenants have left.
+/// Without items, it makes the store clear a slice of deleted tenants' expirations, and of compacted history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireRelationships {
     pub due: Vec<DueRelationship>,
