@@ -102,9 +102,7 @@ points! {
     // The state.
     /// An entry is visible and about to be applied.
     Waits StateEntryBeforeApply = "state.entry.before-apply",
-    /// The same, for the command of one tenant other than `system`. Waiting here simulates a long command.
-    Waits StateTenantCommand = "state.tenant-command",
-    /// The same, only for the tenant `slow`, so that a test can choose the command while other tenants write.
+    /// The same, for a command of the tenant `slow`. Waiting here simulates a long command while other tenants write.
     Waits StateSlowTenantCommand = "state.slow-tenant-command",
     /// An entry is applied in memory.
     Waits StateEntryApplied = "state.entry.applied",

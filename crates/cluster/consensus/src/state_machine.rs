@@ -194,11 +194,9 @@ impl StateMachine {
             }
             self.leases.applying.set(Some(index));
             self.leases.points.wait(Point::StateEntryBeforeApply).await;
-            if Points::HAS_HOOKS && self.leases.newest().entry(index).is_some_and(Pending::is_of_one_tenant) {
-                self.leases.points.wait(Point::StateTenantCommand).await;
-                if self.leases.newest().entry(index).is_some_and(|entry| entry.is_of(portcullis_fault::SLOW_TENANT)) {
-                    self.leases.points.wait(Point::StateSlowTenantCommand).await;
-                }
+            let is_slow = |entry: &Pending| entry.is_of(portcullis_fault::SLOW_TENANT);
+            if Points::HAS_HOOKS && self.leases.newest().entry(index).is_some_and(is_slow) {
+                self.leases.points.wait(Point::StateSlowTenantCommand).await;
             }
             let proposed = self.apply_one(entry)?;
             self.leases.points.wait(Point::StateEntryApplied).await;
