@@ -3,7 +3,7 @@
 mod caller;
 mod preconditions;
 mod premises;
-mod tenant_reads;
+pub(crate) mod tenant_reads;
 
 use std::borrow::Borrow;
 use std::ops::{Deref, Range};

@@ -15,6 +15,7 @@ use portcullis_wire::v1::OffboardedKind as Kind;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
+use crate::call::tenant_reads::with_next_if_late;
 use crate::call::{Call, CallContext, check_dry_run, position};
 use crate::scim::restrictions;
 use crate::{Error, Request, Service, error};
@@ -98,7 +99,7 @@ impl Service {
             }
             plan.truncated()
         } else {
-            execute(&subject, &batches, &in_system, &options, &later).await?
+            execute(&subject, &batches, &in_system, &options, &later, is_held_up).await?
         };
         response.more |=
             is_held_up && !restrictions::offboarded_with(&call, &tenant, subject.clone()).await?.is_empty();
@@ -114,18 +115,37 @@ async fn execute(
     in_system: &[PlannedWrite],
     first: &v1::WriteOptions,
     later: &v1::WriteOptions,
+    is_held_up: bool,
 ) -> Result<v1::OffboardSubjectResponse, Error> {
     let mut report = Report::default();
     let now = Instant::now();
     let own = &batches[0];
     let last_start = now + own.call.deadline.saturating_duration_since(now) / 3;
-    own.write(first, &mut report).await?;
-    restrictions::copy(&own.call, &own.tenant, subject).await?;
     // The reason and the metadata stay in the tenant's shard.
     let bare = v1::WriteOptions { reason: String::new(), metadata: String::new(), ..later.clone() };
+    let in_root = if own.call.node.is_root() { later } else { &bare };
+    // A deactivation suspends the rights over its tenant, but credentials are valid in others too. They do not wait for this
+    // tenant's long command, unless the caller's precondition may yet refuse the offboarding.
+    let is_urgent = |step: &PlannedWrite| is_held_up && first.preconditions.is_empty() && step.kind != Kind::Grant;
+    let urgent_steps = async {
+        let mut ended = Report::default();
+        for step in in_system {
+            if is_urgent(step) {
+                step.write(in_root, &mut ended).await?;
+            }
+        }
+        Ok::<_, Error>(ended.response)
+    };
+    let (deactivated, ended) = with_next_if_late(own.write(first, &mut report), urgent_steps).await;
+    let has_ended = matches!(&ended, Some(Ok(ended)) if !ended.items.is_empty());
+    let done = if has_ended { "; the subject's credentials have been ended nevertheless" } else { "" };
+    deactivated.map_err(|error| error.with(|details| details.message.push_str(done)))?;
+    restrictions::copy(&own.call, &own.tenant, subject).await?;
+    let ended = ended.transpose()?;
+    report.response.items.extend(ended.unwrap_or_default().items);
     for step in in_system {
-        if step.is_needed().await? {
-            step.write(if own.call.node.is_root() { later } else { &bare }, &mut report).await?;
+        if !(has_ended && is_urgent(step)) && step.is_needed().await? {
+            step.write(in_root, &mut report).await?;
         }
     }
     for (position, batch) in batches.iter().enumerate() {

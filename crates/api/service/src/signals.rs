@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::auth::{AUTHORIZATION, default_caller};
+use crate::call::tenant_reads::with_next_if_late;
 use crate::call::{Call, CallContext};
 use crate::identity_providers::{is_outdated, read};
 use crate::scim::{names_beside, restrictions};
@@ -136,39 +137,50 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
         return Ok(());
     };
     let reason = Reason::new(&format!("{:.1000} from transmitter {id}", types.join(", "))).ok();
-    for Pending { subject, hash, reaction, fact } in pending {
-        let call = call.context();
-        if let Some(fact) = fact {
-            call.rely_on(&tenant, fact);
+    let react = async {
+        for Pending { subject, hash, reaction, fact } in pending {
+            let call = call.context();
+            if let Some(fact) = fact {
+                call.rely_on(&tenant, fact);
+            }
+            let transmitter = id.clone();
+            let version = *modified;
+            let seen = Received { issued: event.issued, event: hash };
+            let signal = ReceiveSignal { transmitter, version, received: seen, subject, reaction };
+            let step = if reaction.risk.is_some() && call.supports(since::DATED_SIGNALS) {
+                ReceiveDatedSignal { signal, happened }.proposal()
+            } else {
+                signal.proposal()
+            };
+            write(&call, tenant.clone(), reason.clone(), step).await?;
         }
-        let transmitter = id.clone();
-        let version = *modified;
-        let seen = Received { issued: event.issued, event: hash };
-        let signal = ReceiveSignal { transmitter, version, received: seen, subject, reaction };
-        let step = if reaction.risk.is_some() && call.supports(since::DATED_SIGNALS) {
-            ReceiveDatedSignal { signal, happened }.proposal()
-        } else {
-            signal.proposal()
-        };
-        write(&call, tenant.clone(), reason.clone(), step).await?;
-    }
-    // A repeated token gets here too, because its first delivery may have ended between the commits.
-    if reaction.lock.is_some() || reaction.deactivates {
-        for name in &subjects.names {
-            restrictions::copy(&call, &tenant, name).await?;
+        // A repeated token gets here too, because its first delivery may have ended between the commits.
+        if reaction.lock.is_some() || reaction.deactivates {
+            for name in &subjects.names {
+                restrictions::copy(&call, &tenant, name).await?;
+            }
         }
-    }
-    if not_before {
-        let mut call = call.needing(&[Right::Signal], &TenantId::system()).await?;
+        Ok::<_, Error>(())
+    };
+    let end_tokens = async {
+        if !not_before {
+            return Ok(());
+        }
+        let mut call = call.context().needing(&[Right::Signal], &TenantId::system()).await?;
         if !call.node.is_root() && !call.admission.is_proven() {
             call.admission.actor.caller = default_caller();
         }
         let advance = AdvanceNotBefore { subject, time: event.issued.plus_ms(SECOND_MS) };
         // The event's types and its transmitter stay in the tenant's shard.
-        let reason = if call.node.is_root() { reason } else { None };
-        write(&call, TenantId::system(), reason, advance).await?;
+        let reason = if call.node.is_root() { reason.clone() } else { None };
+        write(&call, TenantId::system(), reason, advance).await
+    };
+    if is_early {
+        // If the tokens are not ended here, the second pass ends them.
+        return with_next_if_late(react, end_tokens).await.0;
     }
-    Ok(())
+    react.await?;
+    end_tokens.await
 }
 
 /// Returns the subjects to which an event has yet to be applied.

@@ -147,7 +147,11 @@ impl CallContext {
     ) -> Result<Outcome, Error> {
         let admitted = self.node.writes().admit(&mut write_request, self.admission.token_groups(), self.deadline).await;
         admitted.map_err(|problem| self.record_failure(error::write(&problem)))?;
-        self.clone().preconditions().await.map_err(|problem| self.record_failure(error::write(&problem)))?;
+        self.clone()
+            .preconditions(&write_request.tenant)
+            .await
+            .map_err(|problem| self.record_failure(error::write(&problem)))?;
+        self.node.metering().check_storage(&write_request).map_err(|problem| error::write(&problem))?;
         let decided = self.node.writes().dry_run(write_request, freshness, self.deadline).await;
         decided.map_err(|problem| self.record_failure(error::view(&problem)))?.map_err(|refusal| {
             error::refused(&refusal).with(|details| details.cause = Some(error::Cause::Refused(refusal)))
@@ -174,7 +178,8 @@ impl CallContext {
         let mut last_change = None;
         loop {
             let mut write_request = write_request.clone();
-            write_request.preconditions.extend(self.preconditions().await?);
+            let preconditions = self.preconditions(&write_request.tenant).await?;
+            write_request.preconditions.extend(preconditions);
             self.wait_for_named_tenants(&write_request).await?;
             let writes = self.node.writes();
             let written = match writes.admit(&mut write_request, self.admission.token_groups(), self.deadline).await {
@@ -217,8 +222,8 @@ impl CallContext {
         Ok(())
     }
 
-    /// Tests the premises, and returns the preconditions under which they stay true.
-    async fn preconditions(&self) -> Result<Vec<Precondition>, WriteError> {
+    /// Tests the premises, and returns the preconditions under which they stay true for a write to a tenant.
+    async fn preconditions(&self, written: &TenantId) -> Result<Vec<Precondition>, WriteError> {
         let mut admissions = vec![self.admission.clone()];
         let mut preconditions = Vec::new();
         for premise in self.premises.all() {
@@ -251,9 +256,13 @@ impl CallContext {
             }
         }
         for admission in &admissions {
-            for precondition in
-                self.node.auth().rights_unchanged(admission).into_iter().chain(self.node.auth().unsuspended(admission))
-            {
+            let auth = self.node.auth();
+            let mut unsuspended = auth.unsuspended(admission);
+            // A write to `system` that names a tenant makes all others wait for that tenant's long command.
+            if written.as_str() == "system" && auth.is_beyond_suspension(admission, self.deadline).await? {
+                unsuspended.clear();
+            }
+            for precondition in auth.rights_unchanged(admission).into_iter().chain(unsuspended) {
                 if !preconditions.contains(&precondition) {
                     preconditions.push(precondition);
                 }

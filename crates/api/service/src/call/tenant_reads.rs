@@ -5,6 +5,7 @@
 //! preconditions or a second pass make up for what those lack.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use portcullis_machine::Precondition;
 use portcullis_machine::command::Adds;
@@ -14,6 +15,9 @@ use portcullis_wire::v1;
 
 use super::{CallContext, freshness};
 use crate::{Error, error};
+
+/// How long a step of a removal waits for the answer to the step before it.
+const LATE: Duration = Duration::from_millis(250);
 
 impl CallContext {
     /// Like [`Self::source`], for the stored rows of `tenant` and of `system`. It must not be used to evaluate access.
@@ -62,4 +66,19 @@ impl CallContext {
         let is_held_up = is_held_up.map_err(|problem| self.record_failure(error::view(&problem)))?;
         Ok(is_held_up.then(|| Self { reads_locally: true, ..self.clone() }))
     }
+}
+
+/// Runs one step of a removal. If its answer is late, also runs the next step, which might otherwise never reach the log.
+///
+/// The two do not begin together, because a step that ends credentials outdates the authorization of a write that follows it.
+pub(crate) async fn with_next_if_late<A, B>(
+    step: impl Future<Output = A>,
+    next: impl Future<Output = B>,
+) -> (A, Option<B>) {
+    let mut step = Box::pin(step);
+    if let Ok(done) = tokio::time::timeout(LATE, &mut step).await {
+        return (done, None);
+    }
+    let (done, next) = futures::future::join(step, Box::pin(next)).await;
+    (done, Some(next))
 }

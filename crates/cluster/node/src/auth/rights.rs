@@ -197,10 +197,13 @@ impl<'n> Auth<'n> {
 
     /// Returns the precondition for a caller's writes: no caller has lost a right since this one was authorized.
     pub fn rights_unchanged(self, admission: &Admission) -> Option<Precondition> {
-        let Served { view, counted, overtaken, .. } = &admission.decided.as_ref()?.served;
+        Some(Precondition::RightsSince(self.authorized_through(&admission.decided.as_ref()?.served)))
+    }
+
+    fn authorized_through(self, Served { view, counted, overtaken, .. }: &Served) -> Revision {
         let through =
             counted.or(*overtaken).map(|counted| self.node.group.authorized_through(view.revision.0, counted));
-        Some(Precondition::RightsSince(through.map_or(view.revision, Revision)))
+        through.map_or(view.revision, Revision)
     }
 
     /// Reuses a cached authorization. Returns `None` if it must be re-evaluated because it may have been revoked or has

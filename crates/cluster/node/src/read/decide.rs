@@ -122,6 +122,14 @@ impl<'a> ReadContext<'a> {
         })
     }
 
+    /// Returns whether a lock or a deactivation, stored or pending, may name the object itself.
+    pub(crate) fn may_restrict_by_name(&self, tenant: &TenantId, object: &Object) -> bool {
+        let empty = TenantOverlay::default();
+        let overlay = self.pending_overlay.as_ref().and_then(|pending| pending.in_tenant()).unwrap_or(&empty);
+        self.deactivated(tenant, object).upper
+            || self.state.tenant(tenant).is_none_or(|stored| overlay.may_lock_by_name(stored.index(), object))
+    }
+
     pub(crate) fn fails_closed(&self) -> bool {
         self.fail_closed
     }

@@ -277,15 +277,19 @@ impl TenantOverlay {
 
     /// Returns whether a stored or pending lock could cover an object, under any schema.
     pub fn may_lock(&self, index: &TenantIndex, object: &Object) -> bool {
+        self.has_lock(index, NodeKey::USERSETS) || self.may_lock_by_name(index, object)
+    }
+
+    /// Returns whether a stored or pending lock could have the object itself as its target.
+    pub fn may_lock_by_name(&self, index: &TenantIndex, object: &Object) -> bool {
         let pending = || self.added.objects.offsets.get(object.to_string().as_str()).copied();
         let key = index.object(object).or_else(|| pending().map(|offset| ObjectKey(index.objects_end() + offset)));
-        let has_lock = |[first, last]: [NodeKey; 2]| {
-            index.locks([first, last]).next().is_some()
-                || self.added.locks.iter().any(|lock| (first..=last).contains(&lock.target))
-        };
-        self.affects_whole_tenant
-            || has_lock(NodeKey::USERSETS)
-            || key.is_some_and(|key| has_lock([NodeKey::object(key); 2]))
+        self.affects_whole_tenant || key.is_some_and(|key| self.has_lock(index, [NodeKey::object(key); 2]))
+    }
+
+    fn has_lock(&self, index: &TenantIndex, [first, last]: [NodeKey; 2]) -> bool {
+        index.locks([first, last]).next().is_some()
+            || self.added.locks.iter().any(|lock| (first..=last).contains(&lock.target))
     }
 
     fn may_remove(&mut self, resident: &Resident, index: Option<&TenantIndex>, touch: &Touch) {

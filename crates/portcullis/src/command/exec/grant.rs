@@ -204,14 +204,26 @@ impl Holder<'_> {
         let give_back = async {
             let read = v1::GetAccessRequestRequest { id: id.clone(), ..v1::GetAccessRequestRequest::default() };
             let found = tokio::time::timeout(GIVE_BACK_TIMEOUT, client.get_access_request(read)).await;
-            let state = found.ok().context("the cluster did not answer")??.request.unwrap_or_default().state();
             let withdraw =
                 v1::WithdrawAccessRequestRequest { id: id.clone(), ..v1::WithdrawAccessRequestRequest::default() };
+            let relinquish = v1::RelinquishGrantRequest { id: id.clone(), ..v1::RelinquishGrantRequest::default() };
+            let Ok(found) = found else {
+                // The read may be waiting for another tenant's long command, which a removal overtakes.
+                let either = async {
+                    client.relinquish_grant(relinquish).await.is_ok()
+                        || client.withdraw_access_request(withdraw).await.is_ok()
+                };
+                anyhow::ensure!(
+                    tokio::time::timeout(GIVE_BACK_TIMEOUT, either).await == Ok(true),
+                    "the cluster did not answer"
+                );
+                return Ok(());
+            };
+            let state = found?.request.unwrap_or_default().state();
             // The withdrawal fails if an approval overtakes it.
             let is_granted = state == RequestState::Approved
                 || (state == RequestState::Pending && client.withdraw_access_request(withdraw).await.is_err());
             if is_granted && self.read().await?.ended_at.is_none() {
-                let relinquish = v1::RelinquishGrantRequest { id: id.clone(), ..v1::RelinquishGrantRequest::default() };
                 client.relinquish_grant(relinquish).await?;
             }
             anyhow::Ok(())

@@ -85,15 +85,34 @@ impl<'n> Auth<'n> {
         }
         let Some(decided) = admission.decided.as_ref() else { return Vec::new() };
         let Decided { request, served, is_exempt, .. } = &**decided;
+        let since = self.authorized_through(served);
         let mut subjects: Vec<Object> = holders(request, &admission.actor).map(|it| it.subject.clone()).collect();
         if !subjects.is_empty() {
             subjects.extend(key_of(&admission.actor).map(key_object));
         }
         let condition = |subject| {
-            let (tenant, since) = (request.tenant.clone(), served.view.revision);
+            let tenant = request.tenant.clone();
             Precondition::NotSuspended(NotSuspended { tenant, subject, since, is_exempt: *is_exempt })
         };
         subjects.into_iter().map(condition).collect()
+    }
+
+    /// Returns whether the caller holds the rights that it uses on `tenant:system`, so that no tenant can suspend them.
+    pub fn is_beyond_suspension(
+        self,
+        admission: &'n Admission,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<bool, RightsError>> {
+        Box::pin(async move {
+            let Some(decided) = &admission.decided else { return Ok(true) };
+            let holders: Vec<Holder<'_>> = holders(&decided.request, &admission.actor).collect();
+            for holder in &holders {
+                if !self.holds_over_system(holder, deadline).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
     }
 
     /// Returns a not-before time, with the freshness of a check.
@@ -200,7 +219,6 @@ impl<'n> Auth<'n> {
         served: &Served,
         deadline: Instant,
     ) -> Result<bool, RightsError> {
-        let who = (holder.subject, holder.groups);
         if self.node.is_root() && !served.view.resident.owns(tenant) {
             let placed = self.node.shards().placement(tenant).map_err(DecideError::from)?;
             let transit = served.view.resident.transit(tenant).filter(|transit| transit.stage.is_held());
@@ -215,22 +233,27 @@ impl<'n> Auth<'n> {
                 return self.check_in_shard(holder, tenant, location, deadline).await.map(|()| true);
             }
         }
-        // The cluster's administrators must not wait for a pending schema to find out about a lock that cannot suspend them.
-        let is_undecided = holder.is_lockable && {
+        // Behind a long command, whether a lock covers the holder may stay undecided. An administrator's removal must not wait to
+        // find out about a lock that cannot suspend it.
+        let may_be_covered = holder.is_lockable && {
             let view = self.node.group.newest();
             let read_context = ReadContext::with_pending(&view, tenant, false);
-            matches!(read_context.tenant(tenant), Err(CheckError::Undecided))
+            match self.locked(&read_context, tenant, holder, &|| Instant::now() >= deadline) {
+                Ok(locked) => locked.upper,
+                Err(error) => matches!(error, CheckError::Undecided),
+            }
         };
-        if is_undecided && self.holds_over_system(holder, deadline).await? {
+        if may_be_covered
+            && (self.holds_over_system(holder, deadline).await?
+                || self.is_unnamed_administrator(holder, tenant, deadline).await?)
+        {
             return Ok(true);
         }
         if !self.is_deactivated(holder, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
                 return Ok(false);
             }
-            if self.holds_right(who, Right::Administer, tenant, None, deadline).await?
-                && !self.is_named_in_tenant(holder, tenant, deadline).await?
-            {
+            if self.is_unnamed_administrator(holder, tenant, deadline).await? {
                 return Ok(true);
             }
         }
@@ -339,7 +362,28 @@ impl<'n> Auth<'n> {
         }
     }
 
-    /// Returns whether a lock or a deactivation names the holder itself or its key.
+    /// Returns whether the holder administers the tenant, and no lock or deactivation names it or its key.
+    async fn is_unnamed_administrator(
+        self,
+        holder: &Holder<'_>,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<bool, RightsError> {
+        if !self.holds_right((holder.subject, holder.groups), Right::Administer, tenant, None, deadline).await? {
+            return Ok(false);
+        }
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let may_be_named = read_context.may_restrict_by_name(tenant, holder.subject)
+                || holder.key.is_some_and(|id| read_context.may_restrict_by_name(tenant, &key_object(id)));
+            Ok(Evaluated { value: !may_be_named, allows: !may_be_named })
+        };
+        if self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0 {
+            return Ok(true);
+        }
+        // A pending entry may have lifted the restriction, or been refused.
+        Ok(!self.is_named_in_tenant(holder, tenant, deadline).await?)
+    }
+
     async fn is_named_in_tenant(
         self,
         holder: &Holder<'_>,
@@ -348,8 +392,11 @@ impl<'n> Auth<'n> {
     ) -> Result<bool, DecideError> {
         let source = self.node.reads().tenant_rows(tenant, deadline).await?.into();
         let locks = self.node.reads().locks(&source, tenant, None, usize::MAX)?.found.items;
-        Ok(locks.iter().any(|lock| holder.is_named(lock.target.as_subject()))
-            || self.node.reads().deactivation(&source, tenant, holder.subject)?.found.is_some())
+        let mut is_named = locks.iter().any(|lock| holder.is_named(lock.target.as_subject()));
+        for name in [holder.subject.clone()].into_iter().chain(holder.key.map(key_object)) {
+            is_named |= self.node.reads().deactivation(&source, tenant, &name)?.found.is_some();
+        }
+        Ok(is_named)
     }
 
     async fn is_deactivated(
