@@ -482,3 +482,31 @@ async fn a_deleted_group_loses_its_members_before_it_leaves_a_banned_parent() ->
     }
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_move_within_a_banned_group_lifts_no_ban() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let key = key_of(cluster.client(1), "user:root").await?.key;
+    let idp = Provider { cluster: &cluster, key: &key, tenant: "default" };
+    let run = async |line: &str| run_by(&cluster, &key, &line.split(' ').collect::<Vec<_>>()).await;
+    let schema = "definition user {}\ndefinition group { relation member: user | group#member }
+        definition doc {\n relation viewer: user:*\n relation banned: group#member\n permission view = viewer - banned\n}";
+    let folder = tempfile::tempdir()?;
+    run(&format!("schema write {}", crate::credentials::write(folder.path(), "schema.zed", schema)?)).await?.done();
+    run("scim enable --group=group:{displayName}").await?.done();
+    let eve = idp.create("/Users", json!({"userName": "eve"})).await?;
+    let bob = idp.create("/Users", json!({"userName": "bob"})).await?;
+    let team = idp.create("/Groups", json!({"displayName": "team", "members": [{"value": id(&eve)}]})).await?;
+    for (name, old, new) in [("nested", &eve, &team), ("flattened", &team, &eve)] {
+        let members = json!([{"value": id(old)}, {"value": id(&bob)}]);
+        let group = idp.create("/Groups", json!({"displayName": name, "members": members})).await?;
+        run(&format!("relationship create doc:{name}#viewer@user:* doc:{name}#banned@group:{name}#member"))
+            .await?
+            .done();
+        let taken = json!({"displayName": "team", "members": [{"value": id(new)}]});
+        assert_eq!(idp.at(1, &format!("PUT {group}"), &taken).await?.status, 409);
+        assert_eq!(run(&format!("check user:eve view doc:{name}")).await?.status, Some(1), "{name}");
+        assert_eq!(run(&format!("check user:bob view doc:{name}")).await?.status, Some(0), "{name}");
+    }
+    cluster.finish()
+}

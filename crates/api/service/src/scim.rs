@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use portcullis_machine::command::RevokeByFilter;
 use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, ProvisionWithAliases};
-use portcullis_machine::{Operation, since};
+use portcullis_machine::{Impact, Operation, since};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
 use portcullis_node::{Right, Written};
 use portcullis_scim::{self as protocol, ErrorType, Query, Removals};
@@ -201,10 +201,17 @@ impl Session {
     }
 
     /// Writes the commands in order. One that expects a version gets that of the command before it.
-    async fn provision(&mut self, Plan { commands, aliases }: Plan) -> Result<(), Error> {
+    async fn provision(&mut self, Plan { commands, aliases, moved }: Plan) -> Result<(), Error> {
         let with_aliases = if aliases.is_empty() { None } else { commands.first().map(|user| user.object.clone()) };
         let mut previous = None;
         for mut command in commands {
+            // Half of a move would lift the group's bans and locks, or end a strict grant.
+            if !moved.is_empty() {
+                let impacts = self.call.node.writes().classify(self.tenant.clone(), command.updates()).await?;
+                if impacts.iter().any(|impact| matches!(impact, Impact::Gives | Impact::Both)) {
+                    command.remove.retain(|member| !moved.contains(member));
+                }
+            }
             if let (Expected::At(_), Some(revision)) = (command.expected, previous) {
                 command.expected = Expected::At(revision);
             }

@@ -25,6 +25,8 @@ pub(super) struct Plan {
     pub(super) commands: Vec<Provision>,
     /// The other names of a user.
     pub(super) aliases: BTreeSet<Object>,
+    /// If only the removals of a request are planned: those that cover somebody whom its additions would keep in the group.
+    pub(super) moved: BTreeSet<Subject>,
 }
 
 impl Plan {
@@ -105,7 +107,11 @@ impl Directory<'_> {
             let problem = format!("the user has had more than {ALIASES_MAX} names: delete it and create it again");
             return Err(ErrorType::InvalidValue.with(problem).into());
         }
-        let changes = self.member_changes(old.as_ref(), &members)?;
+        let mut changes = self.member_changes(old.as_ref(), &members)?;
+        let moved = match &old {
+            Some(group) if members.only_removes => self.moved(group, &changes.0, std::mem::take(&mut changes.1))?,
+            Some(_) | None => BTreeSet::new(),
+        };
         // An unknown member is skipped, unless the request is about nothing else.
         if let Some(unknown) = members.add.first()
             && is_same
@@ -122,7 +128,7 @@ impl Directory<'_> {
         let add = Vec::new();
         let remove = Vec::new();
         let first = Provision { id, object, relation, expected, profile, is_active, add, remove, only_restricts };
-        Ok(Plan { commands: batches(first, changes, members.replaces), aliases })
+        Ok(Plan { commands: batches(first, changes, members.replaces), aliases, moved })
     }
 
     /// A renamed entry keeps its object and its aliases, so a new one with a former name of it gets another.
@@ -161,12 +167,48 @@ impl Directory<'_> {
             }
         }
         let mut add = Vec::new();
-        if !members.only_removes {
-            for id in missing {
-                add.extend(self.member(&id)?.map(|member| Member { subject: member.subject(), id: member.id }));
-            }
+        for id in missing {
+            add.extend(self.member(&id)?.map(|member| Member { subject: member.subject(), id: member.id }));
         }
         Ok((remove, add))
+    }
+
+    /// Returns the removed members that overlap with the added ones.
+    fn moved(&self, group: &Entry, removed: &[Subject], added: Vec<Member>) -> Result<BTreeSet<Subject>, Error> {
+        let mut moved = BTreeSet::new();
+        if added.is_empty() || removed.is_empty() {
+            return Ok(moved);
+        }
+        let group = group.subject();
+        let staying = self.with_nested(added.into_iter().map(|member| member.subject).collect(), &group)?;
+        for member in removed {
+            if !self.with_nested(vec![member.clone()], &group)?.is_disjoint(&staying) {
+                moved.insert(member.clone());
+            }
+        }
+        Ok(moved)
+    }
+
+    /// Returns the subjects with their members at any depth. A cycle that leads back to `group` keeps nobody in it.
+    fn with_nested(&self, mut pending: Vec<Subject>, group: &Subject) -> Result<BTreeSet<Subject>, Error> {
+        let mut found = BTreeSet::new();
+        while let Some(subject) = pending.pop() {
+            if subject == *group || !found.insert(subject.clone()) {
+                continue;
+            }
+            let Subject::Userset { object, relation } = &subject else { continue };
+            let mut after: Option<Vec<u8>> = None;
+            loop {
+                let page =
+                    self.rows.scim_members(self.tenant, (object, relation), after.as_deref(), limit::UPDATES_MAX)?;
+                pending.extend(page.items);
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -238,7 +280,11 @@ mod tests {
         {
             let remove = (0..limit::UPDATES_MAX).map(|n| format!("user:{n}").parse().unwrap()).collect();
             let add = vec![Member { id: id.clone(), subject: added.parse().unwrap() }];
-            let mut plan = Plan { commands: batches(first.clone(), (remove, add), true), aliases: BTreeSet::new() };
+            let mut plan = Plan {
+                commands: batches(first.clone(), (remove, add), true),
+                aliases: BTreeSet::new(),
+                moved: BTreeSet::new(),
+            };
             plan.join_if_nested();
             let commands: Vec<_> = plan.commands.iter().map(|one| (one.updates().len(), one.only_restricts)).collect();
             assert_eq!(commands, expected);
