@@ -58,6 +58,9 @@ async fn no_revision_of_an_import_lifts_a_ban() -> anyhow::Result<()> {
         let ran = folder.run(&format!("--tenant {} check user:0 can_view doc:a --at {at}", store.id)).await?;
         assert_eq!(ran.status, Some(1), "at {at}");
     }
+    store.add_model("doc#blocked: [user]\ndoc#allowed: [user]\ndoc#can_view: allowed but not blocked").await?;
+    let warnings = folder.run(&import).await?.stderr;
+    assert!(warnings.contains("applies before its tuples"), "{warnings}");
     target.finish()?;
     source.finish()
 }

@@ -209,6 +209,10 @@ impl<'a> Copy<'a> {
                 conditions,
             };
             match self.client.openfga().with_id(id.clone()).write_authorization_model(request).await {
+                // It takes effect at once, and the tuples that only it allows cannot be written earlier.
+                Ok(_) if !self.tuples.is_empty() => portcullis_cli::output::warnings(&[format!(
+                    "the model {id} applies before its tuples are copied: send no checks to the copy until the import ends"
+                )]),
                 Ok(_) => {}
                 Err(error) if has_reason(&error, "MODEL_EXISTS") => self.require_same_model(&id, &schema).await?,
                 Err(error) => return Err(error).context(format!("cannot copy the model {id}")),
