@@ -178,7 +178,7 @@ impl NewCluster {
 /// Compares the tenants of a restored shard with those that the cluster lists in it. Only the root can tell which copy is the newest.
 fn losses(rebuild: &mut Rebuild, place: &ShardPlace) -> anyhow::Result<Vec<String>> {
     let changed_at = rebuild.contents()?.changed_at;
-    let own: BTreeSet<_> = rebuild.store().reader().present()?.report()?.claim.stays.into_keys().collect();
+    let own: BTreeSet<_> = rebuild.store().reader().present()?.report()?.claim.tenants.into_keys().collect();
     let expected = place.expected_tenants().unwrap_or_else(|| own.clone());
     let describe = |tenant| match (own.contains(tenant), expected.contains(tenant)) {
         (true, true) => {

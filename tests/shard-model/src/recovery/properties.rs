@@ -180,8 +180,8 @@ impl Cluster {
 impl Group {
     /// Returns the generation of a tenant whose complete data the shard has.
     pub(super) fn generation(&self, tenant: &TenantId) -> Option<Revision> {
-        let stay = self.report().claim.stays.remove(tenant)?;
-        self.state.has_tenant(tenant).unwrap().then_some(stay.generation)
+        let copy = self.report().claim.tenants.remove(tenant)?;
+        self.state.has_tenant(tenant).unwrap().then_some(copy.generation)
     }
 
     fn writes(&self, tenant: &TenantId) -> BTreeSet<usize> {

@@ -286,8 +286,7 @@ impl Group {
 fn describe(evidence: &Evidence, decision: &Decision, losses: &[(TenantId, Loss)]) -> String {
     let mut lines = Vec::new();
     for (shard, Report { claim, .. }) in &evidence.reports {
-        let stays =
-            claim.stays.iter().map(|(tenant, it)| format!("{tenant} of {} since {}", it.generation, it.arrival));
+        let tenants = claim.tenants.iter().map(|(tenant, it)| format!("{tenant} of {}, {:?}", it.generation, it.rank));
         let moves = claim
             .transits
             .values()
@@ -295,7 +294,7 @@ fn describe(evidence: &Evidence, decision: &Decision, losses: &[(TenantId, Loss)
         lines.push(format!(
             "  shard {shard} at {}: {}",
             claim.position,
-            stays.chain(moves).collect::<Vec<_>>().join(", ")
+            tenants.chain(moves).collect::<Vec<_>>().join(", ")
         ));
     }
     for Assignment { tenant, after, .. } in &decision.owners.assignments {

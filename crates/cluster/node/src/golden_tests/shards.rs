@@ -3,7 +3,7 @@
 use portcullis_consensus::Peer;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MovePhase, MoveStep, Stage, Transit};
-use portcullis_machine::shard::recovery::{Claim, ReclaimShard, Report, RootRecovery, Stay};
+use portcullis_machine::shard::recovery::{Claim, CopyRank, ReclaimShard, Report, RootRecovery, TenantCopy};
 use portcullis_machine::shard::{Membership, Phase, Shard};
 use portcullis_machine::{Action, Outcome, command};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Timestamp, Trust};
@@ -131,10 +131,12 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
         Some(Reply::Health(_)) => Reply::IsRecorded(true),
         Some(Reply::IsRecorded(_)) => Reply::Move(Box::new(move_reply_after(None)?)),
         Some(Reply::Move(_)) => {
-            let stays = [(tenant_move().tenant, Stay { generation: Revision(7), arrival: Revision(200) })].into();
+            let tenants =
+                [(tenant_move().tenant, TenantCopy { generation: Revision(7), rank: CopyRank::Since(Revision(200)) })]
+                    .into();
             let transits =
                 [(tenant_move().tenant, Transit { tenant_move: tenant_move(), stage: Stage::Settled })].into();
-            Reply::Claim(Box::new(Claim { position: Revision(300), stays, transits }))
+            Reply::Claim(Box::new(Claim { position: Revision(300), tenants, transits }))
         }
         Some(Reply::Claim(_)) => Reply::Rights(Revision(300), vec![Row::Serving]),
         Some(Reply::Rights(..)) => Reply::Stores(vec![ListedStore {

@@ -13,6 +13,9 @@ use portcullis_storage::ROOT_GROUP;
 use crate::node::Node;
 use crate::process::Process;
 
+/// Supersedes the replica of a removed node, which no later incarnation takes back.
+const EVERY_INCARNATION: Revision = Revision(u64::MAX);
+
 /// Returns the incarnation that has superseded the replica in a folder, if any has.
 pub(crate) fn superseded_by(folder: &Path) -> Option<Revision> {
     match std::fs::read_to_string(file(folder)) {
@@ -53,7 +56,7 @@ impl Node {
     /// until it is told again.
     pub fn stop_as_removed(&self, why: String) {
         if self.process.is_sharded() {
-            mark(&self.process.folder_of(ROOT_GROUP), Revision(u64::MAX));
+            mark(&self.process.folder_of(ROOT_GROUP), EVERY_INCARNATION);
         }
         self.fail_permanently(why);
     }

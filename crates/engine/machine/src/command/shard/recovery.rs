@@ -44,7 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::{ClusterId, GroupId, NodeId, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
-pub use evidence::{Claim, Directory, Gap, Recoveries, Report, Rollback, Stay, directory};
+pub use evidence::{Claim, CopyRank, Directory, Gap, Recoveries, Report, Rollback, TenantCopy, directory};
 pub use plan::{Evidence, Loss, Plan, Round};
 pub use reconcile::{Assignment, Decision, Owners, Ownership, Reconcile};
 

@@ -1,6 +1,6 @@
 //! What each shard reports in a recovery, and what the cluster remembers of its recoveries.
 //!
-//! A [`Report`] has a [`Stay`] for each tenant that the shard has. Stays are ordered, so the root finds the newest copy
+//! A [`Report`] has a [`TenantCopy`] for each tenant that the shard has. Copies are ranked, so the root finds the newest copy
 //! without comparing the revisions of two shards (V5). [`Recoveries`] records the losses, so that every shard refuses
 //! their tokens (V7).
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Ownership;
 use crate::Read;
 use crate::shard::Records;
-use crate::shard::moves::{Arrival, Stage, Transit};
+use crate::shard::moves::{Arrival, Move, Stage, Transit};
 
 /// The shard and the generation of each tenant.
 pub type Directory = BTreeMap<TenantId, (GroupId, Revision)>;
@@ -23,16 +23,30 @@ pub struct Claim {
     /// The root's last revision that it has.
     pub position: Revision,
     /// The tenants whose complete data it has, which includes those that it has fenced.
-    pub stays: BTreeMap<TenantId, Stay>,
+    pub tenants: BTreeMap<TenantId, TenantCopy>,
     pub transits: BTreeMap<TenantId, Transit>,
 }
 
-/// A tenant's time in one shard. A later one is greater.
+/// A shard's complete copy of a tenant. The newer of two has the later generation, or else the higher rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Stay {
+pub struct TenantCopy {
     pub generation: Revision,
-    /// The root's revision of the move or the [`Rollback`] that began it, or 0.
-    pub arrival: Revision,
+    pub rank: CopyRank,
+}
+
+/// Orders the copies of one generation, oldest first. It is encoded as one revision.
+///
+/// Create `acme` in `eu`, and back `eu` up. Move `acme` to `us` at the root's revision 12. The backup's copy is `Original`, and that of
+/// `us` is `Since(12)`, so `us` has the newer data however long each shard's log is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "Revision", into = "Revision")]
+pub enum CopyRank {
+    /// The tenant was created in this shard.
+    Original,
+    /// The root's revision of the move or the [`Rollback`] that gave the tenant to this shard.
+    Since(Revision),
+    /// The shard has deleted the tenant, and the root has yet to hear of that. No copy can follow this one.
+    Deleted,
 }
 
 /// A claim, with what only nodes of cluster version 11 report.
@@ -62,6 +76,7 @@ pub struct Recoveries {
 /// The revisions of a shard, strictly between two, that its recovery has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Gap {
+    /// An encoded `GapKind`.
     pub shard: GroupId,
     pub after: Revision,
     pub before: Revision,
@@ -72,21 +87,89 @@ pub struct Gap {
 pub struct Rollback {
     pub generation: Revision,
     pub shard: GroupId,
-    /// The root's revision at the decision. It ranks the copy above those of the moves that were undone.
+    /// An encoded `RollbackKind`. The later of two rollbacks has the greater value.
     pub at: Revision,
     /// For each shard, the revision up to which its writes to the tenant may be lost.
     pub lost_upto: BTreeMap<GroupId, Revision>,
 }
 
-impl Gap {
-    /// In place of a shard, marks the root's lost revisions that no copy had shown when its recovery ended. A backup that is restored
-    /// later may still know a removal among them.
-    pub(super) const UNSEEN: GroupId = GroupId(0);
+/// What [`Gap::shard`] stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GapKind {
+    /// The revisions are that shard's, and their tokens are refused.
+    Lost(GroupId),
+    /// The revisions are the root's, and no copy had shown them when its recovery ended. A backup that is restored later may still
+    /// know a removal among them.
+    Unseen,
 }
 
-impl Stay {
-    /// The shard has deleted the tenant, and the root has yet to hear of that. No stay can follow this one.
-    pub(super) const DELETED: Revision = Revision(u64::MAX);
+/// What [`Rollback::at`] stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RollbackKind {
+    /// The root chose the shard's copy at this revision, which ranks it above those of the moves that were undone.
+    Chosen(Revision),
+    /// The tenant was dropped only because its shard is not listed. It returns if that shard is restored.
+    GivenUp,
+}
+
+/// Follows every revision of a log, and so ends a range that has no known end.
+pub(super) const END_OF_LOG: Revision = Revision(u64::MAX);
+
+impl CopyRank {
+    /// Returns whether the copy is from before a move, and so lacks what the tenant wrote after it.
+    pub(super) fn predates(self, tenant_move: &Move) -> bool {
+        self < Self::Since(tenant_move.id)
+    }
+}
+
+impl From<Revision> for CopyRank {
+    fn from(encoded: Revision) -> Self {
+        match encoded {
+            Revision(0) => Self::Original,
+            END_OF_LOG => Self::Deleted,
+            revision => Self::Since(revision),
+        }
+    }
+}
+
+impl From<CopyRank> for Revision {
+    fn from(rank: CopyRank) -> Self {
+        match rank {
+            CopyRank::Original => Self(0),
+            CopyRank::Since(revision) => revision,
+            CopyRank::Deleted => END_OF_LOG,
+        }
+    }
+}
+
+impl Gap {
+    const NO_SHARD: GroupId = GroupId(0);
+
+    pub(super) fn unseen(after: Revision, before: Revision) -> Self {
+        Self { shard: Self::NO_SHARD, after, before }
+    }
+
+    pub(super) fn whole_log(shard: GroupId) -> Self {
+        Self { shard, after: Revision(0), before: END_OF_LOG }
+    }
+
+    pub(super) fn kind(self) -> GapKind {
+        if self.shard == Self::NO_SHARD { GapKind::Unseen } else { GapKind::Lost(self.shard) }
+    }
+
+    pub(super) fn contains(self, revision: Revision) -> bool {
+        self.after < revision && revision < self.before
+    }
+}
+
+impl Rollback {
+    pub(super) fn given_up(shard: GroupId, generation: Revision) -> Self {
+        Self { generation, shard, at: Revision(0), lost_upto: BTreeMap::new() }
+    }
+
+    pub(super) fn kind(&self) -> RollbackKind {
+        if self.at == Revision(0) { RollbackKind::GivenUp } else { RollbackKind::Chosen(self.at) }
+    }
 }
 
 impl Report {
@@ -96,19 +179,21 @@ impl Report {
         let shard = progress.map_or(GroupId::FIRST, |progress| progress.shard);
         let transits =
             state.transits()?.into_iter().map(|transit| (transit.tenant_move.tenant.clone(), transit)).collect();
-        let mut stays = if progress.is_some() { placed_stays(state)? } else { root_stays(state, &transits)? };
-        // A copy that an earlier recovery chose must outrank the backups from the moves that it undid.
-        for (tenant, stay) in &mut stays {
+        let mut copies = if progress.is_some() { placed_copies(state)? } else { root_copies(state, &transits)? };
+        // Move `acme` from `eu` to `us` at 12. Lose both, give `us` up, and continue from an older backup of `eu` at 20. If a backup
+        // of `us` is restored in a later recovery, its copy of 12 must not replace the one that has served since 20.
+        for (tenant, copy) in &mut copies {
             if let Some(rollback) = recoveries.rollbacks.get(tenant)
-                && (rollback.shard, rollback.generation) == (shard, stay.generation)
+                && (rollback.shard, rollback.generation) == (shard, copy.generation)
+                && let RollbackKind::Chosen(at) = rollback.kind()
             {
-                stay.arrival = stay.arrival.max(rollback.at);
+                copy.rank = copy.rank.max(CopyRank::Since(at));
             }
         }
         let position = progress.map(|progress| progress.position).or(state.shard_head()?).unwrap_or_default();
         let is_serving = progress.is_none_or(|progress| progress.is_serving);
         recoveries.gaps.extend(gaps);
-        Ok(Self { claim: Claim { position, stays, transits }, revision, is_serving, recoveries })
+        Ok(Self { claim: Claim { position, tenants: copies, transits }, revision, is_serving, recoveries })
     }
 }
 
@@ -125,7 +210,7 @@ impl Recoveries {
             arrival.is_some_and(|it| it.from == shard && revision <= it.last_watched && it.last_watched < gap.before)
         };
         let mut gaps = self.gaps.iter().copied();
-        gaps.find(|gap| gap.shard == shard && gap.after < revision && revision < gap.before && !has_arrived(gap))
+        gaps.find(|gap| gap.shard == shard && gap.contains(revision) && !has_arrived(gap))
     }
 
     pub(super) fn is_withheld(&self, tenant: &TenantId, shard: GroupId) -> bool {
@@ -172,32 +257,48 @@ pub fn directory<S: Records>(root: &S) -> Read<Directory> {
     Ok(directory)
 }
 
-fn placed_stays<S: Records>(state: &S) -> Read<BTreeMap<TenantId, Stay>> {
-    let mut stays = BTreeMap::new();
+fn placed_copies<S: Records>(state: &S) -> Read<BTreeMap<TenantId, TenantCopy>> {
+    let mut copies = BTreeMap::new();
     for placed in state.placements()? {
-        let arrival = if state.own_tenant(&placed.tenant)?.is_some() {
-            state.arrival(&placed.tenant)?.map(|arrival| arrival.id).unwrap_or_default()
+        let rank = if state.own_tenant(&placed.tenant)?.is_some() {
+            state.arrival(&placed.tenant)?.map_or(CopyRank::Original, |arrival| arrival.id.into())
         } else {
-            Stay::DELETED
+            CopyRank::Deleted
         };
-        stays.insert(placed.tenant, Stay { generation: placed.generation, arrival });
+        copies.insert(placed.tenant, TenantCopy { generation: placed.generation, rank });
     }
-    Ok(stays)
+    Ok(copies)
 }
 
-fn root_stays<S: Records>(state: &S, transits: &BTreeMap<TenantId, Transit>) -> Read<BTreeMap<TenantId, Stay>> {
-    let mut stays = BTreeMap::new();
+fn root_copies<S: Records>(state: &S, transits: &BTreeMap<TenantId, Transit>) -> Read<BTreeMap<TenantId, TenantCopy>> {
+    let mut copies = BTreeMap::new();
     for own in state.tenants()? {
         let transit = transits.get(&own.id);
         // A partial copy can never become the tenant.
         if transit.is_some_and(|transit| matches!(transit.stage, Stage::Arriving(_))) {
             continue;
         }
-        let stay = match state.arrival(&own.id)?.zip(transit) {
-            Some((arrival, transit)) => Stay { generation: transit.tenant_move.generation, arrival: arrival.id },
-            None => Stay { generation: own.created, arrival: Revision::default() },
+        let copy = match state.arrival(&own.id)?.zip(transit) {
+            Some((arrival, transit)) => {
+                TenantCopy { generation: transit.tenant_move.generation, rank: arrival.id.into() }
+            }
+            None => TenantCopy { generation: own.created, rank: CopyRank::Original },
         };
-        stays.insert(own.id, stay);
+        copies.insert(own.id, copy);
     }
-    Ok(stays)
+    Ok(copies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranks_keep_the_values_and_the_order_of_their_encoding() {
+        let ranks = [CopyRank::Original, CopyRank::Since(Revision(1)), CopyRank::Since(Revision(9)), CopyRank::Deleted];
+        let encoded = [0, 1, 9, u64::MAX].map(Revision);
+        assert_eq!(ranks.map(Revision::from), encoded);
+        assert_eq!(encoded.map(CopyRank::from), ranks);
+        assert!(ranks.is_sorted());
+    }
 }

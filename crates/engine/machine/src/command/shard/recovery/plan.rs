@@ -7,7 +7,10 @@
 //!    [`Round::copies_needed`] names.
 //! 3. It carries out the [`Plan`].
 //!
-//! A *restored* shard is one that does not serve a tenant because of a recovery. Any other is *running*.
+//! A *restored* shard is one that does not serve a tenant because of a recovery. Any other is *running*. A recovery is *late* if
+//! it had ended, and a shard that the operator had not named opens it again.
+//!
+//! In the examples, `eu` and `us` are shards, `acme` is a tenant, and numbers are revisions of the root.
 //!
 //! INVARIANT: no copy of a tenant is served or dropped while a shard that may have a newer one has not reported. The order in which
 //! shards are restored therefore does not matter.
@@ -15,6 +18,7 @@
 //! INVARIANT: each right in the root's `system` was given over the generations that the root lists.
 
 mod combine;
+mod directory;
 mod rights;
 mod tenant;
 
@@ -23,6 +27,8 @@ use std::fmt;
 
 use portcullis_model::{GrantFilter, GrantId, GrantState, GroupId, Relationship, Revision, RoleId, TenantId};
 
+use self::directory::{CopiedDirectory, Coverage};
+use super::evidence::GapKind;
 use super::{Assignment, Decision, Directory, Gap, Ownership, Recoveries, Report, RootRecovery};
 use crate::command::Update;
 use crate::shard::copy::Row;
@@ -88,15 +94,11 @@ pub enum Loss {
     Dormant(GrantId, RoleId),
 }
 
-/// The tenants that a copy of `system` lists.
-struct CopiedDirectory {
-    owners: Directory,
-    /// If the copy is from a root that was still recovering, or from before cluster version 11, it may lack the generations after this.
-    complete_upto: Option<Revision>,
-}
-
 /// A copy whose last changes the root does not adopt. Either the newest copy is from another attempt at this recovery, which never
 /// heard of them, or the recovery had ended without this shard. Only the removals among them are kept.
+///
+/// Back up the root at 10. Revoke a key at 12, which only `eu` copies. Lose both, and restore the root, which `us` copies at 100.
+/// Lose the root again before `eu` is back. Now `us` has the newest copy, but only that of `eu` lacks the key.
 struct SkippedCopy<'a> {
     position: Revision,
     copy: &'a [Row],
@@ -122,7 +124,8 @@ impl Round {
         }
         let all = root.shards()?;
         let deleted = all.iter().filter(|shard| shard.is_deleted()).map(|shard| shard.id).collect();
-        // A lost shard may be a later one of a deleted shard's name. Version 10 does not record that it was given up.
+        // Delete `eu`, back up the root, create another `eu`, and lose both. The restored root lists `eu` as deleted, but must wait
+        // for the new one. Version 10 does not record that a shard was given up, so it cannot wait.
         let needs_no_report =
             |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name) && version >= since::GENERATIONS);
         let names = all.into_iter().filter(needs_no_report).map(|shard| shard.name).collect();
@@ -201,6 +204,7 @@ impl Round {
         let newest = self.newest(evidence);
         let copy = newest.and_then(|(shard, _)| evidence.copies.get(&shard));
         let directory = copy.map(|rows| CopiedDirectory::read(rows));
+        let coverage = directory.as_ref().map(|it| it.coverage);
         let mut decision = self.unchanged();
         // Each round finds the disputes again, whereas losses accumulate (V7).
         decision.recoveries.disputes.clear();
@@ -209,9 +213,11 @@ impl Round {
         }
         if let Some((_, position)) = newest {
             decision.adopted = position;
-            if let Some(directory) = &directory {
-                decision.known = directory.complete_upto.map_or(position, |upto| upto.max(decision.known));
-            }
+            decision.known = match coverage {
+                Some(Coverage::Complete) => position,
+                Some(Coverage::Upto(upto)) => upto.max(decision.known),
+                Some(Coverage::Legacy) | None => decision.known,
+            };
         }
         let skipped = self.skipped(evidence, decision.known);
 
@@ -244,18 +250,15 @@ impl Round {
             decision.owners.reported.insert(ROOT_NAME.to_owned());
         }
         if self.recovery.is_pending() {
-            // Any tenant may have passed through these shards, which can no longer tell.
-            let whole = |shard: &GroupId| Gap { shard: *shard, after: Revision::default(), before: Revision(u64::MAX) };
-            decision.recoveries.gaps.extend(self.deleted.iter().map(whole));
+            // Back up the root with `acme`. Move `acme` to `eu`, revoke a grant, move it back, and delete `eu`. Restore the root.
+            // The revocation is lost and `eu` cannot report that, so every token of a deleted shard is refused.
+            decision.recoveries.gaps.extend(self.deleted.iter().copied().map(Gap::whole_log));
             decision.owners.reported.clone_from(if running.is_empty() { lost } else { running });
         }
-        // The shards now replace the directory that told of deletions, which a repeated recovery needs again.
         let stays_pending = !running.is_empty() && !lost.is_empty();
         if self.recovery.is_pending() && !stays_pending && !self.recovery.is_late() {
-            // A copy from before cluster version 11 does not raise `known`.
-            let is_old = directory.is_some_and(|it| it.complete_upto == Some(Revision::default()));
-            let after = if is_old { decision.adopted } else { decision.known };
-            decision.recoveries.gaps.insert(Gap { shard: Gap::UNSEEN, after, before: self.recovery.first });
+            let unseen = self.unseen_revisions(&decision, coverage);
+            decision.recoveries.gaps.insert(unseen);
         }
         decision.recoveries.listed_upto = if stays_pending { decision.known } else { Revision::default() };
         // A shard that has yet to report may know of a revoked caller.
@@ -270,14 +273,31 @@ impl Round {
         &self.recovery
     }
 
+    /// Returns the root's lost revisions that no copy has shown, for a recovery that ends with `decision`.
+    ///
+    /// 1. Back up the root at 10. Revoke a key at 12, and back up `eu`. Shard `us` is cut off, and stays at 10.
+    /// 2. Lose the root and `eu`. Restore the root, which continues at 100, and give `eu` up. The key is valid again.
+    /// 3. `us` copies the recovered root, so its position is now 100.
+    /// 4. Restore the backup of `eu` after all. Its position, 12, is lower than any other, as if it had nothing to add.
+    ///
+    /// Only the gap from 10 to 100 tells that nobody has seen 12, so that the removals in that copy must still be applied.
+    fn unseen_revisions(&self, decision: &Decision, coverage: Option<Coverage>) -> Gap {
+        let after = match coverage {
+            // Its rights were adopted, although it does not raise `known`.
+            Some(Coverage::Legacy) => decision.adopted,
+            Some(Coverage::Complete | Coverage::Upto(_)) | None => decision.known,
+        };
+        Gap::unseen(after, self.recovery.first)
+    }
+
     fn skipped<'a>(&self, evidence: &'a Evidence, known: Revision) -> Vec<SkippedCopy<'a>> {
         let newest = self.newest(evidence).map(|(shard, _)| shard);
         let mut skipped = Vec::new();
         for (shard, copy) in &evidence.copies {
             let Some(position) = evidence.reports.get(shard).map(|report| report.claim.position) else { continue };
-            let CopiedDirectory { owners, complete_upto } = CopiedDirectory::read(copy);
-            let owners = complete_upto.is_none().then_some(owners);
-            let is_of_attempt = complete_upto.is_some_and(|upto| upto > Revision::default()) && Some(*shard) != newest;
+            let CopiedDirectory { owners, coverage } = CopiedDirectory::read(copy);
+            let owners = (coverage == Coverage::Complete).then_some(owners);
+            let is_of_attempt = matches!(coverage, Coverage::Upto(_)) && Some(*shard) != newest;
             let is_late = self.recovery.is_late();
             if self.unseen_gap(evidence, *shard).is_some() && Some(*shard) != newest {
                 // The tenants have been served since, so they stay.
@@ -297,7 +317,7 @@ impl Round {
     /// Returns every tenant that can move and that anybody knows.
     fn tenants<'a>(&'a self, evidence: &'a Evidence, directory: Option<&'a CopiedDirectory>) -> BTreeSet<&'a TenantId> {
         let claims = evidence.reports.values().map(|report| &report.claim);
-        let reported = claims.flat_map(|claim| claim.stays.keys().chain(claim.transits.keys()));
+        let reported = claims.flat_map(|claim| claim.tenants.keys().chain(claim.transits.keys()));
         let all = self.listed.keys().chain(reported).chain(directory.into_iter().flat_map(|it| it.owners.keys()));
         all.filter(|tenant| !is_built_in(tenant)).collect()
     }
@@ -306,7 +326,7 @@ impl Round {
 impl Evidence {
     fn unseen_gap(&self, revision: Revision) -> Option<Gap> {
         let mut gaps = self.reports.values().flat_map(|report| &report.recoveries.gaps).copied();
-        gaps.find(|gap| gap.shard == Gap::UNSEEN && gap.after < revision && revision < gap.before)
+        gaps.find(|gap| gap.kind() == GapKind::Unseen && gap.contains(revision))
     }
 
     /// Notes the rights that the root's changes since its restore have created.
@@ -348,7 +368,8 @@ impl Evidence {
             if result.is_ok() && tenant == TenantId::system() {
                 self.add_intent(&command);
             }
-            // The copy may have a later end for what expired here, and otherwise it expires again.
+            // Back up a lock that ends at noon, extend it, and restore after noon. The root expires the lock, which must not remove
+            // the extended one in the copy. What was not extended expires again.
             let is_expiry =
                 matches!(command, Command::ExpireGrants(_) | Command::ExpireLocks(_) | Command::ExpireRelationships(_));
             let is_recovery = matches!(&command, Command::Shard(step) if matches!(**step, ShardCommand::Reconcile(_)));
@@ -399,6 +420,8 @@ impl Evidence {
     }
 
     /// Notes what a command asks for even if that changed nothing in the root's older state.
+    ///
+    /// Back up at 10, add Ann to a group at 12, restore, and remove her. That has no effect, but a copy of 12 must not bring her back.
     fn add_intent(&mut self, command: &Command) {
         if let Command::RevokeByFilter(revoke) = command {
             self.filters.push(revoke.filter.clone());
@@ -452,17 +475,4 @@ fn is_restored(shard: &Shard) -> bool {
 
 fn is_built_in(tenant: &TenantId) -> bool {
     matches!(tenant.as_str(), "system" | "default")
-}
-
-impl CopiedDirectory {
-    fn read(copy: &[Row]) -> Self {
-        let owner =
-            |row: &Row| if let Row::Owner(tenant, Some(owner)) = row { Some((tenant.clone(), *owner)) } else { None };
-        let owners: Directory = copy.iter().filter_map(owner).collect();
-        let upto = copy.iter().find_map(|row| if let Row::Recoveries(it) = row { Some(it.listed_upto) } else { None });
-        // A copy without `default` lists no tenants at all, so it tells of no deletion.
-        let upto = if owners.contains_key(&TenantId::default_tenant()) { upto } else { None };
-        let complete_upto = (!owners.contains_key(&TenantId::system())).then(|| upto.unwrap_or_default());
-        Self { owners, complete_upto }
-    }
 }

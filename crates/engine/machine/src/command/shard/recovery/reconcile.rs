@@ -127,7 +127,9 @@ impl Reconcile {
                     effects.extend(register(state, node)?);
                 }
                 effects.extend(retired.iter().copied().map(Effect::RetireNode));
-                effects.extend((*version > state.active_version()?).then_some(Effect::ActiveVersion(*version)));
+                if *version > state.active_version()? {
+                    effects.push(Effect::ActiveVersion(*version));
+                }
             }
             Self::Authorities(trust) => effects.push(Effect::Trust(Box::new(trust.clone()))),
             Self::Rights { head, position, rows } => {
@@ -184,8 +186,12 @@ impl Decision {
             let position = self.adopted.max(Revision(before.adopted.0 + 1));
             commands.push(Reconcile::Rights { head: self.head, position, rows: self.rows });
         }
-        commands.extend((self.owners != Owners::default()).then_some(Reconcile::Owners(self.owners)));
-        commands.extend((!self.serving.is_empty()).then_some(Reconcile::Serve(self.serving)));
+        if self.owners != Owners::default() {
+            commands.push(Reconcile::Owners(self.owners));
+        }
+        if !self.serving.is_empty() {
+            commands.push(Reconcile::Serve(self.serving));
+        }
         commands
     }
 

@@ -3,6 +3,9 @@
 //! A right names its tenants, and not their generations. But each copy of `system` comes with the generations that it was about. A
 //! right therefore stays only if some copy, the *witness*, has both that right and the surviving generation of every tenant in it.
 //!
+//! Back up `acme` at revision 10. Delete it at 12, create it for another customer at 14, and make Bob its admin. If a recovery ends
+//! with the `acme` of 10, no copy has Bob's grant together with that generation, so the grant ends.
+//!
 //! 1. Repeat the root's later changes on the newest copy, and keep the removals of every copy that it does not include
 //!    (V3).
 //! 2. End the grants whose access requests are lost, and the rights that have no witness (V4).
@@ -13,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::{GrantId, GroupId, Object, Relationship, Revision, RoleId, Subject, TenantId};
 
 use super::combine::{insert_stricter, key, replacing_locks, restricted_by, with_own_changes, without_deleted_roles};
-use super::{CopiedDirectory, Evidence, Loss, Round, SkippedCopy, is_built_in};
+use super::{CopiedDirectory, Coverage, Evidence, Loss, Round, SkippedCopy, is_built_in};
 use crate::shard::copy::{Row, Rows};
+use crate::shard::recovery::evidence::GapKind;
 use crate::shard::recovery::{Gap, RootRecovery};
 use crate::shard::relayed_tenant;
 
@@ -101,12 +105,16 @@ pub(super) fn merge(
 
 /// Returns whether the newest copy lacks changes that the root has from before it was restored. Its later position then does not mean
 /// that it includes the root's `system`.
+///
+/// Back up the root at 10. Revoke a key at 12, which no shard copies, and back up again. Restore the first backup, which the shards
+/// copy at 100. Then restore the second one instead. The copies of 100 are the newest, but only the root knows of the revocation.
 fn lacks_part_of_root(round: &Round, evidence: &Evidence, copy: &[Row]) -> bool {
     let RootRecovery { known, adopted, first, .. } = round.recovery;
     let Some((_, position)) = round.newest(evidence) else { return false };
     let gaps = evidence.reports.get(&GroupId::FIRST).into_iter().flat_map(|report| &report.recoveries.gaps);
     // Each restore of the root has left a gap. That of the last one ends a few revisions before `first`.
-    let restores: Vec<&Gap> = gaps.filter(|gap| gap.shard == GroupId::FIRST && gap.before <= first).collect();
+    let restores: Vec<&Gap> =
+        gaps.filter(|gap| gap.kind() == GapKind::Lost(GroupId::FIRST) && gap.before <= first).collect();
 
     // The copy may continue a finished recovery that never saw the state from which this root was restored, or an earlier attempt.
     let since_copy = restores.iter().filter(|gap| gap.before > position).map(|gap| gap.after);
@@ -115,8 +123,10 @@ fn lacks_part_of_root(round: &Round, evidence: &Evidence, copy: &[Row]) -> bool 
     }
     // Or it is from another attempt at this recovery, and lacks what the root has adopted or changed in its own.
     let restored_from = restores.iter().max_by_key(|gap| gap.before).map_or(known, |gap| gap.after);
-    let upto = CopiedDirectory::read(copy).complete_upto.filter(|upto| *upto > Revision::default());
-    upto.is_some_and(|upto| upto < known || adopted > known || restored_from > known)
+    match CopiedDirectory::read(copy).coverage {
+        Coverage::Upto(upto) => upto < known || adopted > known || restored_from > known,
+        Coverage::Complete | Coverage::Legacy => false,
+    }
 }
 
 /// Shards do not follow the uses of a grant, so their count may be older than the root's.
@@ -144,17 +154,17 @@ impl<'a> Witness<'a> {
     fn new(round: &Round, evidence: &Evidence, shard: GroupId, copy: &'a [Row]) -> Self {
         let copied = if shard == GroupId::FIRST {
             let owners = round.listed.iter().filter_map(|(tenant, listed)| Some((tenant.clone(), listed.owner?)));
-            CopiedDirectory { owners: owners.collect(), complete_upto: None }
+            CopiedDirectory { owners: owners.collect(), coverage: Coverage::Complete }
         } else {
             CopiedDirectory::read(copy)
         };
-        let is_complete = copied.complete_upto.is_none();
+        let is_complete = copied.coverage == Coverage::Complete;
         let mut generations: Generations =
             copied.owners.into_iter().map(|(tenant, (_, generation))| (tenant, generation)).collect();
         if !is_complete {
-            let stays = evidence.reports.get(&shard).into_iter().flat_map(|report| &report.claim.stays);
-            for (tenant, stay) in stays {
-                generations.entry(tenant.clone()).or_insert(stay.generation);
+            let held = evidence.reports.get(&shard).into_iter().flat_map(|report| &report.claim.tenants);
+            for (tenant, its_copy) in held {
+                generations.entry(tenant.clone()).or_insert(its_copy.generation);
             }
         }
         Self { rights: copy.iter().filter_map(Right::of).collect(), generations, is_complete }

@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{GroupId, Revision, TenantId};
 
-use super::{CopiedDirectory, Evidence, Loss, Round, SkippedCopy, is_restored};
+use super::{CopiedDirectory, Coverage, Evidence, Loss, Round, SkippedCopy, is_restored};
 use crate::shard::Phase;
 use crate::shard::copy::Row;
 use crate::shard::moves::{ListedMove, Move, MovePhase, Stage, Transit};
-use crate::shard::recovery::{Decision, Directory, Ownership, Rollback, Stay};
+use crate::shard::recovery::evidence::{END_OF_LOG, RollbackKind};
+use crate::shard::recovery::{CopyRank, Decision, Directory, Ownership, Rollback, TenantCopy};
 
 /// The evidence about one name.
 pub(super) struct TenantEvidence<'a> {
@@ -23,7 +24,7 @@ pub(super) struct TenantEvidence<'a> {
     skipped: &'a [SkippedCopy<'a>],
     tenant: &'a TenantId,
     before: &'a Ownership,
-    stays: BTreeMap<GroupId, Stay>,
+    copies: BTreeMap<GroupId, TenantCopy>,
     transits: BTreeMap<GroupId, &'a Transit>,
     /// The latest move that anybody knows, of any generation.
     last: Option<&'a Move>,
@@ -33,7 +34,7 @@ pub(super) struct TenantEvidence<'a> {
 #[derive(Clone, Copy)]
 struct Holder {
     shard: GroupId,
-    arrival: Revision,
+    rank: CopyRank,
 }
 
 impl<'a> TenantEvidence<'a> {
@@ -45,7 +46,7 @@ impl<'a> TenantEvidence<'a> {
         before: &'a Ownership,
     ) -> Self {
         let claims = || evidence.reports.iter().map(|(shard, report)| (*shard, &report.claim));
-        let stays = claims().filter_map(|(shard, claim)| Some((shard, *claim.stays.get(tenant)?))).collect();
+        let copies = claims().filter_map(|(shard, claim)| Some((shard, *claim.tenants.get(tenant)?))).collect();
         let transits: BTreeMap<GroupId, &Transit> =
             claims().filter_map(|(shard, claim)| Some((shard, claim.transits.get(tenant)?))).collect();
         let moves = transits
@@ -53,7 +54,7 @@ impl<'a> TenantEvidence<'a> {
             .map(|transit| &transit.tenant_move)
             .chain(before.listed.as_ref().map(|listed| &listed.tenant_move));
         let last = moves.max_by_key(|tenant_move| tenant_move.id);
-        Self { round, evidence, skipped, tenant, before, stays, transits, last }
+        Self { round, evidence, skipped, tenant, before, copies, transits, last }
     }
 
     /// Returns whether this round concerns the tenant. Any other may be changing while the shards report.
@@ -94,7 +95,7 @@ impl<'a> TenantEvidence<'a> {
 
         // Other shards drop a losing copy when they copy the decision. The root copies nothing, so the decision drops its rows.
         if !self.is_running(GroupId::FIRST)
-            && let Some(own) = self.stays.get(&GroupId::FIRST)
+            && let Some(own) = self.copies.get(&GroupId::FIRST)
             && (Some(own.generation) != generation || (is_settled && shard != Some(GroupId::FIRST)))
         {
             decision.dropped.insert(self.tenant.clone());
@@ -111,7 +112,7 @@ impl<'a> TenantEvidence<'a> {
 
         let surviving = owner.map(|(_, generation)| generation);
         let listed = self.before.owner.map(|(_, generation)| generation);
-        let mut known = self.stays.values().map(|stay| stay.generation).chain(listed).chain(generation);
+        let mut known = self.copies.values().map(|copy| copy.generation).chain(listed).chain(generation);
         if known.any(|known| Some(known) != surviving) {
             lose(Loss::Dropped);
         }
@@ -120,10 +121,10 @@ impl<'a> TenantEvidence<'a> {
             let rollback = self.rollback((shard, generation), holder, expected, listed.as_ref());
             // A copy that is being served stays, even if a shard that was not named has one from a later move.
             let is_later =
-                |stay: &Stay| stay.generation == generation && holder.is_some_and(|it| it.arrival < stay.arrival);
+                |copy: &TenantCopy| copy.generation == generation && holder.is_some_and(|it| it.rank < copy.rank);
             if holder.is_none() && !self.is_being_created(shard, generation) {
                 lose(Loss::Empty);
-            } else if self.stays.values().any(is_later)
+            } else if self.copies.values().any(is_later)
                 || rollback.as_ref().is_some_and(|it| !it.lost_upto.is_empty() || expected != Some(shard))
             {
                 lose(Loss::Older);
@@ -135,9 +136,9 @@ impl<'a> TenantEvidence<'a> {
                 decision.recoveries.roll_back(self.tenant, rollback);
             }
         } else if let Some((shard, generation)) = expected.zip(generation) {
-            // The shard was not named, and may yet be restored.
-            let rollback = Rollback { generation, shard, at: Revision::default(), lost_upto: BTreeMap::new() };
-            decision.recoveries.roll_back(self.tenant, rollback);
+            // Back up the root. Create `eu` with `acme`, lose both groups, and restore the root without naming `eu`. If `eu` is
+            // restored later, this record tells that `acme` was not deleted.
+            decision.recoveries.roll_back(self.tenant, Rollback::given_up(shard, generation));
         }
         Ownership { owner, listed }
     }
@@ -147,7 +148,7 @@ impl<'a> TenantEvidence<'a> {
         let Self { round, tenant, .. } = *self;
         let listed = self.before.owner.map(|(_, generation)| generation);
         let is_released = |row: &Row| matches!(row, Row::Tenant(released, None) if released == tenant);
-        // A survivor's log may go further than the newest copy.
+        // The shards copy 10, `acme` is created at 12, and the root is recovered from a survivor of 12. No copy can list `acme`.
         let is_newer = listed.zip(round.newest(self.evidence)).is_some_and(|(listed, (_, copied))| listed > copied);
         if !round.recovery.is_pending()
             || is_newer
@@ -156,19 +157,22 @@ impl<'a> TenantEvidence<'a> {
         {
             return listed;
         }
-        // The root had yet to hear of a shard's deletion of the tenant.
+        // `eu` deletes `acme`, and the root is lost before it hears of that. Every directory still lists `acme`.
         let exists =
-            |generation: &Revision| self.holder(*generation).is_none_or(|holder| holder.arrival != Stay::DELETED);
+            |generation: &Revision| self.holder(*generation).is_none_or(|holder| holder.rank != CopyRank::Deleted);
         let copied = directory.and_then(|it| it.owners.get(tenant)).map(|(_, generation)| *generation);
         // A complete directory decides alone. Otherwise a generation that it does not cover may still exist.
-        let Some(upto) = directory.map_or(Some(Revision::default()), |it| it.complete_upto) else {
-            return copied.filter(exists);
+        let upto = match directory.map(|it| it.coverage) {
+            Some(Coverage::Complete) => return copied.filter(exists),
+            Some(Coverage::Upto(upto)) => upto,
+            Some(Coverage::Legacy) | None => Revision(0),
         };
-        // The root has seen the deletion of any other generation.
-        let given_up = round.recoveries.rollbacks.get(tenant).filter(|it| it.at == Revision::default());
+        // Back up `eu` at 10, delete its `acme` at 12, back up the root at 14, and restore both. The root has seen that generation
+        // and does not list it, so it was deleted. Only one that the root has not seen, or has given up, can return.
+        let given_up = round.recoveries.rollbacks.get(tenant).filter(|it| it.kind() == RollbackKind::GivenUp);
         let was_given_up =
-            |generation| given_up.is_some_and(|it| it.generation == generation && self.stays.contains_key(&it.shard));
-        let mut seen: Vec<Revision> = self.stays.values().map(|stay| stay.generation).chain(copied).collect();
+            |generation| given_up.is_some_and(|it| it.generation == generation && self.copies.contains_key(&it.shard));
+        let mut seen: Vec<Revision> = self.copies.values().map(|copy| copy.generation).chain(copied).collect();
         if !round.recovery.is_late() {
             seen.extend(self.transits.values().map(|transit| transit.tenant_move.generation));
         }
@@ -184,6 +188,9 @@ impl<'a> TenantEvidence<'a> {
 
     /// Returns whether a skipped copy no longer lists the tenant, or its last owner lacks it at a position that the root has not seen,
     /// although it has not moved on.
+    ///
+    /// Back up the root at 10, with `acme` in `eu`. Delete `acme` at 12, and restore the root. `eu` reports position 12, no `acme`
+    /// and no move of it, which proves the deletion even without a directory.
     fn is_deleted(&self, generation: Revision) -> bool {
         let lacks_it = |owners: &Directory| owners.get(self.tenant).is_none_or(|(_, its)| *its != generation);
         if self.skipped.iter().any(|copy| generation <= copy.position && copy.owners.as_ref().is_some_and(lacks_it)) {
@@ -198,7 +205,7 @@ impl<'a> TenantEvidence<'a> {
             Some(tenant_move) => {
                 self.stage(tenant_move.to) == Some(&Stage::Settled)
                     && is_later(tenant_move.to)
-                    && holder.is_none_or(|holder| holder.arrival < tenant_move.id)
+                    && holder.is_none_or(|holder| holder.rank.predates(tenant_move))
             }
             None => {
                 holder.is_none() && self.before.owner.is_some_and(|(shard, it)| it == generation && is_later(shard))
@@ -208,9 +215,9 @@ impl<'a> TenantEvidence<'a> {
 
     /// Returns the newest copy. One that is being served is newer than any backup.
     fn holder(&self, generation: Revision) -> Option<Holder> {
-        let stays = self.stays.iter().filter(|(_, stay)| stay.generation == generation);
-        let holders = stays.map(|(shard, stay)| Holder { shard: *shard, arrival: stay.arrival });
-        holders.max_by_key(|it| (self.serves(it.shard), it.arrival, self.is_running(it.shard)))
+        let copies = self.copies.iter().filter(|(_, copy)| copy.generation == generation);
+        let holders = copies.map(|(shard, copy)| Holder { shard: *shard, rank: copy.rank });
+        holders.max_by_key(|it| (self.serves(it.shard), it.rank, self.is_running(it.shard)))
     }
 
     /// Returns the shard that should have the tenant, by the latest knowledge.
@@ -230,6 +237,9 @@ impl<'a> TenantEvidence<'a> {
     }
 
     /// Returns whether no shard that has yet to report can have a newer copy.
+    ///
+    /// Back up `eu`, move `acme` to `us`, lose both, and restore `eu`. Serving its `acme` could undo revocations, and dropping it
+    /// could destroy the only copy. Only the report of `us` tells which is right.
     fn is_settled(&self, holder: Option<Holder>) -> bool {
         let Round { recovery, shards, .. } = self.round;
         let has_answered = |shard: GroupId| self.has_reported(shard) || !self.is_listed(shard);
@@ -254,16 +264,17 @@ impl<'a> TenantEvidence<'a> {
         else {
             return self.before.owner.is_some_and(|(shard, _)| self.has_reported(shard));
         };
-        holder.is_some_and(|Holder { shard, arrival }| {
+        holder.is_some_and(|Holder { shard, rank }| {
             let is_source = shard == tenant_move.from && self.stage(shard).is_some();
-            arrival >= tenant_move.id || (is_source && (*phase == MovePhase::Cancelled || has_answered(tenant_move.to)))
+            !rank.predates(tenant_move)
+                || (is_source && (*phase == MovePhase::Cancelled || has_answered(tenant_move.to)))
         })
     }
 
     /// Returns the shards that must neither serve, drop nor create the tenant until it is settled.
     fn withholding_shards(&self, owner: Option<GroupId>) -> BTreeSet<GroupId> {
         let waits = |shard: GroupId| {
-            let would_create = owner == Some(shard) && !self.stays.contains_key(&shard);
+            let would_create = owner == Some(shard) && !self.copies.contains_key(&shard);
             would_create || (self.involves(shard) && !self.is_running(shard))
         };
         let reported = self.evidence.reports.keys().copied().filter(|shard| *shard != GroupId::FIRST && waits(*shard));
@@ -292,7 +303,7 @@ impl<'a> TenantEvidence<'a> {
             let phase = if is_open { MovePhase::Releasing } else { listed.unwrap_or(MovePhase::Done) };
             return Some(ListedMove { tenant_move: tenant_move.clone(), phase });
         };
-        let has_arrived = shard == tenant_move.to && holder.is_none_or(|holder| holder.arrival >= tenant_move.id);
+        let has_arrived = shard == tenant_move.to && holder.is_none_or(|holder| !holder.rank.predates(tenant_move));
         let phase = match (has_arrived, is_open) {
             (true, true) => MovePhase::Releasing,
             (true, false) => MovePhase::Done,
@@ -306,6 +317,9 @@ impl<'a> TenantEvidence<'a> {
     }
 
     /// Returns a rollback if the owner's copy may be older than one that has served.
+    ///
+    /// Back up `eu` and `us`. Move `acme` from `eu` to `us`, revoke a grant, and restore both. `acme` continues in `eu` with the
+    /// grant, so `eu` must refuse the revocation's token, although that names another shard.
     fn rollback(
         &self,
         (shard, generation): (GroupId, Revision),
@@ -317,7 +331,7 @@ impl<'a> TenantEvidence<'a> {
         // A fenced source hands the tenant over again, unless the destination has discarded the move.
         let moves_again =
             listed.is_some_and(|it| it.phase == MovePhase::Copying && self.stage(it.tenant_move.to).is_none());
-        let undone = last.filter(|tenant_move| holder.is_none_or(|holder| holder.arrival < tenant_move.id));
+        let undone = last.filter(|tenant_move| holder.is_none_or(|holder| holder.rank.predates(tenant_move)));
         let has_arrived =
             listed.is_some_and(|it| it.phase == MovePhase::Releasing && expected == Some(it.tenant_move.from));
         let is_expected = expected.is_none_or(|it| it == shard) || has_arrived;
@@ -335,7 +349,7 @@ impl<'a> TenantEvidence<'a> {
                 .is_some_and(|tenant_move| holder.is_none() || shard != tenant_move.from || self.stage(shard).is_none())
         {
             lost_upto.extend(self.evidence.reports.iter().map(|(shard, report)| (*shard, report.revision)));
-            lost_upto.extend(self.round.deleted.iter().map(|shard| (*shard, Revision(u64::MAX))));
+            lost_upto.extend(self.round.deleted.iter().map(|shard| (*shard, END_OF_LOG)));
             if holder.is_some() {
                 lost_upto.remove(&shard);
             }
@@ -348,7 +362,7 @@ impl<'a> TenantEvidence<'a> {
     fn involves(&self, shard: GroupId) -> bool {
         let is_party =
             |it: &ListedMove| !it.phase.is_finished() && [it.tenant_move.from, it.tenant_move.to].contains(&shard);
-        self.stays.contains_key(&shard)
+        self.copies.contains_key(&shard)
             || self.before.owner.is_some_and(|(owner, _)| owner == shard)
             || self.before.listed.as_ref().is_some_and(is_party)
     }
