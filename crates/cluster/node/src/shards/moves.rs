@@ -270,8 +270,7 @@ impl<'n> Shards<'n> {
         if !node.is_root() {
             self.await_own_copy(step.position_needed(), deadline).await?;
         }
-        let written = node.writes().write_internal(step, deadline).await.map_err(|error| ShardError::failed(&error))?;
-        node.group.wait_published(written.revision.0, deadline).await.map_err(|error| ShardError::failed(&error))
+        self.write_and_publish(step, deadline).await
     }
 
     fn own_stage(self, tenant_move: &Move) -> Option<Stage> {

@@ -298,9 +298,14 @@ impl Shards<'_> {
 
     /// Applies a command in the root, and reads the directory.
     pub(super) async fn commit(self, command: impl Operation, deadline: Instant) -> Result<(), ShardError> {
-        let written = self.node.writes().write_internal(command, deadline).await;
-        let revision = written.map_err(|error| ShardError::failed(&error))?.revision;
-        self.node.group.wait_published(revision.0, deadline).await.map_err(|error| ShardError::failed(&error))?;
-        self.read_directory().await
+        self.write_and_publish(command, deadline).await?;
+        self.read_directory().await.map_err(|error| ShardError::unknown(&error))
+    }
+
+    /// Applies a command in this group, and waits until this replica shows it.
+    pub(super) async fn write_and_publish(self, command: impl Operation, deadline: Instant) -> Result<(), ShardError> {
+        let revision =
+            self.node.writes().write_internal(command, deadline).await.map_err(ShardError::of_write)?.revision;
+        self.node.group.wait_published(revision.0, deadline).await.map_err(|error| ShardError::unknown(&error))
     }
 }

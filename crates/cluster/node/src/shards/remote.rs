@@ -35,7 +35,7 @@ pub enum ShardError {
     /// The request had no effect.
     #[error("{0}")]
     Failed(String),
-    /// A write in the root may have been applied.
+    /// A write was applied, or may have been.
     #[error("{0}")]
     Unknown(String),
     /// A write in the root was applied, and some shards have not confirmed it.
@@ -71,6 +71,10 @@ impl Display for Unconfirmed {
 impl ShardError {
     pub(super) fn failed(error: &impl Display) -> Self {
         Self::Failed(error.to_string())
+    }
+
+    pub(super) fn unknown(error: &impl Display) -> Self {
+        Self::Unknown(error.to_string())
     }
 }
 

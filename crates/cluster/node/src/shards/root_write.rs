@@ -120,9 +120,34 @@ impl<'n> Shards<'n> {
             Err(error) => return Err(self.unreachable(ROOT_GROUP, &error)),
         };
         let reached = node.group.wait_published(revision.0, deadline).await;
-        reached.map_err(|error| ShardError::Unknown(error.to_string()))?;
-        let head = node.reader.shard_head().map_err(|error| ShardError::Unknown(error.to_string()))?;
+        reached.map_err(|error| ShardError::unknown(&error))?;
+        let head = node.reader.shard_head().map_err(|error| ShardError::unknown(&error))?;
         Ok(Reply::Wrote(Box::new(result), head.unwrap_or_default()))
+    }
+}
+
+impl ShardError {
+    /// Keeps what a write's error says about its effect.
+    pub(super) fn of_write(error: WriteError) -> Self {
+        match error {
+            WriteError::Unknown(why) => Self::Unknown(why),
+            WriteError::UnexpectedOutcome => Self::unknown(&error),
+            WriteError::Unconfirmed(shards) => Self::Unconfirmed(shards),
+            WriteError::Refused { .. }
+            | WriteError::NoLeader
+            | WriteError::NoCluster
+            | WriteError::LowDisk(_)
+            | WriteError::ClockDeviates(_)
+            | WriteError::TooManyPending(_)
+            | WriteError::OverQuota(_)
+            | WriteError::Crowded(_)
+            | WriteError::AckTooEarly
+            | WriteError::RightLost(_)
+            | WriteError::RightsChanging
+            | WriteError::Unproven(_)
+            | WriteError::Unreachable(_)
+            | WriteError::Failed(_) => Self::failed(&error),
+        }
     }
 }
 
@@ -136,5 +161,21 @@ impl From<ShardError> for WriteError {
                 Self::Unknown(error.to_string())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::Unconfirmed;
+
+    #[test]
+    fn only_a_write_without_effect_is_reported_as_failed() {
+        let relayed = |error| WriteError::from(ShardError::of_write(error));
+        let shards = Unconfirmed { shards: vec!["eu".to_owned()], refusal: None };
+        assert!(matches!(relayed(WriteError::Unconfirmed(shards)), WriteError::Unconfirmed(_)));
+        assert!(matches!(relayed(WriteError::Unknown("timed out".to_owned())), WriteError::Unknown(_)));
+        assert!(matches!(relayed(WriteError::UnexpectedOutcome), WriteError::Unknown(_)));
+        assert!(matches!(relayed(WriteError::NoLeader), WriteError::Failed(_)));
     }
 }

@@ -246,9 +246,9 @@ impl Pull {
 
     async fn propose(&self, node: &Arc<Node>, step: ShardCommand) -> Result<(), ShardError> {
         let applied = propose_in(node, self.tenant_move.tenant.clone(), Command::Shard(Box::new(step))).await;
-        let revision = applied.ok_or_else(|| ShardError::failed(&"the destination has not applied a batch"))?;
+        let revision = applied.ok_or_else(|| ShardError::unknown(&"the destination has not applied a batch"))?;
         let published = node.group.wait_published(revision.0, Instant::now() + STEP_TIMEOUT).await;
-        published.map_err(|error| ShardError::failed(&error))
+        published.map_err(|error| ShardError::unknown(&error))
     }
 }
 
@@ -258,6 +258,6 @@ async fn pad_log(node: &Node, transfer: &Transfer) -> Result<(), ShardError> {
     let missing = (0..PADDING_MAX).take_while(|added| !transfer.fits_below(Revision(visible.0 + added)));
     let stamp = |_| propose_in(node, TenantId::system(), Command::Shard(Box::new(ShardCommand::StampTime(StampTime))));
     let last = futures::future::join_all(missing.map(stamp)).await.into_iter().flatten().max();
-    let last = last.ok_or_else(|| ShardError::failed(&"the destination has not applied an entry"))?;
-    node.group.wait_published(last.0, Instant::now() + STEP_TIMEOUT).await.map_err(|error| ShardError::failed(&error))
+    let last = last.ok_or_else(|| ShardError::unknown(&"the destination has not applied an entry"))?;
+    node.group.wait_published(last.0, Instant::now() + STEP_TIMEOUT).await.map_err(|error| ShardError::unknown(&error))
 }

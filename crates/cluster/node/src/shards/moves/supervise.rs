@@ -37,12 +37,7 @@ pub(super) async fn run(node: Weak<Node>, tenant_move: Move) {
             let Some(phase) = next_phase(node.shards(), &tenant_move, listed.phase).await? else { return Ok(false) };
             let deadline = Instant::now() + STEP_TIMEOUT;
             let advance = AdvanceMove { tenant: tenant_move.tenant.clone(), id: tenant_move.id, phase };
-            let written =
-                node.writes().write_internal(advance, deadline).await.map_err(|it| ShardError::failed(&it))?;
-            node.group
-                .wait_published(written.revision.0, deadline)
-                .await
-                .map_err(|error| ShardError::failed(&error))?;
+            node.shards().write_and_publish(advance, deadline).await?;
             Ok::<_, ShardError>(true)
         };
         let advanced = advanced.await.inspect_err(|error| tracing::debug!(%error, "cannot advance a move yet"));
