@@ -59,6 +59,7 @@ pub(crate) mod target;
 pub(crate) mod tenant;
 mod tenant_copy;
 pub(crate) mod transmitter;
+mod undo;
 mod update_plan;
 mod validate;
 mod validation_file;
@@ -171,6 +172,9 @@ pub(crate) enum Command {
     AccessReview(access_review::Command),
     /// Revoke grants by id or by filter; returns once no node can still allow the access.
     Revoke(Revoke),
+    /// Reverse one change to a tenant's relationships or grants, and keep later removals. Exit status: 0 done, 1 a dry run found
+    /// changes, 2 error.
+    Undo(undo::Flags),
     /// Manage locks on subjects and objects; a lock overrides all grants and relationships until it expires or is
     /// removed.
     #[command(subcommand)]
@@ -295,7 +299,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         command => command,
     };
     let is_slow = matches!(&command, Command::Shard(command) if command.is_slow())
-        || matches!(command, Command::Relationship(relationship::Command::Reconcile(_)))
+        || matches!(command, Command::Relationship(relationship::Command::Reconcile(_)) | Command::Undo(_))
         || matches!(command, Command::Cluster(cluster::Command::RemoveNode { .. }));
     let timeout = if is_slow && !global.has_timeout_flag { shard::CHANGE_TIMEOUT } else { global.timeout };
     let global = &Global { timeout, ..global.clone() };
@@ -323,6 +327,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Grant(grant) => grants::create(&client, output, grant).await?,
         Command::Grants(command) => grants::run(&client, global, command).await?,
         Command::Revoke(revoke) => grants::revoke(&client, output, revoke).await?,
+        Command::Undo(flags) => return Box::pin(undo::run(&client, global, flags)).await,
         Command::Entitlement(command) => entitlement::run(&client, output, command).await?,
         Command::External(command) => external::run(&client, output, command).await?,
         Command::Sod(command) => sod::run(&client, output, command).await?,

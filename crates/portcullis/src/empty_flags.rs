@@ -47,7 +47,7 @@ pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<Option<String>> {
         ["revoke"] => !given.contains_id("ids"),
         ["relationship", "reconcile" | "replace" | "delete-by" | "delete-object"]
         | ["route", "apply"]
-        | ["offboard" | "broker"] => true,
+        | ["offboard" | "broker" | "undo"] => true,
         _ => false,
     };
     let problem = "--tenant or PORTCULLIS_TENANT is empty";

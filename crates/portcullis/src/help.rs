@@ -10,7 +10,7 @@ use crate::command::Cli;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "dev"]),
     ("Check access", &["check", "lookup", "who", "watch"]),
-    ("Grant and revoke", &["grant", "revoke", "grants", "lock", "offboard", "deactivation", "relationship"]),
+    ("Grant and revoke", &["grant", "revoke", "grants", "lock", "offboard", "deactivation", "relationship", "undo"]),
     ("Model", &["role", "schema", "route", "apply", "config-export", "validate", "openfga"]),
     ("Request access", &["request", "exec", "review", "renew", "keepalive", "relinquish", "consume"]),
     ("Mirror to other systems", &["broker", "target", "aws-credentials"]),
@@ -55,6 +55,7 @@ const EXAMPLES: &[&str] = &[
     "relationship reconcile members.csv --filter 'group#member' --dry-run",
     "apply -f ./authorization/ --prune --dry-run",
     "config-export ./authorization/",
+    "undo 4711 --dry-run",
     "audit tail",
     "backup create ./backups/",
     "backup verify ./backups/",

@@ -69,6 +69,38 @@ async fn the_retention_settings_prune_records() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_tenant_is_copied_from_a_backup() -> anyhow::Result<()> {
+    let [restore, serve, export, import, tail, offboard] = commands("docs/operate/undo.md")?;
+    let backups = tempfile::tempdir()?;
+    let location = backups.path().display().to_string();
+    let cluster = Cluster::start_with(1, &["--backup-to", &location, "--archive-changes"]).await?;
+    let mut shell = Shell::start(&cluster.node(1).client_address)?;
+    eventually(&mut shell, "portcullis backup status", ANY).await?;
+    for line in [
+        "portcullis tenant create acme",
+        "portcullis --tenant acme role create viewer --permission document#view",
+        "for user in ann eve; do portcullis --tenant acme grant user:$user viewer document:plan; done",
+        "portcullis tenant delete acme",
+        "portcullis offboard user:eve --all-tenants",
+        "before=$(portcullis audit tail --command DeleteTenant | awk '{print $3 - 1}')",
+    ] {
+        run(&mut shell, line, ANY).await?;
+    }
+    eventually(&mut shell, &replaced(&restore, &[("backups", &location), ("4710", "$before")])?, ANY).await?;
+    let [client, peer, http] = [ports::free()?, ports::free()?, ports::free()?].map(|port| format!("127.0.0.1:{port}"));
+    let serve = replaced(&serve, &[("127.0.0.1:8720", &client), ("127.0.0.1:8721", &peer), ("127.0.0.1:8722", &http)])?;
+    run(&mut shell, &replaced(&serve, &[(" &", " --clock-sync ignore > spare.log 2>&1 &")])?, ANY).await?;
+    eventually(&mut shell, &replaced(&export, &[("127.0.0.1:8720", &client)])?, ANY).await?;
+    run(&mut shell, &import, ANY).await?;
+    run(&mut shell, &replaced(&tail, &[("2026-12-01T09:00:00Z", "0")])?, "…user:eve deactivated…").await?;
+    run(&mut shell, &offboard, ANY).await?;
+    run(&mut shell, "portcullis --tenant acme check user:ann view document:plan", "ALLOW…").await?;
+    run(&mut shell, "! portcullis --tenant acme check user:eve view document:plan", "DENY…").await?;
+    drop(shell);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_sizing_benchmark_runs() -> anyhow::Result<()> {
     let _machine = schedule::busy().await;
     let [bench] = commands("docs/operate/sizing.md")?;

@@ -134,6 +134,7 @@ mod tenant_isolation;
 mod tls;
 mod tls_migration;
 mod traces;
+mod undo;
 mod validation;
 mod verify;
 mod versions;

@@ -17,6 +17,7 @@ use portcullis_service::audit_export::hashes;
 use super::shard::Selection;
 use super::{all_shards, decisions, witness, write_options};
 use crate::args::Write;
+pub(super) use records::{first as first_record, read as read_records};
 pub(crate) use verify::{Verify, verify};
 
 /// `portcullis audit`.

@@ -1,11 +1,12 @@
 //! Configuration as code: a tenant's schema, roles, entitlements, separations and route rules as YAML files.
 
-mod access;
+pub(super) mod access;
 pub(crate) mod apply;
 pub(super) mod change;
 pub(crate) mod export;
 pub(super) mod format;
 pub(super) mod load;
+mod preview;
 mod report;
 pub(super) mod sandbox;
 mod stepwise;
@@ -25,6 +26,9 @@ use portcullis_wire as wire;
 
 use super::pages::all_pages;
 use super::warnings::Warnings;
+pub(super) use access::Comparison;
+pub(super) use preview::Preview;
+pub(super) use report::access_lines;
 
 /// What files declare, or what a tenant has. Defaults are filled in, so equal values mean the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -19,6 +19,8 @@ use super::tenant_copy::{COPIED_MAX, TenantCopy, check_quotas};
 
 /// Room for the tenant and the idempotency key, which the client adds to a request.
 const ENVELOPE_BYTES: usize = 512;
+/// The limits of a call without options.
+const BATCH: Limit = Limit { updates: limit::UPDATES_MAX, bytes: limit::MESSAGE_BYTES_MAX - ENVELOPE_BYTES };
 
 pub(super) struct UpdatePlan<'a> {
     client: &'a Client,
@@ -113,19 +115,23 @@ pub(super) struct Phases {
 
 impl Phases {
     pub(super) async fn new(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Self> {
-        let batch = Limit { updates: limit::UPDATES_MAX, bytes: limit::MESSAGE_BYTES_MAX - ENVELOPE_BYTES };
-        let (impacts, updates_max) = classify(client, global, updates, &batch.split(updates, 0..updates.len())).await?;
+        let (impacts, updates_max) = classify(client, global, updates, &BATCH.split(updates, 0..updates.len())).await?;
         let of = |impact| -> Vec<Update> {
             with_impact(updates, &impacts, impact).into_iter().map(|at| updates[at].clone()).collect()
         };
         let both = of(Impact::Both);
-        let fits = Limit { updates: updates_max, ..batch }.split(&both, 0..both.len()).len() == 1;
+        let fits = Limit { updates: updates_max, ..BATCH }.split(&both, 0..both.len()).len() == 1;
         let atomic = fits.then(|| v1::WriteRelationshipsRequest {
             updates: both.iter().map(wire_update).collect(),
             ..Default::default()
         });
         Ok(Self { takes: of(Impact::Takes), both, atomic, gives: [of(Impact::Gives), of(Impact::None)].concat() })
     }
+}
+
+/// Returns what each update may do to access.
+pub(super) async fn impacts(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Vec<Impact>> {
+    Ok(classify(client, global, updates, &BATCH.split(updates, 0..updates.len())).await?.0)
 }
 
 /// Returns the impact of each update, and the most updates that the cluster takes in one write.

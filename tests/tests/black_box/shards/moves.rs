@@ -339,3 +339,20 @@ async fn a_shard_does_not_compare_a_revision_of_system_with_its_own() -> anyhow:
     assert!(sharded.may_view(&sharded.admin, HOST, "alice").await??);
     sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undo_works_in_a_shard_but_not_across_a_move() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let mistake = async || {
+        let printed = sharded.must(HOST, "--tenant acme revoke --subject user:alice").await?;
+        anyhow::Ok(format!("--tenant acme undo {}", printed.split_whitespace().last().unwrap_or_default()))
+    };
+    sharded.must(ROOT, &mistake().await?).await?;
+    sharded.must(HOST, "--tenant acme check user:alice view document:plan").await?;
+    let undo = mistake().await?;
+    for line in ["tenant move acme --to root", "--tenant acme revoke g1", "tenant move acme --to eu"] {
+        sharded.must(HOST, line).await?;
+    }
+    sharded.run(ROOT, &undo).await?.assert_refused(&["moved"]);
+    sharded.cluster.finish()
+}

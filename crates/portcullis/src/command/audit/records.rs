@@ -286,7 +286,7 @@ pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) ->
 }
 
 /// Passes each record to `each` once its parts are joined, and returns the index at which to continue.
-async fn read(
+pub(in crate::command) async fn read(
     client: &Client,
     request: v1::ReadRecordsRequest,
     mut each: impl FnMut(v1::AuditRecord) -> anyhow::Result<()>,
@@ -298,6 +298,20 @@ async fn read(
         next = message.next_index;
     }
     Ok(next)
+}
+
+/// Returns the first record that matches, without reading the rest.
+pub(in crate::command) async fn first(
+    client: &Client,
+    request: v1::ReadRecordsRequest,
+) -> anyhow::Result<Option<v1::AuditRecord>> {
+    let mut messages = join_parts(client.read_records(request).await?.err_into::<anyhow::Error>().boxed());
+    while let Some(message) = messages.try_next().await? {
+        if let Some(record) = message.records.into_iter().next() {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the tenant to read. Only the flag, and not the environment, narrows the log for an auditor of the cluster.
@@ -399,5 +413,9 @@ fn words(leaf: &Leaf) -> String {
     let [index, time, tenant, caller, _, command, changes, _] = leaf_cells(leaf);
     let whom = leaf.on_behalf_of.as_ref().map(|whom| format!(" for {whom}")).unwrap_or_default();
     let reason = leaf.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    output::inline(&format!("{index}  {time}  {tenant}  {caller}{whom}  {command}  {changes}{reason}")).into_owned()
+    let revision = leaf.revision;
+    output::inline(&format!(
+        "{index}  revision {revision}  {time}  {tenant}  {caller}{whom}  {command}  {changes}{reason}"
+    ))
+    .into_owned()
 }

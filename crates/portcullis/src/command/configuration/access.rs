@@ -14,38 +14,39 @@ use portcullis_storage::resident::TenantIndex;
 use serde::Serialize;
 
 use super::Configuration;
+use crate::command::tenant_copy::COPIED_MAX;
 
 /// The most combinations of a subject, a permission and a resource that are compared.
 pub(super) const COMBINATIONS_MAX: usize = 2_000_000;
 /// A name that stands for every permission that only a wildcard in a role gives.
-const ANY_OTHER: &str = "any_other_permission";
+pub(in crate::command) const ANY_OTHER: &str = "any_other_permission";
 /// An id that stands for every object that nothing names. It can have a permission on itself, through `self`.
 const ANY_OBJECT: &str = "any_other_object";
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Comparison {
-    pub(super) changes: Vec<Change>,
+pub(in crate::command) struct Comparison {
+    pub(in crate::command) changes: Vec<Change>,
     /// The number of results that depend on a caveat's context in both versions, and so may differ unnoticed.
-    pub(super) conditional: usize,
+    pub(in crate::command) conditional: usize,
     /// Why some access was not compared.
-    pub(super) incomplete: Option<String>,
+    pub(in crate::command) incomplete: Option<String>,
     /// The kinds of access that the change may affect, and that no stored data shows.
-    pub(super) not_compared: Vec<&'static str>,
+    pub(in crate::command) not_compared: Vec<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Change {
-    pub(super) subject: String,
-    pub(super) permission: String,
-    pub(super) resource: String,
-    pub(super) before: Access,
-    pub(super) after: Access,
+pub(in crate::command) struct Change {
+    pub(in crate::command) subject: String,
+    pub(in crate::command) permission: String,
+    pub(in crate::command) resource: String,
+    pub(in crate::command) before: Access,
+    pub(in crate::command) after: Access,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Access {
+pub(in crate::command) enum Access {
     /// The check fails, which a caller treats as a denial.
     Error,
     Deny,
@@ -55,12 +56,19 @@ pub(super) enum Access {
 
 /// The objects and permissions that a comparison ranges over.
 #[derive(Default)]
-pub(super) struct Universe {
+pub(in crate::command) struct Universe {
     objects: BTreeSet<Object>,
     subject_types: BTreeSet<TypeName>,
     /// The kinds of usersets that are subjects. A token can make anyone their member.
     usersets: BTreeSet<(TypeName, RelationName)>,
     permissions: BTreeMap<TypeName, BTreeSet<String>>,
+}
+
+impl Comparison {
+    pub(super) fn too_large() -> Self {
+        let reason = format!("the tenant has more than {COPIED_MAX} relationships, grants and restrictions");
+        Self { incomplete: Some(reason), ..Self::default() }
+    }
 }
 
 impl Universe {
@@ -79,7 +87,27 @@ impl Universe {
         universe
     }
 
-    fn add(&mut self, resource: &Object, subject: &Subject) {
+    /// Covers all the access that a tenant's records give, plain relations included.
+    pub(in crate::command) fn of_records(records: &[Record]) -> Self {
+        let mut universe = Self::new(records, [&Configuration::default(); 2]);
+        for record in records {
+            if let Record::Role(role, _) = record {
+                universe.add_patterns(&role.permissions);
+            } else if let Record::Schema(written) = record
+                && let Ok(schema) = compile(&written.text)
+            {
+                let is_access = |(of, name): &(&TypeName, &str)| {
+                    *name != portcullis_schema::CONTAINERS && !schema.is_container(of, name)
+                };
+                for (of, name) in schema.access_members().filter(is_access) {
+                    universe.permissions.entry(of.clone()).or_default().insert(name.to_owned());
+                }
+            }
+        }
+        universe
+    }
+
+    pub(super) fn add(&mut self, resource: &Object, subject: &Subject) {
         self.objects.insert(resource.clone());
         match subject {
             Subject::Wildcard(object_type) => _ = self.subject_types.insert(object_type.clone()),
@@ -94,14 +122,18 @@ impl Universe {
         }
     }
 
-    fn add_permissions(&mut self, configuration: &Configuration) {
-        for pattern in configuration.roles.values().flat_map(|role| &role.permissions) {
+    fn add_patterns<'a>(&mut self, patterns: impl IntoIterator<Item = &'a PermissionPattern>) {
+        for pattern in patterns {
             let name = match pattern {
                 PermissionPattern::One(one) => one.name.as_str(),
                 PermissionPattern::All(_) => ANY_OTHER,
             };
             self.permissions.entry(pattern.object_type().clone()).or_default().insert(name.to_owned());
         }
+    }
+
+    fn add_permissions(&mut self, configuration: &Configuration) {
+        self.add_patterns(configuration.roles.values().flat_map(|role| &role.permissions));
         let Some(schema) = configuration.schema.as_ref().and_then(|text| compile(text).ok()) else { return };
         // A relation without usersets and caveats is just its relationships, which no configuration changes.
         let may_change = |member: &Member<'_>| match member {
@@ -117,7 +149,7 @@ impl Universe {
         }
     }
 
-    pub(super) fn compare(&self, versions: [&TenantIndex; 2], now: Timestamp) -> Comparison {
+    pub(in crate::command) fn compare(&self, versions: [&TenantIndex; 2], now: Timestamp) -> Comparison {
         let context = EvaluationContext { clock: Some(Clock { reading: now, error_ms: 0 }), context: None };
         let mut comparer = Comparer { versions, context, combinations: 0, comparison: Comparison::default() };
         for resource in &self.objects {

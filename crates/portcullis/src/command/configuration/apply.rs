@@ -23,7 +23,7 @@ use super::{Configuration, Stored, change, stepwise};
 use crate::args::Annotations;
 use crate::command::request::may_be_unknown_method;
 use crate::command::route;
-use crate::command::tenant_copy::{COPIED_MAX, TenantCopy, check_quotas};
+use crate::command::tenant_copy::{TenantCopy, check_quotas};
 use crate::command::warnings::{Change, Remote};
 
 /// How often the configuration is read while others change it.
@@ -191,12 +191,8 @@ async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomi
         stepwise::rehearse(&mut sandbox, old, new).map(drop)
     }
     .context(UNCHANGED)?;
-    let mut comparison = if is_whole {
-        universe.compare([&before, &*sandbox.snapshot()?], now)
-    } else {
-        let too_large = format!("the tenant has more than {COPIED_MAX} relationships, grants and restrictions");
-        Comparison { incomplete: Some(too_large), ..Comparison::default() }
-    };
+    let mut comparison =
+        if is_whole { universe.compare([&before, &*sandbox.snapshot()?], now) } else { Comparison::too_large() };
     for (is_left_out, what) in [
         (old.entitlements != new.entitlements, "what can be requested under the changed entitlements"),
         (old.routes != new.routes, "which requests the changed route rules let pass"),

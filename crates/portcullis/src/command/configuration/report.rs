@@ -108,7 +108,9 @@ impl Report {
     }
 }
 
-fn access_lines(Comparison { changes, conditional, incomplete, not_compared }: &Comparison) -> Vec<String> {
+pub(in crate::command) fn access_lines(
+    Comparison { changes, conditional, incomplete, not_compared }: &Comparison,
+) -> Vec<String> {
     let is_gain = |change: &&Change| change.after > change.before.max(Access::Deny);
     let (gains, losses): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(is_gain);
     let at_least = if incomplete.is_some() { "at least " } else { "" };

@@ -1,0 +1,230 @@
+//! `portcullis undo`: reverses one change to a tenant's relationships or grants with new writes.
+//!
+//! Revocations come first, then the relationships in the order of an [`UpdatePlan`], and new grants last. So no revision allows what
+//! neither end state allows. A run keeps no state: the next one finds its writes in the audit log.
+
+mod history;
+mod record;
+
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use portcullis_cli::{Global, Output, output};
+use portcullis_client::{Client, v1};
+use portcullis_machine::Command;
+use portcullis_machine::command::{CreateGrant, End, RevokeGrants, Update, WriteRelationships};
+use portcullis_wire::timestamp;
+use serde_json::json;
+
+use super::configuration::{Comparison, Preview, access_lines};
+use super::tenant_copy::check_grant_quotas;
+use super::update_plan::UpdatePlan;
+use crate::args::Annotations;
+use history::{History, Item, Status, Step};
+
+const UNCHANGED: &str = "nothing was written";
+
+/// `portcullis undo`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Flags {
+    /// Revision of the change: the number after `revision` in `audit tail`.
+    revision: u64,
+    /// Print the changes, and who would gain or lose access, without writing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation at a terminal.
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
+    #[command(flatten)]
+    annotations: Annotations,
+}
+
+pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
+    let Flags { revision, dry_run, yes, annotations } = flags;
+    let mut options = v1::WriteOptions::from(annotations);
+    let separator = if options.reason.is_empty() { "" } else { ": " };
+    options.reason = format!("undo of revision {revision}{separator}{}", options.reason);
+
+    let mut history =
+        History::read(client, global, revision).await.with_context(|| format!("cannot undo revision {revision}"))?;
+    let access = rehearse(client, global, &mut history.items).await.context(UNCHANGED)?;
+    let planned: Vec<usize> = (0..history.items.len()).filter(|at| history.items[*at].is_planned()).collect();
+    print_plan(global.output, &history, &access, dry_run);
+    if let Some(example) = &history.undecided {
+        bail!(
+            "{UNCHANGED}, because leaving out `{example}` may bypass a ban or a lock: decide each item that says \"review it\" \
+             with `relationship touch` or `relationship delete`, and run it again"
+        );
+    }
+    if !(dry_run || yes || planned.is_empty()) {
+        confirm()?;
+    }
+    let left_out = history.items.iter().filter(|item| matches!(item.status, Status::LeftOut(_))).count();
+    let rest = format!("{} already undone, {left_out} left out", history.items.len() - planned.len() - left_out);
+    let plan = UpdatePlan::new(client, global, updates(&history.items), options.clone()).await.context(UNCHANGED)?;
+    let new_grants = planned.iter().filter(|at| matches!(history.items[**at].step, Step::Grant { .. })).count();
+    let summary = if dry_run {
+        plan.check_quotas(global).await?;
+        check_grant_quotas(client, global, new_grants as u64).await?;
+        format!("{} to undo, {rest}; {UNCHANGED}", planned.len())
+    } else {
+        write(client, &mut history, &planned, plan, &options).await?;
+        format!("{} undone, {rest}", planned.len())
+    };
+    if new_grants > 0 {
+        eprintln!("note: a restored grant has a new id, and revoking the old id does not end it");
+    }
+    match global.output {
+        Output::Table => output::line(summary),
+        Output::Json | Output::Csv => eprintln!("{summary}"),
+    }
+    Ok(if dry_run && !planned.is_empty() { ExitCode::from(output::DIFFERS) } else { ExitCode::SUCCESS })
+}
+
+/// Makes the writes on a copy of the tenant. A refused grant is left out. A refused relationship stops the undo, because it may be
+/// a ban that the others need.
+async fn rehearse(client: &Client, global: &Global, items: &mut [Item]) -> anyhow::Result<Comparison> {
+    if !items.iter().any(Item::is_planned) {
+        return Ok(Comparison::default());
+    }
+    let mut preview = Preview::read(client, global).await?;
+    let updates = updates(items);
+    if !updates.is_empty() {
+        preview.write(Command::WriteRelationships(WriteRelationships { updates }))?.map_err(|refusal| {
+            anyhow!("the tenant no longer accepts the earlier relationships, so change that first: {refusal}")
+        })?;
+    }
+    for item in items.iter_mut().filter(|item| item.is_planned()) {
+        match &item.step {
+            Step::Grant { old, id } => {
+                let grant = CreateGrant {
+                    id: id.parse()?,
+                    subject: old.subject.parse()?,
+                    role: old.role.parse()?,
+                    scope: old.scope.parse()?,
+                    start: old.start.map(|start| timestamp("start", &start)).transpose()?,
+                    end: old.end.map(|end| timestamp("end", &end)).transpose()?.map_or(End::Never, End::At),
+                };
+                if let Err(refusal) = preview.write(Command::CreateGrant(Box::new(grant)))? {
+                    item.status = Status::LeftOut(refusal.to_string());
+                }
+            }
+            // The copy of a large tenant lacks the grant, so a refusal means nothing.
+            Step::Revoke(grant) => {
+                _ = preview.write(Command::RevokeGrants(RevokeGrants { ids: [grant.id.parse()?].into() }))?;
+            }
+            Step::Update(_) | Step::Other(_) => {}
+        }
+    }
+    preview.compare()
+}
+
+/// Writes the items at `planned`. No precondition can see a removal that finds nothing, so the log is read again around the writes.
+async fn write(
+    client: &Client,
+    history: &mut History,
+    planned: &[usize],
+    plan: UpdatePlan<'_>,
+    options: &v1::WriteOptions,
+) -> anyhow::Result<()> {
+    const INCOMPLETE: &str = "the undo is incomplete: remove the cause, and run it again";
+    let known_locks = history.locks.clone();
+    history.catch_up(client).await.context(UNCHANGED)?;
+    let deletes = planned.iter().any(|at| matches!(history.items[*at].step, Step::Update(Update::Delete(_))));
+    ensure!(
+        (!deletes || history.locks.is_subset(&known_locks))
+            && planned.iter().all(|at| history.items[*at].is_planned() && history.items[*at].doubt.is_none()),
+        "{UNCHANGED}, because another write has changed the plan: run it again"
+    );
+    for at in planned {
+        if let Step::Revoke(grant) = &history.items[*at].step {
+            let ids = vec![grant.id.clone()];
+            let request = v1::RevokeGrantsRequest { tenant: String::new(), ids, options: Some(options.clone()) };
+            client.revoke_grants(request).await.context(INCOMPLETE)?;
+        }
+    }
+    let mut written = plan.write().await;
+    for at in planned {
+        if let Step::Grant { old, id } = &history.items[*at].step
+            && written.is_ok()
+        {
+            let v1::Grant { subject, role, scope, start, end, session, tags, .. } = v1::Grant::clone(old);
+            let request = v1::CreateGrantRequest {
+                tenant: String::new(),
+                id: id.clone(),
+                subject,
+                role,
+                scope,
+                start,
+                until: end.map(v1::create_grant_request::Until::End),
+                options: Some(options.clone()),
+                session,
+                tags,
+            };
+            written = client.create_grant(request).await.map(drop).context(INCOMPLETE);
+        }
+    }
+    let read = history.catch_up(client).await;
+    let mut conflicts = Vec::new();
+    for Item { step, status, doubt } in planned.iter().map(|at| &history.items[*at]) {
+        if let (Status::LeftOut(why), _) | (_, Some(why)) = (status, doubt) {
+            conflicts.push(format!("{} {step}: {why}", step.action()));
+        }
+    }
+    output::warnings(&conflicts);
+    written?;
+    read.context("the undo was written, but may have overwritten a concurrent change: see `audit tail`")?;
+    ensure!(
+        conflicts.is_empty(),
+        "the undo was written, but may have overwritten the concurrent changes above: repeat them"
+    );
+    Ok(())
+}
+
+fn updates(items: &[Item]) -> Vec<Update> {
+    items.iter().filter(|item| item.is_planned()).filter_map(|item| item.step.update().cloned()).collect()
+}
+
+fn confirm() -> anyhow::Result<()> {
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return Ok(());
+    }
+    eprint!("write these changes? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "{UNCHANGED}");
+    Ok(())
+}
+
+fn print_plan(output: Output, history: &History, access: &Comparison, dry_run: bool) {
+    let rows = history.items.iter().map(|Item { step, status, .. }| {
+        let (status, why) = match status {
+            Status::Planned => ("planned", String::new()),
+            Status::Undone(revision) => ("already undone", format!("by revision {revision}")),
+            Status::LeftOut(why) => ("left out", why.clone()),
+        };
+        [step.action().to_owned(), step.to_string(), status.to_owned(), why]
+    });
+    match output {
+        Output::Json => {
+            let changes: Vec<_> = rows
+                .map(|[action, item, status, why]| json!({ "action": action, "item": item, "status": status, "why": why }))
+                .collect();
+            output::line(json!({
+                "tenant": history.tenant.as_str(), "revision": history.revision, "dryRun": dry_run, "changes": changes, "access": access,
+            }));
+        }
+        Output::Csv => {
+            output::rows(output, &["action", "item", "status", "why"], &rows.map(Vec::from).collect::<Vec<_>>())
+        }
+        Output::Table => {
+            let (planned, others): (Vec<_>, Vec<_>) = rows.partition(|[.., why]| why.is_empty());
+            let mut lines = vec![history.headline.clone()];
+            lines.extend(planned.iter().map(|[action, item, ..]| format!("{action} {item}")));
+            lines.extend(others.iter().map(|[action, item, status, why]| format!("{status}: {action} {item}: {why}")));
+            lines.extend(access_lines(access));
+            output::line(output::joined(&lines));
+        }
+    }
+}

@@ -1,0 +1,502 @@
+//! Finds the steps that reverse a change, and those that the later audit records rule out.
+//!
+//! A later record that concerns an item takes it out of the plan. Its request counts as well as its changes: delete all viewers at
+//! revision 10, and Bob's at 12. Revision 12 changes nothing, yet undoing 10 must not bring Bob back.
+//!
+//! Some records only raise a doubt, such as a refused removal or a deactivation. A step in doubt is left out unless it only takes
+//! access, because restoring a document's viewers without its bans would allow more than it ever did. If it may do both,
+//! leaving it out is not safe either, so nothing that gives access is written until the operator has decided.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use anyhow::{Context, bail, ensure};
+use futures::{StreamExt, TryStreamExt, stream};
+use portcullis_cli::{Global, values};
+use portcullis_client::{Client, v1};
+use portcullis_machine::Impact;
+use portcullis_machine::command::Update;
+use portcullis_model::{GroupId, Object, Relationship, Subject, TenantId, TupleFilter};
+use portcullis_wire::timestamp;
+use serde_json::Value;
+use v1::read_records_request::From;
+
+use super::record::{Intent, Record, grant_filter, parse, text, update_to};
+use crate::command::{audit, configuration, grants, tenant_group, update_plan};
+
+/// Number of grants that are read at a time.
+const LOOKUPS_MAX: usize = 16;
+/// A restored grant's id is the old one, this, and the undone revision. A repeated run recognizes its grants by it.
+const RESTORED: &str = ".undo-";
+const BY_HAND: &str =
+    "write the earlier values yourself, or take them from a backup that you restore beside the cluster";
+
+pub(super) struct History {
+    pub(super) tenant: TenantId,
+    pub(super) revision: u64,
+    pub(super) headline: String,
+    pub(super) items: Vec<Item>,
+    /// The position of each relationship's item. All other items follow these.
+    positions: BTreeMap<Relationship, usize>,
+    /// The later locks that are still in place.
+    pub(super) locks: BTreeSet<String>,
+    /// A relationship that was left out in doubt, although the planned steps may need it as a ban.
+    pub(super) undecided: Option<String>,
+    group: Option<GroupId>,
+    next_index: u64,
+}
+
+pub(super) struct Item {
+    pub(super) step: Step,
+    pub(super) status: Status,
+    pub(super) doubt: Option<String>,
+}
+
+pub(super) enum Step {
+    Update(Update),
+    /// Copies a revoked grant, whose own state is final.
+    Grant {
+        old: Box<v1::Grant>,
+        id: String,
+    },
+    Revoke(Box<v1::Grant>),
+    /// A consequence of the change that is never reversed.
+    Other(String),
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Status {
+    Planned,
+    Undone(u64),
+    LeftOut(String),
+}
+
+impl History {
+    pub(super) async fn read(client: &Client, global: &Global, revision: u64) -> anyhow::Result<Self> {
+        let tenant = configuration::tenant(client, global).await?;
+        ensure!(
+            tenant != TenantId::system(),
+            "`system` holds keys and rights, which are never restored: use `key create`, `grant` or `revoke`"
+        );
+        let group = tenant_group(client).await?;
+        let (index, record) = find(client, &tenant, revision).await?;
+        check_reversible(&record, &tenant)?;
+        let [caller, time] = [&record.json["actor"]["caller"], &record.json["time"]].map(text);
+        let mut history = Self {
+            headline: format!("revision {revision} of tenant {tenant}: {} by {caller} at {time}", record.command),
+            tenant,
+            revision,
+            items: Vec::new(),
+            positions: BTreeMap::new(),
+            locks: BTreeSet::new(),
+            undecided: None,
+            group,
+            next_index: index + 1,
+        };
+        history.add_items(client, &record).await?;
+        history.catch_up(client).await?;
+        for item in &mut history.items {
+            if let Some(why) = item.step.obstacle() {
+                item.settle(Status::LeftOut(why.to_owned()));
+            }
+        }
+        history.resolve_doubts(client, global).await?;
+        Ok(history)
+    }
+
+    /// Takes the records since the last call into account.
+    pub(super) async fn catch_up(&mut self, client: &Client) -> anyhow::Result<()> {
+        let request = records_from(&self.tenant, From::Index(self.next_index));
+        let next = audit::read_records(client, request, |record| self.note(&Record::parse(&record)?)).await;
+        ensure!(tenant_group(client).await? == self.group, "the tenant has just been moved or deleted: {BY_HAND}");
+        self.next_index = next?;
+        Ok(())
+    }
+
+    async fn add_items(&mut self, client: &Client, record: &Record) -> anyhow::Result<()> {
+        let mut steps = Vec::new();
+        let mut grants = Vec::new();
+        let mut others = Vec::new();
+        for change in record.changes() {
+            match text(&change["kind"]) {
+                "relationship" => {
+                    let mut update = update_to(change, "before")?;
+                    // Leaving it out would keep a relationship that only the mistake has kept from expiring.
+                    if has_expired(&update) && !change["after"].is_null() {
+                        update = Update::Delete(update.relationship().clone());
+                    }
+                    // One write may change a relationship twice. The first change has the earlier value.
+                    self.positions.entry(update.relationship().clone()).or_insert_with(|| {
+                        steps.push(Step::Update(update));
+                        steps.len() - 1
+                    });
+                }
+                "grant" => grants.push((text(&change["after"]["id"]).to_owned(), change["before"].is_null())),
+                // A grant's labels.
+                "terms" => {}
+                kind => others.push(Step::Other(format!("{kind} {}", text(&change["after"]["id"])))),
+            }
+        }
+        let revision = self.revision;
+        let lookups = stream::iter(grants).map(|(id, is_new)| async move {
+            let answer = client.get_grant(v1::GetGrantRequest { id: id.clone(), ..Default::default() }).await;
+            let old = match answer {
+                Err(error) if error.reason() == "GRANT_NOT_FOUND" => {
+                    bail!("the grant `{id}` is beyond the tenant's retained history: {BY_HAND}")
+                }
+                answer => Box::new(answer?.grant.unwrap_or_default()),
+            };
+            anyhow::Ok(if is_new {
+                Step::Revoke(old)
+            } else {
+                Step::Grant { old, id: format!("{id}{RESTORED}{revision}") }
+            })
+        });
+        steps.extend(lookups.buffered(LOOKUPS_MAX).try_collect::<Vec<_>>().await?);
+        steps.extend(others);
+        self.items = steps.into_iter().map(|step| Item { step, status: Status::Planned, doubt: None }).collect();
+        Ok(())
+    }
+
+    fn note(&mut self, record: &Record) -> anyhow::Result<()> {
+        if !record.json["repeats"].is_null() {
+            return Ok(());
+        }
+        let by = format!("revision {} ({})", record.revision, record.command);
+        let is_gap =
+            matches!(record.command.as_str(), "TakeOver" | "ImportRecords" | "RestoreCluster" | "RecoverGroup")
+                || record.changes().iter().any(|change| change["kind"] == "tenant");
+        ensure!(
+            !is_gap || record.is_refused(),
+            "{by} deleted, moved or restored the tenant, so this log may lack later removals: {BY_HAND}"
+        );
+        for change in record.changes() {
+            // The others are rights over the tenant.
+            if change["tenant"] == self.tenant.as_str() {
+                self.note_change(record, change, &by)?;
+            }
+        }
+        for intent in record.intents()? {
+            self.note_intent(record, &intent, &by);
+        }
+        if matches!(record.command.as_str(), "EndAccessReview" | "CompleteAccessReview") && !record.is_refused() {
+            self.doubt(|step| step.restored_grant().is_some(), &format!("{by} might have revoked it"));
+        }
+        Ok(())
+    }
+
+    fn note_change(&mut self, record: &Record, change: &Value, by: &str) -> anyhow::Result<()> {
+        let after = &change["after"];
+        match (text(&change["kind"]), change.get("removed")) {
+            ("relationship", _) => {
+                let update = update_to(change, "after")?;
+                if let Some(item) = self.item_of(&update) {
+                    if item.step.update() == Some(&update) {
+                        item.settle(Status::Undone(record.revision));
+                    } else {
+                        item.status = Status::LeftOut(format!("{by} changed it"));
+                    }
+                }
+            }
+            ("grant", _) => {
+                let changed = text(&after["id"]);
+                let same_access = grant_filter(after);
+                let is_new = change["before"].is_null();
+                // Only the final states have fields.
+                let has_ended = after["state"].is_object();
+                let is_own = is_new && changed.ends_with(&format!("{RESTORED}{}", self.revision));
+                let is_decision = !is_own && (is_new || (has_ended && record.command != "ExpireGrants"));
+                for item in &mut self.items[self.positions.len()..] {
+                    let status = match &item.step {
+                        Step::Revoke(grant) if grant.id == changed && has_ended => Status::Undone(record.revision),
+                        Step::Revoke(grant) if is_new && is_copy(changed, &grant.id) => {
+                            item.status = Status::LeftOut(format!("{by} restored it as {changed}: revoke that"));
+                            continue;
+                        }
+                        Step::Grant { id, .. } if id == changed => Status::Undone(record.revision),
+                        Step::Grant { old, .. } if is_decision && selects(&same_access, old) => {
+                            Status::LeftOut(format!("{by} granted or revoked the same access"))
+                        }
+                        Step::Update(_) | Step::Grant { .. } | Step::Revoke(_) | Step::Other(_) => continue,
+                    };
+                    item.settle(status);
+                }
+            }
+            ("deactivation", None) => {
+                let subject: Object = parse(&after["subject"])?;
+                self.doubt(|step| step.names(|object| *object == subject), &format!("{by} deactivated {subject}"));
+            }
+            // A role that has the name now may be another one.
+            ("role", Some(role)) => self.doubt(
+                |step| step.restored_grant().is_some_and(|grant| grant.role == text(role)),
+                &format!("{by} deleted its role"),
+            ),
+            ("lock", None) => _ = self.locks.insert(text(&after["id"]).to_owned()),
+            ("lock", Some(lock)) => _ = self.locks.remove(text(&lock["id"])),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn note_intent(&mut self, record: &Record, intent: &Intent, by: &str) {
+        let mut remove = |matches: &dyn Fn(&Step) -> bool| {
+            for item in self.items.iter_mut().filter(|item| item.step.restores() && matches(&item.step)) {
+                item.rule_out(format!("{by} would have removed it"), !record.is_refused());
+            }
+        };
+        match intent {
+            Intent::Delete(filter) => {
+                // The record does not tell `@group:**` from `@group:**#*`, and only the second matches usersets.
+                let mut narrow = filter.clone();
+                if let Some(subject) = &mut narrow.subject {
+                    subject.relation = Some(subject.relation.take().flatten());
+                }
+                remove(&|step| step.is_in(&narrow));
+                if narrow != *filter {
+                    self.doubt(|step| step.restores() && step.is_in(filter), &format!("{by} might have removed it"));
+                }
+            }
+            Intent::DeleteObject(deleted) => remove(&|step| step.names(|object| object == deleted)),
+            Intent::Revoke(filter) => remove(&|step| step.restored_grant().is_some_and(|grant| selects(filter, grant))),
+            // The caller may know a grant by the id that it had before an earlier undo.
+            Intent::RevokeId(id) => {
+                remove(&|step| step.restored_grant().is_some_and(|grant| grant.id == *id || is_copy(&grant.id, id)))
+            }
+            Intent::MayDelete(filter) => {
+                self.doubt(|step| step.restores() && step.is_in(filter), &format!("{by} might have removed it"));
+            }
+            Intent::Provision(members) => {
+                self.doubt(|step| step.is_in(members), &format!("{by} may have replaced the group's members"));
+            }
+            Intent::Deprovision(deleted) => {
+                self.doubt(|step| step.names(|object| object == deleted), &format!("{by} deleted {deleted}"));
+            }
+            Intent::Contract(subject) => {
+                let subject = subject.to_string();
+                self.doubt(
+                    |step| step.restored_grant().is_some_and(|grant| grant.subject == subject),
+                    &format!("{by} might have shortened it"),
+                );
+            }
+            Intent::Update(update) => {
+                let Some(item) = self.item_of(update).filter(|item| item.step.update() != Some(update)) else { return };
+                let existed = text(&record.json["refusal"]["RelationshipExists"]) == update.relationship().to_string();
+                let verb = if matches!(update, Update::Delete(_)) { "would have removed it" } else { "wrote it again" };
+                item.rule_out(format!("{by} {verb}"), existed || !record.is_refused());
+            }
+        }
+    }
+
+    fn item_of(&mut self, update: &Update) -> Option<&mut Item> {
+        self.items.get_mut(*self.positions.get(update.relationship())?)
+    }
+
+    fn doubt(&mut self, matches: impl Fn(&Step) -> bool, why: &str) {
+        for item in self.items.iter_mut().filter(|item| matches(&item.step)) {
+            item.rule_out(why.to_owned(), false);
+        }
+    }
+
+    async fn resolve_doubts(&mut self, client: &Client, global: &Global) -> anyhow::Result<()> {
+        let lock = self.locks.first();
+        let open: Vec<&mut Item> = self.items.iter_mut().filter(|item| item.is_planned()).collect();
+        if !open.iter().any(|item| item.doubt.is_some() || (lock.is_some() && !item.step.restores())) {
+            return Ok(());
+        }
+        let mut undecided = None;
+        let mut may_give = false;
+        let updates: Vec<Update> = open.iter().filter_map(|item| item.step.update().cloned()).collect();
+        let mut impacts = update_plan::impacts(client, global, &updates).await?.into_iter();
+        for item in open {
+            let impact = match item.step {
+                Step::Update(_) => impacts.next().unwrap_or(Impact::Both),
+                Step::Revoke(_) => Impact::Takes,
+                Step::Grant { .. } | Step::Other(_) => Impact::Gives,
+            };
+            let lock = lock.filter(|_| !item.step.restores());
+            let why = match (impact, item.doubt.take()) {
+                (Impact::Takes | Impact::None, _) => None,
+                (Impact::Gives, doubt) => doubt,
+                (Impact::Both, doubt) => doubt
+                    .or_else(|| lock.map(|lock| format!("the later lock {lock} may depend on it")))
+                    .map(|why| format!("{why}; review it, because it may also take access")),
+            };
+            item.status = why.map_or(Status::Planned, Status::LeftOut);
+            if item.is_planned() {
+                may_give |= matches!(impact, Impact::Gives | Impact::Both);
+            } else if impact == Impact::Both {
+                undecided = Some(item.step.to_string());
+            }
+        }
+        self.undecided = undecided.filter(|_| may_give);
+        Ok(())
+    }
+}
+
+impl Item {
+    pub(super) fn is_planned(&self) -> bool {
+        self.status == Status::Planned
+    }
+
+    fn settle(&mut self, status: Status) {
+        if self.is_planned() {
+            self.status = status;
+        }
+    }
+
+    fn rule_out(&mut self, why: String, is_certain: bool) {
+        if is_certain {
+            self.settle(Status::LeftOut(why));
+        } else if self.is_planned() {
+            self.doubt.get_or_insert(why);
+        }
+    }
+}
+
+impl Step {
+    pub(super) fn action(&self) -> &'static str {
+        if self.restores() { "restore" } else { "remove" }
+    }
+
+    pub(super) fn update(&self) -> Option<&Update> {
+        if let Self::Update(update) = self { Some(update) } else { None }
+    }
+
+    fn restores(&self) -> bool {
+        !matches!(self, Self::Update(Update::Delete(_)) | Self::Revoke(_))
+    }
+
+    fn restored_grant(&self) -> Option<&v1::Grant> {
+        if let Self::Grant { old, .. } = self { Some(old.as_ref()) } else { None }
+    }
+
+    fn is_in(&self, filter: &TupleFilter) -> bool {
+        self.update().is_some_and(|update| filter.matches(update.relationship()))
+    }
+
+    /// Returns whether the object on either side passes a test.
+    fn names(&self, test: impl Fn(&Object) -> bool) -> bool {
+        let in_subject = |subject: &Subject| match subject {
+            Subject::Object(object) | Subject::Userset { object, .. } => test(object),
+            Subject::Wildcard(_) => false,
+        };
+        match self {
+            Self::Update(update) => test(&update.relationship().resource) || in_subject(&update.relationship().subject),
+            Self::Grant { old: grant, .. } | Self::Revoke(grant) => [&grant.subject, &grant.scope]
+                .iter()
+                .any(|name| name.parse::<Subject>().is_ok_and(|it| in_subject(&it))),
+            Self::Other(_) => false,
+        }
+    }
+
+    /// Returns why the step cannot be taken, whatever the later records say.
+    fn obstacle(&self) -> Option<&'static str> {
+        if self.restores() && self.names(|object| object.key.is_stand_in()) {
+            return Some("it names an erased subject");
+        }
+        let is_over = match self {
+            Self::Other(_) => return Some("only relationships and grants are restored"),
+            Self::Grant { old, .. } if !old.entitlement.is_empty() => {
+                return Some("it was requested: request it again");
+            }
+            Self::Grant { old, .. } => {
+                old.end.and_then(|end| timestamp("end", &end).ok()).is_some_and(|end| end <= values::now())
+            }
+            Self::Update(update) => has_expired(update),
+            Self::Revoke(_) => false,
+        };
+        is_over.then_some("it has expired")
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (grant, id) = match self {
+            Self::Update(Update::TouchQualified(tuple)) => return write!(f, "{tuple}"),
+            Self::Update(update) => return write!(f, "{}", update.relationship()),
+            Self::Other(what) => return f.write_str(what.trim_end()),
+            Self::Grant { old, id } => (old, id),
+            Self::Revoke(grant) => (grant, &grant.id),
+        };
+        write!(f, "grant {id} of {} on {} to {}", grant.role, grant.scope, grant.subject)?;
+        for (word, time) in [("from", &grant.start), ("until", &grant.end)] {
+            if let Some(time) = time {
+                write!(f, " {word} {}", grants::time(time))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the tenant's record of a revision, and the index of its leaf.
+async fn find(client: &Client, tenant: &TenantId, revision: u64) -> anyhow::Result<(u64, Record)> {
+    let first = audit::first_record(client, records_from(tenant, From::Revision(revision))).await.map_err(|error| {
+        let is_pruned =
+            error.downcast_ref::<portcullis_client::Error>().is_some_and(|it| it.reason() == "CHANGES_PRUNED");
+        if is_pruned { error.context(format!("it is beyond the retained history: {BY_HAND}")) } else { error }
+    })?;
+    let first = first.map(|first| Record::parse(&first).map(|record| (first.index, record))).transpose()?;
+    first.filter(|(_, record)| record.revision == revision).with_context(|| {
+        format!(
+            "tenant `{tenant}` has no such change in its present shard: check --tenant, and give the number after `revision` \
+             in `audit tail --tenant {tenant}`"
+        )
+    })
+}
+
+fn check_reversible(record: &Record, tenant: &TenantId) -> anyhow::Result<()> {
+    let command = record.command.as_str();
+    ensure!(!record.is_refused(), "that `{command}` was refused, so it changed nothing: see `audit tail`");
+    if let Some(original) = record.json["repeats"].as_u64() {
+        bail!("it is a retry, which changed nothing: undo revision {original}");
+    }
+    let remedy = match command {
+        "DeleteTenant" | "ReleaseTenant" => {
+            "restore a backup beside the cluster, and copy the tenant with `tenant export` and `tenant import`"
+        }
+        _ if record.json["tenant"] != tenant.as_str() => {
+            bail!(
+                "that `{command}` belongs to `system`, whose changes are never undone: grant or revoke the access yourself"
+            )
+        }
+        "WriteRelationships"
+        | "WriteTuples"
+        | "ReplaceSubjects"
+        | "DeleteRelationships"
+        | "DeleteTuples"
+        | "DeleteObject"
+        | "CreateGrant"
+        | "RevokeGrants"
+        | "RevokeByFilter" => {
+            ensure!(!record.changes().is_empty(), "that `{command}` changed nothing: see `audit tail`");
+            ensure!(record.json["beforeRecorded"] == true, "its record lacks the earlier values: {BY_HAND}");
+            return Ok(());
+        }
+        "CreateLock" => "use `lock remove`",
+        "DeactivateSubject" | "OffboardSubject" => "lift the deactivation, and grant what `audit show` lists again",
+        "Provision" | "ProvisionWithAliases" | "Deprovision" => "correct it at the identity provider",
+        _ => "write the earlier values again, which `audit show` prints",
+    };
+    bail!("it is a `{command}`, and only writes of relationships and grants can be undone: {remedy}")
+}
+
+fn has_expired(update: &Update) -> bool {
+    let Update::TouchQualified(tuple) = update else { return false };
+    tuple.qualifier.expires.is_some_and(|end| end <= values::now())
+}
+
+fn records_from(tenant: &TenantId, from: From) -> v1::ReadRecordsRequest {
+    v1::ReadRecordsRequest { tenant: tenant.to_string(), from: Some(from), whole: true, ..Default::default() }
+}
+
+/// Returns whether an undo derived the grant id `id` from `original`.
+fn is_copy(id: &str, original: &str) -> bool {
+    id.strip_prefix(original).is_some_and(|rest| rest.starts_with(RESTORED))
+}
+
+fn selects(filter: &v1::GrantFilter, grant: &v1::Grant) -> bool {
+    let v1::GrantFilter { subject, role, scope, session, tag } = filter;
+    let fields = [(subject, &grant.subject), (role, &grant.role), (scope, &grant.scope), (session, &grant.session)];
+    fields.iter().all(|(wanted, actual)| wanted.is_empty() || wanted == actual)
+        && (tag.is_empty() || grant.tags.contains(tag))
+}

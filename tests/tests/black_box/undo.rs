@@ -1,0 +1,252 @@
+//! `portcullis undo`: what comes back, what is left out, and what is refused.
+
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::{Cluster, wait};
+use serde_json::{Value, json};
+
+use crate::callers::key_of;
+use crate::schemas::now;
+use crate::scim::{Provider, key_with};
+use crate::shell::{CommandOutput, run_by};
+
+const SCHEMA: &str = "use expiration
+definition user {}
+definition group { relation member: user }
+definition doc {
+    relation viewer: user | user with expiration | group#member
+    relation banned: user | group#member
+    permission view = viewer - banned
+}";
+
+/// A secured cluster and its administrator.
+struct Office {
+    cluster: Cluster,
+    key: String,
+}
+
+impl Office {
+    async fn start() -> anyhow::Result<Self> {
+        Self::with_schema(SCHEMA).await
+    }
+
+    async fn with_schema(schema: &str) -> anyhow::Result<Self> {
+        let cluster = Cluster::start_authenticated(1, &[]).await?;
+        let key = key_of(cluster.client(1), "user:root").await?.key;
+        let office = Self { cluster, key };
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(file.path(), schema)?;
+        office
+            .must(&format!("schema write {}; role create editor --permission doc#edit", file.path().display()))
+            .await?;
+        Ok(office)
+    }
+
+    async fn run(&self, line: &str) -> anyhow::Result<CommandOutput> {
+        run_by(&self.cluster, &self.key, &line.split_whitespace().collect::<Vec<_>>()).await
+    }
+
+    /// Runs commands that semicolons separate, and returns the output of the last.
+    async fn must(&self, lines: &str) -> anyhow::Result<String> {
+        let mut printed = String::new();
+        for line in lines.split(';') {
+            let ran = self.run(line).await?;
+            assert_eq!(ran.status, Some(0), "{line}: {ran:?}");
+            printed = ran.stdout;
+        }
+        Ok(printed)
+    }
+
+    /// Makes a mistake, and returns the command that undoes it.
+    async fn mistake(&self, lines: &str) -> anyhow::Result<String> {
+        let line = self.must(&format!("{lines}; audit tail --actor user:root -n 1")).await?;
+        let revision = line.split_whitespace().skip_while(|word| *word != "revision").nth(1);
+        Ok(format!("undo {}", revision.unwrap_or_default()))
+    }
+
+    /// Returns those of the users who have a permission, such as `view doc:a`.
+    async fn allowed(&self, users: &str, permission: &str) -> anyhow::Result<String> {
+        let mut allowed = Vec::new();
+        for user in users.split(' ') {
+            let ran = self.run(&format!("check user:{user} {permission}")).await?;
+            assert!(matches!(ran.status, Some(0 | 1)), "{ran:?}");
+            allowed.extend((ran.status == Some(0)).then_some(user));
+        }
+        Ok(allowed.join(" "))
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "`{part}` is not in: {text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_relationships_return_unless_a_later_removal_names_them() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    let users = "ann bob cy dee eve fay gus hal ida";
+    for user in users.split(' ') {
+        office.must(&format!("relationship create doc:a#viewer@user:{user}")).await?;
+    }
+    let expiring = "doc:d#viewer@user:ann[expiration:2099-01-01T00:00:00";
+    office.must(&format!("relationship create doc:b#viewer@user:ann doc:c1#viewer@user:ann {expiring}Z]")).await?;
+    let undo = office.mistake("relationship delete-by doc --idempotency-key once").await?;
+    let later = r#"relationship delete-by doc --idempotency-key once;
+        relationship delete doc:a#viewer@user:bob --metadata {"ticket":1};
+        relationship delete-by doc@user:cy; relationship delete-by doc:a@user:ida --limit 5;
+        offboard user:dee; deactivation add user:eve; deactivation remove user:eve;
+        relationship delete-object user:fay; audit erase user:gus;
+        relationship create doc:a#viewer@user:hal; relationship delete doc:a#viewer@user:hal;
+        relationship replace doc:b viewer user:bob; relationship delete-by doc:c*@user:**"#;
+    office.must(later).await?;
+
+    let preview = office.run(&format!("{undo} --dry-run")).await?;
+    assert_eq!(preview.status, Some(1), "{preview:?}");
+    assert_has(&preview.stdout, "+ user:ann view doc:a");
+    assert_eq!(office.allowed("ann", "view doc:a").await?, "");
+    assert_has(&office.must(&undo).await?, "2 undone, 0 already undone, 10 left out");
+    assert_eq!(office.allowed(users, "view doc:a").await?, "ann");
+    assert_has(&office.must("relationship read doc:d").await?, expiring);
+
+    office.must(&format!("relationship delete doc:a#viewer@user:ann; {undo}")).await?;
+    assert_eq!(office.allowed("ann", "view doc:a").await?, "");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bans_and_locks_stay_in_force() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    for user in ["ann", "bob", "cy"] {
+        office.must(&format!("relationship create group:g#member@user:{user}")).await?;
+    }
+    office.must("relationship create doc:a#viewer@group:g#member").await?;
+    let undo = office.mistake("relationship replace doc:a banned user:ann user:bob user:cy").await?;
+    office.must("relationship touch doc:a#banned@user:bob").await?;
+    assert_eq!(office.run("relationship create doc:a#banned@user:cy").await?.status, Some(2));
+    office.must(&undo).await?;
+    assert_eq!(office.allowed("ann bob cy", "view doc:a").await?, "ann");
+
+    let undo = office.mistake("relationship delete-object doc:a").await?;
+    office.must(&format!("deactivation add user:bob; {undo}; deactivation remove user:bob")).await?;
+    assert_eq!(office.allowed("ann bob cy", "view doc:a").await?, "ann");
+
+    office.must("relationship create doc:b#viewer@user:ann doc:b#banned@group:g#member").await?;
+    let undo = office.mistake("relationship delete-by doc:b").await?;
+    office.must(&format!("relationship delete-by doc:b@group:g --limit 5; {undo}")).await?;
+    assert_eq!(office.allowed("ann", "view doc:b").await?, "");
+
+    let undo = office.mistake("relationship create group:suspects#member@user:ann").await?;
+    office.must(&format!("lock add group:suspects#member --reason leak; {undo}")).await?;
+    assert_eq!(office.allowed("ann", "view doc:a").await?, "");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoked_grants_return_with_their_windows_and_labels() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        office.must(&format!("grant user:ann editor doc:{id} --id {id} --tag t{id} --session s{id} --for 1h")).await?;
+    }
+    let undo = office.mistake("revoke --subject user:ann").await?;
+    office.must("revoke b; revoke --tag tc; revoke --session sd; revoke --scope doc:e").await?;
+    office.must("grant user:ann editor doc:f --id again; revoke again").await?;
+    assert_has(&office.must(&undo).await?, "1 undone, 0 already undone, 5 left out");
+    assert_has(&office.must(&undo).await?, "0 undone, 1 already undone, 5 left out");
+    assert_eq!(office.allowed("ann", "edit doc:a").await?, "ann");
+    let id = format!("a.{}", undo.replace(' ', "-"));
+    let old: Value = serde_json::from_str(&office.must("grants get a -o json").await?)?;
+    let new: Value = serde_json::from_str(&office.must(&format!("grants get {id} -o json")).await?)?;
+    for field in ["end", "session", "tags"] {
+        assert!(new[field] == old[field] && !new[field].is_null(), "{old} {new}");
+    }
+
+    let undo = office.mistake("revoke --subject user:ann").await?;
+    office.must(&format!("revoke a; {undo}")).await?;
+    let undo = office.mistake("grant user:bob editor doc:a --tag wrong").await?;
+    assert_has(&office.must(&undo).await?, "- user:bob edit doc:a");
+    assert_eq!(office.allowed("ann bob", "edit doc:a").await?, "");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_the_identity_provider_has_dropped_stays_out() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    office.must("scim enable; relationship create doc:a#viewer@group:eng#member").await?;
+    let idp = Provider { cluster: &office.cluster, key: &office.key, tenant: "default" };
+    let ann = idp.create("/Users", json!({"userName": "ann"})).await?;
+    let members = json!([{"value": ann.rsplit('/').next()}]);
+    let group = idp.create("/Groups", json!({"displayName": "eng", "members": members})).await?;
+    let undo = office.mistake("relationship delete-by group").await?;
+    idp.patch(&group, json!([{"op": "replace", "path": "members", "value": []}])).await?;
+    assert_has(&office.must(&undo).await?, "1 left out");
+    assert_eq!(office.allowed("ann", "view doc:a").await?, "");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_changes_and_callers_are_refused() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    let undo = office.mistake("lock add user:eve --reason leak").await?;
+    office.run(&undo).await?.assert_refused(&["lock remove"]);
+    office.run("undo 999999").await?.assert_refused(&["no such change", "audit tail"]);
+    let undo = office.mistake("--tenant system grant user:bob reader tenant:default").await?;
+    for tenant in ["default", "system"] {
+        office.run(&format!("{undo} --tenant {tenant}")).await?.assert_refused(&["`system`"]);
+    }
+
+    let undo = office.mistake("tenant create acme; --tenant acme relationship create group:a#member@user:ann").await?;
+    office.run(&undo).await?.assert_refused(&["check --tenant"]);
+    let deletion = office.mistake("tenant delete acme").await?;
+    office.run(&format!("{deletion} --tenant acme")).await?.assert_refused(&["tenant import"]);
+    office.must("tenant create acme").await?;
+    office.run(&format!("{undo} --tenant acme")).await?.assert_refused(&["DeleteTenant"]);
+
+    let undo = office.mistake("relationship create doc:a#viewer@user:ann").await?;
+    for right in ["read", "audit"] {
+        let key = key_with(&office.cluster, right, "default").await?;
+        assert_eq!(run_by(&office.cluster, &key, &undo.split(' ').collect::<Vec<_>>()).await?.status, Some(2));
+    }
+    assert_eq!(office.allowed("ann", "view doc:a").await?, "ann");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn viewers_do_not_return_without_a_ban_that_is_in_doubt() -> anyhow::Result<()> {
+    let office = Office::with_schema(&SCHEMA.replace("banned: user", "banned: group | group#member")).await?;
+    let members = "group:staff#member@user:ann group:staff#member@user:bob";
+    let (viewers, ban) = ("doc:a#viewer@group:staff#member", "group:bad#member@user:bob");
+    office.must(&format!("relationship create {members} {viewers} {ban} doc:a#banned@group:bad#member")).await?;
+    let undo = office.mistake(&format!("relationship delete {viewers} {ban}")).await?;
+    office.must("deactivation add user:bob; deactivation remove user:bob").await?;
+    let refused = office.run(&undo).await?;
+    assert_eq!(refused.status, Some(2), "{refused:?}");
+    assert_has(&refused.stderr, ban);
+    assert_eq!(office.allowed("ann bob", "view doc:a").await?, "");
+    office.must(&format!("relationship touch {ban}; {undo}")).await?;
+    assert_eq!(office.allowed("ann bob", "view doc:a").await?, "ann");
+
+    office.must("relationship create doc:a#viewer@user:ann doc:a#viewer@user:bob").await?;
+    let undo = office.mistake("relationship delete-by doc:a").await?;
+    office.must(&format!("relationship delete-by doc@group:**; {undo}")).await?;
+    assert_eq!(office.allowed("ann bob", "view doc:a").await?, "ann");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn access_does_not_outlast_the_end_that_it_would_have_had() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    let end = now().plus_ms(5_000);
+    let expiring = format!("doc:a#viewer@user:ann[expiration:{end}] doc:a#viewer@user:bob[expiration:{end}]");
+    let undo =
+        office.mistake(&format!("relationship create {expiring}; relationship touch doc:a#viewer@user:bob")).await?;
+    wait::until_true("the expiration", WAIT_TIMEOUT, async || Ok(now() > end)).await?;
+    assert_eq!(office.allowed("ann bob", "view doc:a").await?, "bob");
+    office.must(&undo).await?;
+    assert_eq!(office.allowed("ann bob", "view doc:a").await?, "");
+
+    let undo = office.mistake("grant user:ann editor doc:a; grant user:bob editor doc:a; revoke --scope doc:a").await?;
+    office
+        .must(&format!("external add user:bob --sponsor user:ann --until 1h; external remove user:bob; {undo}"))
+        .await?;
+    assert_eq!(office.allowed("ann bob", "edit doc:a").await?, "ann");
+    office.cluster.finish()
+}
