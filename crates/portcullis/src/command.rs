@@ -29,6 +29,7 @@ mod leader_preference;
 mod lease_config;
 pub(crate) mod lock;
 mod lookup;
+mod losses;
 mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;

@@ -1,5 +1,7 @@
 //! The change archive, and restores that replay it.
 
+mod losses;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -185,6 +187,20 @@ async fn reapplied_removals_keep_no_access_that_rests_on_later_additions() -> an
 /// Runs the commands `before` and `later`, and restores to the point between them. All later removals are reapplied, except the first
 /// `skipped`. A later command that begins with `!` must be refused. Returns the restored cluster.
 async fn rewound(folder: &Path, before: &[&str], later: &[&str], skipped: usize) -> anyhow::Result<Cluster> {
+    let (mut cluster, restore) = stopped_after(folder, before, later, skipped).await?;
+    let restored = offline(&restore).await?;
+    assert_eq!(restored.status, Some(0), "{restored:?}");
+    cluster.restart(1).await?;
+    Ok(cluster)
+}
+
+/// Like [`rewound`], but returns the stopped cluster and the command that restores it.
+async fn stopped_after(
+    folder: &Path,
+    before: &[&str],
+    later: &[&str],
+    skipped: usize,
+) -> anyhow::Result<(Cluster, String)> {
     let backups = folder.join("backups").display().to_string();
     let mut cluster = Cluster::start_with(1, &["--backup-to", &backups, "--archive-changes"]).await?;
     let has_backup = async || Ok(status_of(&cluster, "backup status").await? == Some(0));
@@ -205,10 +221,7 @@ async fn rewound(folder: &Path, before: &[&str], later: &[&str], skipped: usize)
         let listed: serde_json::Value = serde_json::from_str(line)?;
         words.push(format!("--except {}", listed["laterChange"]["revision"]));
     }
-    let restored = offline(&words.join(" ")).await?;
-    assert_eq!(restored.status, Some(0), "{restored:?}");
-    cluster.restart(1).await?;
-    Ok(cluster)
+    Ok((cluster, words.join(" ")))
 }
 
 async fn status_of(cluster: &Cluster, line: &str) -> anyhow::Result<Option<i32>> {

@@ -2,7 +2,7 @@
 
 mod create;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -176,15 +176,19 @@ fn verify(
         let begin = |backup: &Manifest| Ok(Rebuild::empty(folder, backup.group(), NodeId(1))?);
         let mut staged = Staged::new(output, source, identities, flags, &begin)?;
         let contents = staged.rebuild.contents()?;
+        let mut shards = BTreeSet::new();
         if staged.backup.manifest().shard.is_none() {
-            let shards = staged.rebuild.shards()?;
-            staged.prepare(Goal::Cluster(shards))?;
+            shards = staged.rebuild.shards()?;
+            staged.prepare(Goal::Cluster(shards.clone()))?;
         }
-        anyhow::Ok((staged, contents))
+        anyhow::Ok((staged, contents, shards))
     };
-    let (Staged { rebuild, replay, backup: reader, location }, contents) =
+    let (Staged { rebuild, replay, backup: reader, location }, contents, shards) =
         load().with_context(|| format!("`{source}` cannot be verified"))?;
     drop(rebuild);
+    for loss in &replay.losses {
+        eprintln!("warning: later revocations may be missing: {}", loss.text);
+    }
     let manifest = reader.manifest();
     let totals = reader.totals();
     let mut facts = vec![
@@ -204,6 +208,16 @@ fn verify(
     ];
     facts.extend(manifest.shard.as_ref().map(|shard| ("shard", json!(shard.name))));
     facts.extend(replay.facts(flags, &contents));
+    // Only the settings of a shard's nodes say where its backups are.
+    for shard in &shards {
+        eprintln!(
+            "warning: shard `{shard}` was not verified, because this backup holds only the root: run `backup verify` on its \
+             location too, by default `shards/{shard}` under the root's"
+        );
+    }
+    if !shards.is_empty() {
+        facts.push(("unverified shards", json!(shards)));
+    }
     if output == Output::Json {
         output::line(Value::Object(facts.into_iter().map(|(name, value)| (camel_case(name), value)).collect()));
         return Ok(());

@@ -28,6 +28,7 @@ use portcullis_storage::state::Continuity;
 use serde_json::json;
 
 use super::identity_file::IdentityFlag;
+use super::losses::{self, LossFlags};
 use super::new_cluster::{self, NewCluster};
 use super::recovery_goal::{Goal, ShardFlags};
 use crate::serve::backups::last_location;
@@ -61,6 +62,8 @@ pub(crate) struct Flags {
     identity: IdentityFlag,
     #[command(flatten)]
     shards: ShardFlags,
+    #[command(flatten)]
+    losses: LossFlags,
     /// With `--shard`: give up all data of a shard that has no survivor and no backup. Its tenants start empty.
     #[arg(long, requires = "shard", conflicts_with_all = ["dry_run", "archive", "no_archive"])]
     empty: bool,
@@ -122,6 +125,7 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
             None => {}
         }
     }
+    flags.losses.check(losses::stopped_shards(&mut rebuild, &goal)?)?;
     if !flags.confirm_others_stopped {
         confirm(if matches!(goal, Goal::Cluster(_)) {
             "all other nodes"

@@ -32,7 +32,7 @@ const LOSSES_ARE_LOGGED: &str = "once all shards have reported, the root's leade
 pub(super) struct NewCluster {
     /// The id in the names of its backups, which is the cluster id if that is new.
     id: ClusterId,
-    goal: Goal,
+    pub(super) goal: Goal,
     node: NodeId,
     /// The state that was taken over.
     pub(super) previous: Contents,

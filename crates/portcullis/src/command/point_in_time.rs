@@ -23,6 +23,8 @@ use portcullis_node::{Contents, Rebuild};
 use portcullis_storage::state::Continuity;
 use serde_json::{Value, json};
 
+use super::losses::{Choices, Kind, Loss};
+
 /// Where the archive is, and whether it must be whole.
 #[derive(Args, Debug, Default)]
 pub(crate) struct ArchiveFlags {
@@ -72,7 +74,10 @@ pub(super) struct Replay {
     later: Option<Later>,
     chosen: BTreeSet<Revision>,
     skipped: BTreeSet<Revision>,
+    excepted: BTreeSet<Revision>,
     reapplied: Reapplied,
+    /// The losses that the location and the archive show by themselves.
+    pub(super) losses: Vec<Loss>,
 }
 
 /// The number of removals that a table shows for one change.
@@ -168,7 +173,7 @@ impl ReplayFlags {
     pub(super) fn check_newest(
         &self,
         source: &Source,
-        replay: &Replay,
+        replay: &mut Replay,
         rebuild: &mut Rebuild,
         identities: &Identities,
     ) -> anyhow::Result<()> {
@@ -177,7 +182,8 @@ impl ReplayFlags {
         let is_file = matches!(source, Source::File(..));
         let Contents { series: cluster, last, .. } = rebuild.contents()?;
         let reader = rebuild.store().reader();
-        let doubts = || {
+        let mut archived = Vec::new();
+        let mut doubts = || {
             let mut doubts = Vec::new();
             if Receipt::is_forked(store, cluster)? {
                 doubts.push(format!(
@@ -214,9 +220,16 @@ impl ReplayFlags {
                 {
                     doubts.push(format!("`{}` is newer", store.locate(&newer.name)));
                 }
-                doubts.extend(source::successors(store, cluster, identities)?.into_iter().map(|successor| {
-                    format!("cluster {cluster} has a successor, {successor}, whose changes are in `{store}` too")
-                }));
+                for successor in source::successors(store, cluster, identities)? {
+                    let text =
+                        format!("cluster {cluster} has a successor, {successor}, whose changes are in `{store}` too");
+                    // Naming a file chooses among the backups, but not against an archive.
+                    if Archive::new(store.clone(), successor).end()?.0 > 0 {
+                        archived.push(text);
+                    } else {
+                        doubts.push(text);
+                    }
+                }
             }
             anyhow::Ok(doubts)
         };
@@ -237,7 +250,11 @@ impl ReplayFlags {
                 format!("cluster {previous} made changes until {at}, after cluster {cluster} was restored from it")
             })
         });
-        for doubt in doubts.into_iter().chain(overlap) {
+        archived.extend(overlap);
+        if !self.location.no_archive {
+            replay.losses.extend(archived.drain(..).map(|text| Kind::OtherHistory.loss(text)));
+        }
+        for doubt in doubts.into_iter().chain(archived) {
             eprintln!("warning: later revocations may be missing: {doubt}");
         }
         Ok(())
@@ -308,14 +325,14 @@ impl ReplayFlags {
             );
         }
         let mut listed = BTreeSet::new();
+        let mut losses = Vec::new();
         if let Some(later) = &later {
-            if let Some(tenant) = later.arrivals()?.first()
-                && !self.without_later_arrivals
-            {
-                bail!(
-                    "nothing was restored, because tenant `{tenant}` moved to this shard after `--to`, and would lose its data or \
-                     its later revocations: choose a later point, or give `--without-later-arrivals`"
-                );
+            if !self.without_later_arrivals {
+                losses.extend(later.arrivals()?.iter().map(|tenant| {
+                    Kind::MovedTenants.loss(format!(
+                        "tenant `{tenant}` moved to this shard after `--to`, and loses its data or its later revocations"
+                    ))
+                }));
             }
             rebuild.reviewed_upto(end);
             later.list(rebuild.store(), &mut |change| {
@@ -325,7 +342,17 @@ impl ReplayFlags {
         }
         self.check_choice(&listed)?;
         let (chosen, skipped) = listed.into_iter().partition(|revision| self.is_chosen(*revision) == Some(true));
-        Ok(Replay { archive: Some((location, end)), changes, later, chosen, skipped, reapplied: Reapplied::default() })
+        let excepted = self.except.iter().copied().map(Revision).collect();
+        Ok(Replay {
+            archive: Some((location, end)),
+            changes,
+            later,
+            chosen,
+            skipped,
+            excepted,
+            losses,
+            reapplied: Reapplied::default(),
+        })
     }
 
     fn is_chosen(&self, revision: Revision) -> Option<bool> {
@@ -387,6 +414,12 @@ impl Replay {
         ]
     }
 
+    /// Returns `None` unless the state is of an earlier point.
+    pub(super) fn choices(&self) -> Option<Choices<'_>> {
+        let Self { later, chosen, skipped, excepted, reapplied, .. } = self;
+        Some(Choices { later: later.as_ref()?, chosen, skipped, excepted, unmatched: &reapplied.unmatched })
+    }
+
     /// Says for the audit record how the state was restored.
     pub(super) fn origin(&self) -> String {
         match (&self.archive, &self.later) {
@@ -404,8 +437,9 @@ impl Replay {
     pub(super) fn reapply(&mut self, rebuild: &mut Rebuild) -> anyhow::Result<()> {
         let Some(later) = &self.later else { return Ok(()) };
         self.reapplied = later.reapply(rebuild.store(), &self.chosen).map_err(|error| match error {
-            ReplayError::Reapply(..) => anyhow!(
-                "{:#}\nnothing was restored: also choose the earlier changes that it relies on, or leave it out and repeat it by hand",
+            ReplayError::Reapply(revision, _) => anyhow!(
+                "{:#}\nnothing was restored: leave it out with `--except {revision}` and repeat it on the restored cluster, or, if it \
+                 relies on a change that you skipped, choose that too",
                 anyhow::Error::new(error)
             ),
             error => error.into(),

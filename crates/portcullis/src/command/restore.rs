@@ -5,7 +5,8 @@
 //! 3. Replay the change archive, and look for signs that later changes are missing.
 //! 4. Choose the [`Goal`], and give the state its new identity.
 //! 5. With `--to`, apply the later removals of access that the operator chose.
-//! 6. Delete the webhooks if asked to, and commit the state to the data folder.
+//! 6. Report what going back changes, and refuse the losses that the operator has not accepted.
+//! 7. Delete the webhooks if asked to, and commit the state to the data folder.
 //!
 //! INVARIANT: the commit comes last, so no node can start on a state that lacks the chosen removals.
 
@@ -18,13 +19,12 @@ use portcullis_backup::source::Source;
 use portcullis_backup::{BackedUpShard, BackupReader, Identities, Manifest};
 use portcullis_cli::backup::progress_bar;
 use portcullis_cli::{Output, output};
-use portcullis_machine::Command;
-use portcullis_machine::command::DeleteWebhook;
-use portcullis_model::{NodeId, Reason};
+use portcullis_model::NodeId;
 use portcullis_node::{Contents, ROOT_GROUP, Rebuild, RebuildError, ShardIdentity, ShardPlace};
 use portcullis_pki::ClusterKey;
 
 use super::identity_file::IdentityFlag;
+use super::losses::{self, LossFlags, Rewind};
 use super::new_cluster::{self, NewCluster};
 use super::point_in_time::{Replay, ReplayFlags};
 use super::recovery_goal::{Goal, ShardFlags};
@@ -53,6 +53,8 @@ pub(crate) struct Flags {
     without_webhooks: bool,
     #[command(flatten)]
     shards: ShardFlags,
+    #[command(flatten)]
+    losses: LossFlags,
     /// With `--shard`, `--running-shards` or `--keep-nodes`: confirm that the other members of the lost shard or root are stopped.
     #[arg(long)]
     confirm_others_stopped: bool,
@@ -95,7 +97,8 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
         match place(backup)? {
         Some(ShardPlace { folder, shard, node, .. }) => Rebuild::empty(&folder, shard.id, node).map_err(|error| match error {
             RebuildError::NotEmpty { .. } => anyhow!(
-                "node {node} has data of shard `{}`: run `cluster force-new --shard` there, or stop the node and delete `{}`",
+                "node {node} has data of shard `{}`, which may be newer than the backup: run `cluster force-new --shard` there, \
+                 or stop the node and move `{}` out of its data folder",
                 shard.name,
                 folder.display()
             ),
@@ -109,7 +112,7 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
         Some(place) => Goal::Shard(Box::new(place)),
         None => flags.shards.root_goal(&mut staged.rebuild, false)?,
     };
-    let cluster = staged.prepare(goal)?;
+    let cluster = staged.prepare_and_check(output, goal, &flags.losses)?;
     let Staged { mut rebuild, replay, .. } = staged;
     let webhooks = keep_or_delete_webhooks(&mut rebuild, flags.without_webhooks)?;
     cluster.commit(rebuild)?;
@@ -159,9 +162,23 @@ impl Staged {
                 loaded => break loaded?,
             }
         };
-        let replay = flags.replay(output, archive, &mut rebuild)?;
-        flags.check_newest(&source, &replay, &mut rebuild, identities)?;
+        let mut replay = flags.replay(output, archive, &mut rebuild)?;
+        flags.check_newest(&source, &mut replay, &mut rebuild, identities)?;
         Ok(Self { rebuild, replay, backup, location })
+    }
+
+    /// Like [`Self::prepare`], but fails on a loss that the operator has not accepted.
+    fn prepare_and_check(&mut self, output: Output, goal: Goal, accepted: &LossFlags) -> anyhow::Result<NewCluster> {
+        let mut found = losses::stopped_shards(&mut self.rebuild, &goal)?;
+        found.append(&mut self.replay.losses);
+        let group = self.backup.manifest().group();
+        let rewind = self.replay.choices().map(|_| Rewind::begin(&mut self.rebuild, group)).transpose()?;
+        let cluster = self.prepare(goal)?;
+        if let Some((rewind, choices)) = rewind.zip(self.replay.choices()) {
+            found.extend(rewind.review(output, &mut self.rebuild, &cluster.goal, choices)?);
+        }
+        accepted.check(found)?;
+        Ok(cluster)
     }
 
     /// Gives the state its new identity and applies the chosen removals, without committing.
@@ -199,9 +216,9 @@ fn keep_or_delete_webhooks(rebuild: &mut Rebuild, deletes: bool) -> anyhow::Resu
     if deletes {
         let webhooks: Vec<_> = rebuild.store().reader().view().resident.webhooks().keys().cloned().collect();
         for (tenant, id) in webhooks {
-            let reason = Reason::new("restored without webhooks")?;
-            rebuild.apply(tenant, Command::DeleteWebhook(DeleteWebhook { id }), Some(reason))?.result?;
+            rebuild.store().delete_webhook(tenant, id)?;
         }
+        rebuild.store().publish()?;
     }
     Ok(rebuild.store().reader().view().resident.webhooks().len())
 }

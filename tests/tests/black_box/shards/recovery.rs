@@ -1,6 +1,9 @@
 //! The drills of the guide to recovering shards, on a secured cluster.
 
+mod losses;
+mod rehearsal;
 mod removals;
+mod reverted_root;
 mod sequences;
 mod whole_cluster;
 

@@ -9,7 +9,7 @@ use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::shard::moves::Put;
 use portcullis_machine::{Change, Command, Effect, Unreadable};
 use portcullis_model::{Object, Revision, TenantId, Timestamp};
-use portcullis_storage::state::{ApplyError, ReadLimits, ReapplyError, Store, StoreError};
+use portcullis_storage::state::{ApplyError, ArchivedChange, ReadLimits, ReapplyError, Store, StoreError};
 
 use super::{Chain, Error};
 
@@ -26,6 +26,8 @@ pub struct Later {
     chain: Chain,
     after: Revision,
     survey: Survey,
+    /// A mask for each subject that they erase.
+    erasures: Vec<Erasure>,
 }
 
 /// A later change that removed access.
@@ -41,12 +43,14 @@ pub struct Listed {
 }
 
 /// What was reapplied.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reapplied {
     /// The number of chosen changes that changed the restored state.
     pub changes: usize,
     /// The number of erased subjects.
     pub erasures: usize,
+    /// The listed changes, chosen or not, that found nothing to remove.
+    pub unmatched: BTreeSet<Revision>,
 }
 
 /// Why a replay failed. The state must be discarded.
@@ -108,12 +112,13 @@ impl Chain {
         if !is_stopped {
             return Ok((changes, None));
         }
-        let mut later = Later { chain: self, after, survey: Survey::default() };
+        let mut later = Later { chain: self, after, survey: Survey::default(), erasures: Vec::new() };
         let mut survey = Survey::default();
         later.each(&mut |change| {
             survey.add(change);
             Ok(())
         })?;
+        later.erasures = survey.erased().keys().cloned().map(Erasure::masking).collect();
         later.survey = survey;
         Ok((changes, Some(later)))
     }
@@ -149,23 +154,24 @@ impl Later {
 
     /// Shows each change that removed access, in order and without the names of erased subjects.
     pub fn list(&self, store: &Store, show: &mut dyn FnMut(Listed)) -> Result<(), ReplayError> {
-        let erasures: Vec<Erasure> = self.survey.erased().keys().cloned().map(Erasure::masking).collect();
-        let mask = |text: String| {
-            erasures.iter().fold(text, |text, erasure| {
-                let found = text.contains(erasure.subject().key.as_str()).then(|| erasure.in_text(&text)).flatten();
-                found.map_or(text, |text| text.replace(erasure.stand_in().key.as_str(), "(erased)"))
-            })
-        };
         let mut removals = Removals::new(self.survey.clone());
         self.each(&mut |change| {
             let found: Vec<String> =
-                store.removals(&mut removals, change)?.into_iter().map(|one| mask(one.text)).collect();
+                store.removals(&mut removals, change)?.into_iter().map(|one| self.mask(one.text)).collect();
             if !found.is_empty() {
                 let tenant = change.tenant.clone();
-                let caller = mask(change.actor.caller.to_string());
+                let caller = self.mask(change.actor.caller.to_string());
                 show(Listed { revision: change.revision, at: change.at, tenant, caller, removals: found });
             }
             Ok(())
+        })
+    }
+
+    /// Removes the names of erased subjects from a text.
+    pub fn mask(&self, text: String) -> String {
+        self.erasures.iter().fold(text, |text, erasure| {
+            let found = text.contains(erasure.subject().key.as_str()).then(|| erasure.in_text(&text)).flatten();
+            found.map_or(text, |text| text.replace(erasure.stand_in().key.as_str(), "(erased)"))
         })
     }
 
@@ -175,9 +181,13 @@ impl Later {
         let erased: &BTreeMap<Object, Revision> = self.survey.erased();
         let mut removals = Removals::new(self.survey.clone());
         let mut changes = 0;
+        let mut unmatched = BTreeSet::new();
         self.each(&mut |change| {
             let found = store.removals(&mut removals, change)?;
             let revision = change.revision;
+            if (chosen.contains(&revision) || !found.is_empty()) && store.finds_nothing(change, &found)? {
+                unmatched.insert(revision);
+            }
             if chosen.contains(&revision) {
                 let reapplied = store.reapply(change, &found);
                 changes += usize::from(reapplied.map_err(|error| ReplayError::Reapply(revision, Box::new(error)))?);
@@ -193,14 +203,21 @@ impl Later {
             }
             Ok(())
         })?;
-        Ok(Reapplied { changes, erasures: erased.len() })
+        Ok(Reapplied { changes, erasures: erased.len(), unmatched })
     }
 
     fn each(&self, visit: &mut dyn FnMut(&Change) -> Result<(), ReplayError>) -> Result<(), ReplayError> {
-        self.chain.each::<ReplayError>(self.after, &mut |segment| {
+        self.records::<ReplayError>(&mut |record| match &record.change.command {
             // A restored shard takes `system` from the root.
-            let is_own = |change: &&Change| !matches!(&change.command, Command::Shard(step) if matches!(**step, ShardCommand::CopySystem(_)));
-            segment.records.iter().map(|record| &record.change).filter(is_own).try_for_each(&mut *visit)?;
+            Command::Shard(step) if matches!(**step, ShardCommand::CopySystem(_)) => Ok(()),
+            _ => visit(&record.change),
+        })
+    }
+
+    /// Visits every record in order.
+    pub fn records<E: From<Error>>(&self, visit: &mut dyn FnMut(&ArchivedChange) -> Result<(), E>) -> Result<(), E> {
+        self.chain.each::<E>(self.after, &mut |segment| {
+            segment.records.iter().try_for_each(&mut *visit)?;
             Ok(ControlFlow::Continue(()))
         })
     }

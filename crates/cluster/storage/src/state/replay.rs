@@ -3,11 +3,11 @@
 //! A replay writes a record's effects and does not decide its command again, so the rows, the audit log and the state
 //! hash become those of the original cluster.
 
-use portcullis_machine::command::EraseSubject;
+use portcullis_machine::command::{DeleteWebhook, EraseSubject};
 use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::removal::{Conflict, Reapplication, Removal, Removals};
-use portcullis_machine::{Change, Command, Effect, Outcome, Read, State, Unreadable, idp};
-use portcullis_model::{Context, Object, Reason, Revision};
+use portcullis_machine::{Change, Command, Effect, Outcome, Read, State, Unreadable, WebhookEffect, idp};
+use portcullis_model::{Context, Object, Reason, Revision, TenantId, WebhookId};
 use sha2::{Digest, Sha256};
 
 use super::archive::ArchivedChange;
@@ -53,6 +53,17 @@ impl Store {
         self.sum.to_bytes()
     }
 
+    /// Returns the state as of the last applied entry.
+    pub fn state(&self) -> &impl State {
+        &self.reads
+    }
+
+    /// Returns whether this state lacks everything that a later change removed.
+    pub fn finds_nothing(&self, later: &Change, removals: &[Removal]) -> Result<bool, StoreError> {
+        let effects = Removals::reapplied(&self.reads, later, removals, &self.reapplication()?);
+        Ok(effects.is_ok_and(|effects| effects.is_empty()) && !removals.iter().any(Removal::is_rotation))
+    }
+
     /// Returns the effects of the next later change that removed access.
     pub fn removals(&self, removals: &mut Removals, later: &Change) -> Read<Vec<Removal>> {
         removals.of(&self.reads, later)
@@ -61,13 +72,27 @@ impl Store {
     /// Reapplies removals of a later change at the next revision, with the actor and time of the last change. Returns
     /// whether that changed anything.
     pub fn reapply(&mut self, later: &Change, removals: &[Removal]) -> Result<bool, ReapplyError> {
-        let new = self.reapplication()?;
-        let effects = Removals::reapplied(&self.reads, later, removals, &new)?;
+        let effects = loop {
+            let new = self.reapplication()?;
+            let refusal = match Removals::reapplied(&self.reads, later, removals, &new) {
+                Err(Conflict::Refused(refusal)) => refusal,
+                result => break result?,
+            };
+            let (command, effects) = new.expiration(&self.reads, later, &refusal)?.ok_or(Conflict::Refused(refusal))?;
+            self.append_own(TenantId::system(), command, effects, "expired before a restore")?;
+        };
         let changes = !effects.is_empty();
         if changes {
             self.append(later, WithMetadata(later.metadata.clone(), later.command.clone()), effects)?;
         }
         Ok(changes)
+    }
+
+    /// Deletes a webhook, even where a command would be refused: in a moving or importing tenant, or in a shard's `system`, which
+    /// holds the webhooks of deleted tenants.
+    pub fn delete_webhook(&mut self, tenant: TenantId, id: WebhookId) -> Result<(), ReapplyError> {
+        let effects = vec![Effect::webhook(&tenant, &id, WebhookEffect::Delete)];
+        self.append_own(tenant, Command::DeleteWebhook(DeleteWebhook { id }), effects, "restored without webhooks")
     }
 
     /// Erases a subject as the change `later` did. If that erasure was complete, first ends what names the subject.
@@ -154,25 +179,52 @@ impl Store {
         }))
     }
 
-    fn reapplication(&self) -> Result<Reapplication, StoreError> {
+    fn last_record(&self) -> Result<Change, StoreError> {
         let last = Revision(self.applied.map_or(0, |id| id.index));
-        let change = self.reads.require(&CHANGE, Global, last)?;
-        Ok(Reapplication { revision: Revision(last.0 + 1), at: change.at, actor: change.actor })
+        self.reads.require(&CHANGE, Global, last)
+    }
+
+    fn reapplication(&self) -> Result<Reapplication, StoreError> {
+        let Change { revision, at, actor, .. } = self.last_record()?;
+        Ok(Reapplication { revision: Revision(revision.0 + 1), at, actor })
+    }
+
+    /// Writes a new record that repeats no later change.
+    fn append_own(
+        &mut self,
+        tenant: TenantId,
+        command: Command,
+        effects: Vec<Effect>,
+        reason: &str,
+    ) -> Result<(), ReapplyError> {
+        let origin = Change { tenant, ..self.last_record()? };
+        self.append_because(&origin, WithMetadata(None, command), effects, reason)
     }
 
     /// Writes a new record that names `later` as its origin.
     fn append(
         &mut self,
         later: &Change,
-        WithMetadata(metadata, command): WithMetadata<Context, Command>,
+        command: WithMetadata<Context, Command>,
         effects: Vec<Effect>,
     ) -> Result<(), ReapplyError> {
+        let reason = format!("reapplies revision {} of {}, after a restore", later.revision, later.at);
+        self.append_because(later, command, effects, &reason)
+    }
+
+    /// Writes a new record in the tenant of `origin`, from which it also derives its salt.
+    fn append_because(
+        &mut self,
+        origin: &Change,
+        WithMetadata(metadata, command): WithMetadata<Context, Command>,
+        effects: Vec<Effect>,
+        reason: &str,
+    ) -> Result<(), ReapplyError> {
         let Reapplication { revision, at, actor } = self.reapplication()?;
-        let reason =
-            Reason::new(&format!("reapplies revision {} of {}, after a restore", later.revision, later.at)).ok();
-        let digest = Sha256::new().chain_update(later.salt).chain_update(revision.0.to_be_bytes()).finalize();
+        let reason = Reason::new(reason).ok();
+        let digest = Sha256::new().chain_update(origin.salt).chain_update(revision.0.to_be_bytes()).finalize();
         let salt = *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes");
-        let tenant = later.tenant.clone();
+        let tenant = origin.tenant.clone();
         let result = Ok(Outcome::Done);
         let change =
             Change { revision, tenant, actor, reason, at, salt, metadata, command, result, repeats: None, effects };
@@ -183,5 +235,5 @@ impl Store {
 /// What must end before a subject can be erased.
 enum Blocker {
     InUse(InUse),
-    Deactivated(portcullis_model::TenantId),
+    Deactivated(TenantId),
 }
