@@ -7,6 +7,7 @@
 //! Expirations are left out: the restored cluster repeats them by its own clock. So are imports, which fill a new
 //! tenant.
 
+mod expiry;
 mod intent;
 mod lock_reach;
 mod reapply;
@@ -14,8 +15,8 @@ mod reapply;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    Grant, GrantState, Lock, Object, RelationName, Relationship, Renewal, RequestState, Revision, Role, RoleId,
-    Subject, TenantId, Terms, Timestamp, TypeName,
+    Grant, GrantState, Lock, Object, PermissionPattern, RelationName, Relationship, Renewal, RequestState, Revision,
+    Role, RoleId, Subject, TenantId, Terms, Timestamp, TypeName,
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
@@ -47,6 +48,16 @@ pub struct Removal {
     role: Option<Role>,
     /// A description for the operator.
     pub text: String,
+}
+
+impl Removal {
+    /// Returns whether it rotated a key or an authority, which a restore always undoes and never reapplies.
+    pub fn is_rotation(&self) -> bool {
+        if let Effect::PutGrant { grant, .. } = &self.effect {
+            return grant.state.is_live() && grant.created == grant.modified && rotated_key(grant).is_some();
+        }
+        matches!(self.effect, Effect::SigningKeys(_) | Effect::Trust(_))
+    }
 }
 
 /// Classifies the changes after the restore point. It must be shown all of them, in order.
@@ -137,7 +148,14 @@ impl Removals {
                 self.deleted.remove(&(tenant.clone(), relationship.clone()));
             }
         }
-        for effect in unmet {
+        for mut effect in unmet {
+            // Removing `document#view` from `document#*` is refused, and the role keeps the permission.
+            if let Effect::PutRole { tenant, role } = &mut effect
+                && matches!(change.result, Err(crate::Refusal::Elevation(_)))
+                && let Some(latest) = self.roles.get(&(tenant.clone(), role.id.clone()))
+            {
+                role.permissions.extend(latest.permissions.iter().cloned());
+            }
             let role =
                 if let Effect::PutRole { tenant, role } = &effect { state.role(tenant, &role.id)? } else { None };
             // A refused command must not add access.
@@ -193,15 +211,8 @@ impl Removals {
                 Some(format!("deleted the exclusion {relationship}, which may also add access"))
             }
             Effect::DeleteRelationship { relationship, .. } => Some(format!("deleted {relationship}")),
-            Effect::PutRelationship { tenant, relationship } => self.addition(state, tenant, relationship)?,
-            // A return to the restored conditions counts too, because it undoes a change that may be reapplied.
-            Effect::PutTuple { tenant, tuple }
-                if state.has_relationship(tenant, &tuple.relationship)?
-                    && !self.deleted.contains(&(tenant.clone(), tuple.relationship.clone())) =>
-            {
-                Some(format!("changed the conditions of {}", tuple.relationship))
-            }
-            Effect::PutTuple { tenant, tuple } => self.addition(state, tenant, &tuple.relationship)?,
+            Effect::PutRelationship { tenant, relationship } => self.write(state, tenant, relationship)?,
+            Effect::PutTuple { tenant, tuple } => self.write(state, tenant, &tuple.relationship)?,
             // The model before it stands for both.
             Effect::PutSchema { .. } if change.effects.iter().any(|it| matches!(it, Effect::OpenFga { .. })) => None,
             Effect::PutSchema { tenant, schema } => Some(replaced_schema(state.schema(tenant)?.as_ref(), &schema.text)),
@@ -224,6 +235,13 @@ impl Removals {
             Effect::Webhook { id, effect: WebhookEffect::Delete, .. } => Some(format!("deleted webhook {id}")),
             Effect::Webhook { id, .. } if matches!(change.command, Command::RotateWebhookSecret(_)) => {
                 Some(format!("rotated the secret of webhook {id}"))
+            }
+            // After a migration to TLS, the later key is encrypted with a cluster key that the backup lacks.
+            Effect::SigningKeys(_) if matches!(change.command, Command::RotateSigningKey(_)) => {
+                Some("rotated the audit signing key (not reapplied: rotate it again)".to_owned())
+            }
+            Effect::Trust(_) if matches!(change.command, Command::InstallAuthority(_)) => {
+                Some("installed a certificate authority (not reapplied: rotate the authority again)".to_owned())
             }
             // A restore deletes the join tokens and forgets the nodes, so only authorities matter.
             Effect::Trust(_) => matches!(change.command, Command::DropAuthority(_))
@@ -255,8 +273,12 @@ impl Removals {
         Ok(self.exclusions[&key])
     }
 
-    /// Describes an added relationship if it is an exclusion or may extend a lock.
-    fn addition<S: State>(&mut self, state: &S, tenant: &TenantId, added: &Relationship) -> Read<Option<String>> {
+    /// Describes a written relationship if it replaces a restored one, is an exclusion or may extend a lock.
+    fn write<S: State>(&mut self, state: &S, tenant: &TenantId, added: &Relationship) -> Read<Option<String>> {
+        // Dropping a condition counts too: it may undo a reapplied change, and a later schema may rely on it.
+        if state.has_relationship(tenant, added)? && !self.deleted.contains(&(tenant.clone(), added.clone())) {
+            return Ok(Some(format!("changed the conditions of {added}")));
+        }
         if self.is_exclusion(state, tenant, added)? {
             return Ok(Some(format!("added the exclusion {added}")));
         }
@@ -290,10 +312,29 @@ fn replaced_schema(restored: Option<&Schema>, text: &str) -> String {
 }
 
 fn narrowed_role(before: &Role, after: &Role) -> Option<String> {
-    let permissions = before.permissions.difference(&after.permissions).map(ToString::to_string);
+    let permissions = lost_permissions(before, after).map(ToString::to_string);
     let lost: BTreeSet<String> =
         permissions.chain(before.inherits.difference(&after.inherits).map(ToString::to_string)).collect();
     (!lost.is_empty()).then(|| format!("removed {} from role {}", Vec::from_iter(lost).join(", "), after.id))
+}
+
+/// Returns the patterns of `before` that `after` has neither by name nor through a wildcard.
+fn lost_permissions<'a>(before: &'a Role, after: &'a Role) -> impl Iterator<Item = &'a PermissionPattern> {
+    let dropped = before.permissions.difference(&after.permissions);
+    dropped.filter(|it| !after.permissions.contains(&PermissionPattern::All(it.object_type().clone())))
+}
+
+/// Returns the id of the API key if the grant stores one of its secrets.
+fn api_key(grant: &Grant) -> Option<&str> {
+    let Subject::Object(key) = &grant.subject else { return None };
+    key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == "api_key").map(|(id, _hash)| id)
+}
+
+/// Describes a new grant if it is a further secret of an API key. Whoever stole the old secret may have made it, so it is lost.
+fn rotated_key(grant: &Grant) -> Option<String> {
+    let id = api_key(grant)?;
+    let number: u64 = grant.id.as_str().rsplit('.').next()?.parse().ok()?;
+    (number > 1).then(|| format!("rotated API key {id} of {} (not reapplied: its new secret is lost)", grant.scope))
 }
 
 fn reduced_grant<S: State>(state: &S, tenant: &TenantId, grant: &Grant) -> Read<Option<String>> {
@@ -303,7 +344,7 @@ fn reduced_grant<S: State>(state: &S, tenant: &TenantId, grant: &Grant) -> Read<
         | GrantState::Relinquished { .. }
         | GrantState::Lapsed { .. }
         | GrantState::Consumed { .. } => "ended",
-        _ if grant.created == grant.modified => return Ok(None),
+        _ if grant.created == grant.modified => return Ok(rotated_key(grant)),
         GrantState::Dormant => "suspended",
         GrantState::Scheduled | GrantState::Active => {
             if state.grant(tenant, &grant.id)?.is_none_or(|old| !is_earlier(grant.window.end, old.window.end)) {
@@ -312,10 +353,7 @@ fn reduced_grant<S: State>(state: &S, tenant: &TenantId, grant: &Grant) -> Read<
             "shortened"
         }
     };
-    if let Subject::Object(key) = &grant.subject
-        && key.object_type.as_str() == "api_key"
-        && let Some((id, _hash)) = key.key.as_str().split_once('.')
-    {
+    if let Some(id) = api_key(grant) {
         return Ok(Some(format!("{verb} API key {id} of {}", grant.scope)));
     }
     Ok(Some(format!("{verb} grant {} of {} on {} to {}", grant.id, grant.role, grant.scope, grant.subject)))

@@ -70,7 +70,7 @@ pub use labelled::{GrantLabelled, RevokeLabelled};
 pub use locked::is_access_locked;
 pub(crate) use membership::lies_within;
 pub use membership::{Memberships, memberships};
-pub(crate) use narrowing::{holders, narrow};
+pub(crate) use narrowing::narrow;
 pub use preview::{Preview, ReviewOf, preview, preview_last_approval, preview_review};
 pub use refusal::Refusal;
 pub use renewal::{ReviewRenewal, approved_renewals};

@@ -16,7 +16,7 @@ use crate::invariant::lock_paths::LockPaths;
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
 /// Stands for no limit. An accident may have removed more than one command can.
-const ALL: usize = u32::MAX as usize;
+pub(super) const ALL: usize = u32::MAX as usize;
 
 /// Returns the effects that `change` would also have had in the restored `state`. Not all of them need be removals.
 #[expect(

@@ -7,14 +7,14 @@ use std::str::FromStr;
 
 use portcullis_model::{
     AccessRequest, AccessReviewId, Actor, Clock, Deactivation, Entitlement, EntitlementId, External, Grant, GrantId,
-    GrantState, Lock, NameError, Object, PermissionPattern, RequestId, RequestState, Revision, Role, RoleId,
-    Separation, TenantId, Timestamp, Tuple, Window,
+    GrantState, Lock, NameError, Object, PermissionPattern, RequestId, RequestState, Revision, Role, Separation,
+    TenantId, Timestamp, Tuple, Window,
 };
 
-use super::{Removal, Removals, is_earlier, tightened};
+use super::{Removal, Removals, is_earlier, lost_permissions, tightened};
 use crate::command::relationships::typed::check_restorable;
-use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema, revoke};
-use crate::elevation::{Put, cancel, end_ineligible, holders, is_for, keep_approval_rules, remove_reviews};
+use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema};
+use crate::elevation::{Put, cancel, end_ineligible, is_for, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
 use crate::shard::Put::NoPlacement;
 use crate::{
@@ -288,18 +288,6 @@ impl Reapplication {
             let role = Role { permissions, inherits, modified: self.revision, ..restored };
             return Ok(Some(vec![Effect::PutRole { tenant: tenant.clone(), role }]));
         }
-        if let Effect::Elevation { tenant, put: Put::Entitlement(later) } = effect
-            && !state.has_role(tenant, &later.policy.role)?
-        {
-            // It now offers a role that is lost with the other additions, so it offers nothing. Its grants end, because no later
-            // change of it could end them.
-            let mut effects = self.elevation(state, tenant, &Put::NoEntitlement(later.id.clone()))?;
-            if let Some(restored) = state.entitlement(tenant, &later.id)? {
-                let context = self.context(state, tenant);
-                effects.extend(revoke(&context, holders(&context, &restored)?).1);
-            }
-            return Ok(Some(effects));
-        }
         if let Effect::Elevation { tenant, put: Put::Separation(later) } = effect
             && state.has_tenant(tenant)?
             && state.separations(tenant)?.iter().any(|restored| restored.id == later.id)
@@ -309,10 +297,7 @@ impl Reapplication {
             let separation = Separation { id, created: self.revision, ..Separation::clone(later) };
             return Ok(Some(vec![elevated(tenant, Put::Separation(Box::new(separation)))]));
         }
-        let is_deleted = |id| {
-            earlier.iter().any(|it| matches!(it, Effect::Elevation { put: Put::NoEntitlement(gone), .. } if gone == id))
-        };
-        Ok(matches!(effect, Effect::Elevation { put: Put::Strict(id, _), .. } if is_deleted(id)).then(Vec::new))
+        Ok(None)
     }
 
     /// Returns an id for a restriction whose own id is taken. Replacing the restored restriction would lift it. `earlier` counts
@@ -330,7 +315,7 @@ impl Reapplication {
     /// Takes from the restored role what it lost between `before` and `after`.
     fn narrowed(&self, tenant: &TenantId, restored: &Role, before: &Role, after: &Role) -> Option<Effect> {
         let mut role = restored.clone();
-        for lost in before.permissions.difference(&after.permissions) {
+        for lost in lost_permissions(before, after) {
             let is_wildcard = matches!(lost, PermissionPattern::All(_));
             let is_covered = |other: &PermissionPattern| is_wildcard && other.object_type() == lost.object_type();
             // `document#*` may have been narrowed to `document#view`.
@@ -340,7 +325,7 @@ impl Reapplication {
             role.permissions.retain(|pattern| !is_covered(pattern) || after.permissions.contains(pattern));
             // The restored role may have the lost permission through a wildcard that a skipped change removed.
             let wildcard = PermissionPattern::All(lost.object_type().clone());
-            if !after.permissions.contains(&wildcard) && role.permissions.remove(&wildcard) {
+            if role.permissions.remove(&wildcard) {
                 let kept = after.permissions.iter().filter(|kept| kept.object_type() == lost.object_type());
                 role.permissions.extend(kept.cloned());
             }
@@ -395,7 +380,7 @@ impl Reapplication {
         let puts = match put {
             Put::Entitlement(later) => match state.entitlement(tenant, &later.id)? {
                 Some(restored) => {
-                    require_role(state, tenant, &later.policy.role)?;
+                    // If its role is lost with the other additions, it offers nothing until that is created again.
                     let entitlement = Entitlement { policy: later.policy.clone(), modified, ..restored };
                     vec![Put::Entitlement(Box::new(entitlement))]
                 }
@@ -455,10 +440,6 @@ impl Reapplication {
 
 fn elevated(tenant: &TenantId, put: Put) -> Effect {
     Effect::Elevation { tenant: tenant.clone(), put }
-}
-
-fn require_role<S: State>(state: &S, tenant: &TenantId, role: &RoleId) -> Result<(), Conflict> {
-    if state.has_role(tenant, role)? { Ok(()) } else { Err(Refusal::RoleMissing(role.clone()).into()) }
 }
 
 /// Returns whether writing the tuple changes the restored state. Fails if the schema does not allow it.

@@ -88,13 +88,22 @@ fn a_restore_ends_the_grants_of_a_change_that_relies_on_a_lost_addition() {
         ),
         ("create-grant g user:bob a doc:x", &format!("{lost}\nelevated-only yes update-role a doc#a inherits lost")),
         (requested, &format!("apply-configuration {lost} && create-entitlement p lost doc:x user:* narrowed revoke")),
-        // No later change of the entitlement could end them.
-        (requested, &format!("apply-configuration {lost} && create-entitlement p lost doc:x user:*")),
     ] {
         let restored = restored_after(setup, "revoke-grants g", later);
         let grant = restored.grant(&TenantId::default_tenant(), &"g".parse().unwrap()).unwrap().unwrap();
         assert!(!grant.state.gives(), "{later}");
     }
+}
+
+#[test]
+fn a_restore_keeps_the_grants_that_a_change_to_a_lost_role_kept() {
+    let requested = "create-entitlement p a doc:x user:*\nas user:bob\nrequest g p user:bob a doc:x";
+    let later = "apply-configuration create-role lost doc#l && create-entitlement p lost doc:x user:*";
+    let restored = restored_after(requested, "update-role c", later);
+    let tenant = TenantId::default_tenant();
+    assert!(restored.grant(&tenant, &"g".parse().unwrap()).unwrap().unwrap().state.gives());
+    // The entitlement stays, so that its later changes can still end the grant.
+    assert_eq!(restored.entitlement(&tenant, &"p".parse().unwrap()).unwrap().unwrap().policy.role.as_str(), "lost");
 }
 
 #[test]

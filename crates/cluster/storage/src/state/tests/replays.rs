@@ -147,6 +147,92 @@ fn a_reapplied_deactivation_keeps_its_owner_in_an_older_cluster() {
     }
 }
 
+/// Restores to the end of `setup`, and reapplies the `later` commands except the first. Returns the state and the listed removals.
+fn undo(setup: &str, later: &str) -> (Bench, Vec<String>) {
+    let start = "clock 2026-11-01T12:00:00Z 0\nin system\ninitialise 00112233445566778899aabbccddeeff 1\nin default";
+    let point = archived(&format!("{start}\n{setup}")).1.iter().filter(|it| !is_erasure(it)).count();
+    let (_, records) = archived(&format!("{start}\n{setup}\n{later}"));
+    let mut bench = replayed(&records[..point]);
+    let mut survey = Survey::default();
+    for record in &records[point..] {
+        survey.add(&record.change);
+    }
+    let mut removals = Removals::new(survey);
+    let mut listed = Vec::new();
+    for (nth, ArchivedChange { change, .. }) in records[point..].iter().enumerate() {
+        assert!(change.result.is_ok() || later.contains("edit-role"), "{later}: {:?}", change.result);
+        let found = bench.store.removals(&mut removals, change).unwrap();
+        if nth > 0 {
+            bench.store.reapply(change, &found).expect(later);
+            listed.extend(found.into_iter().map(|removal| removal.text));
+        }
+    }
+    (bench, listed)
+}
+
+fn is_erasure(record: &ArchivedChange) -> bool {
+    matches!(record.change.command, portcullis_machine::Command::EraseSubject(_))
+}
+
+fn is_stored(bench: &Bench, relationship: &str) -> bool {
+    State::has_relationship(&bench.store.reads, &TenantId::default_tenant(), &relationship.parse().unwrap()).unwrap()
+}
+
+#[test]
+fn a_role_that_was_widened_loses_only_what_was_taken_afterwards() {
+    for (then, kept) in
+        [("", 1), ("edit-role r -doc#view", 1), ("update-role r doc#view", 1), ("update-role r doc#edit", 0)]
+    {
+        let (bench, _) = undo("create-role r doc#view", &format!("create-role m doc#m\nupdate-role r doc#*\n{then}"));
+        let role = State::role(&bench.store.reads, &TenantId::default_tenant(), &"r".parse().unwrap()).unwrap();
+        assert_eq!(role.unwrap().permissions.len(), kept, "{then}");
+    }
+}
+
+#[test]
+fn nothing_that_has_expired_or_lost_its_conditions_stops_a_restore() {
+    let schema = |body| format!("write-schema use expiration definition user {{}} definition doc {{ {body} }}");
+    let wide = schema("relation viewer: user | user with expiration");
+    let end = "2026-11-01T13:00:00Z";
+    let bob = "doc:a#viewer@user:bob";
+    let temporary = format!("{wide}\nwrite-relationships touch {bob}[expiration:{end}]");
+    let expire = |what: &str| format!("clock 2026-11-02T00:00:00Z 0\nin system\n{what}\nin default");
+    for (setup, unblock, last) in [
+        (
+            "create-role r doc#view\ncreate-grant g user:bob r doc:a for 1h".to_owned(),
+            expire("expire-grants default g 3"),
+            "delete-role r".to_owned(),
+        ),
+        (temporary.clone(), expire(&format!("expire-relationships default {bob} {end}")), schema("")),
+        (format!("{wide}\ncreate-lock l doc:a#viewer for 1h"), expire("expire-locks default l 3"), schema("")),
+        (temporary, format!("write-relationships touch {bob}"), schema("relation viewer: user")),
+    ] {
+        let (bench, listed) = undo(&setup, &format!("deactivate-subject user:m\n{unblock}\n{last}"));
+        assert!(!listed.is_empty());
+        assert_eq!(is_stored(&bench, bob), unblock.starts_with("write"));
+    }
+}
+
+#[test]
+fn a_restore_keeps_the_members_of_a_locked_group_that_was_deleted_later() {
+    let member = "group:vendor#member@user:eve";
+    for lock in ["", "create-lock breach group:vendor#member"] {
+        let setup = format!("write-relationships touch {member}\n{lock}");
+        let (bench, _) = undo(&setup, &format!("write-relationships delete {member}\ndelete-object group:vendor"));
+        assert_eq!(is_stored(&bench, member), !lock.is_empty());
+    }
+}
+
+#[test]
+fn a_large_write_is_reapplied_whole() {
+    let all: Vec<_> = (0..2_500).map(|nth| format!("group:g#member@user:u{nth}")).collect();
+    let write = |verb: &str, some: &[String]| format!("write-relationships {verb} {}\n", some.join(" "));
+    let (bench, listed) = undo(&write("touch", &all), &(write("delete", &all[..1_200]) + &write("delete", &all[1..])));
+    assert_eq!(listed.len(), all.len() - 1);
+    assert_eq!(all.iter().filter(|it| is_stored(&bench, it)).collect::<Vec<_>>(), [&all[0]]);
+    assert_eq!(bench.store.reads.active_version().unwrap(), portcullis_machine::since::LARGE_WRITES);
+}
+
 /// Archives outlive releases. The encoding of a change has golden bytes of its own.
 #[test]
 fn the_encoding_of_a_segment_is_frozen() {

@@ -181,7 +181,7 @@ fn end_ineligible<S: State>(context: &Context<'_, S>, entitlement: &Entitlement)
 }
 
 /// Returns the live grants made under an entitlement. Up to version 9, that includes those of a deleted one with the same id.
-pub(crate) fn holders<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Grant>, Stop> {
+pub(super) fn holders<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Grant>, Stop> {
     let is_v9 = context.version < since::UNIFORM_ELEVATION;
     let max = limit::ENDED_BY_FILTER_MAX;
     let ids = context.state.grouped(context.tenant, &Group::Entitlement(entitlement.id.clone()), max + 1)?;
