@@ -205,8 +205,12 @@ pub mod since {
     pub const DEFERRED_DUES: u32 = 12;
     /// Only the size of its request limits the updates in a write of relationships.
     pub const LARGE_WRITES: u32 = 12;
+    /// A new role of a moved tenant gets a version that it had in no earlier shard.
+    pub const UNIQUE_ROLE_VERSIONS: u32 = 12;
     /// The history of a large change is deleted in slices, after the start of history has passed it.
     pub const DEFERRED_COMPACTION: u32 = 12;
+    /// A shard stores a hash of the root's history with its position.
+    pub const HISTORY_HASH: u32 = 12;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -283,6 +283,31 @@ async fn preconditions_and_retries_mean_the_same_after_a_move() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_role_has_a_higher_version_after_two_moves() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    let acme = sharded.acme(ROOT);
+    let create = async |id: String| {
+        let role = v1::CreateRoleRequest { id, permissions: vec!["document#view".into()], ..<_>::default() };
+        acme.create_role(role).await.map(|created| created.role.unwrap_or_default().modified_revision)
+    };
+    // The first shard's log must be longer than the two others together.
+    for index in 0..150 {
+        create(format!("r{index}")).await?;
+    }
+    let mut version = create("again".into()).await?;
+    for shards in [&["other", "root"][..], &[], &["eu"]] {
+        sharded.must(ROOT, "--tenant acme role delete again").await?;
+        for shard in shards {
+            sharded.must(ROOT, &format!("tenant move acme --to {shard} --timeout 25s")).await?;
+        }
+        let next = create("again".into()).await?;
+        assert!(next > version, "{next} follows {version}");
+        version = next;
+    }
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_move_is_cancelled_while_its_destination_is_down() -> anyhow::Result<()> {
     let mut sharded = two_shards().await?;
     sharded.must(HOST, "shard block eu service:leaked").await?;

@@ -13,7 +13,7 @@
 
 use portcullis_model::{AccessRequest, Revision, TenantId};
 
-use super::Transfer;
+use super::{Arrival, Transfer};
 use crate::command::Context;
 use crate::elevation::Put;
 use crate::{Effect, Outcome, Read, State, WebhookEffect, idp, inert_effect, since};
@@ -96,7 +96,10 @@ pub(crate) fn keep_versions_rising<S: State>(
             (Effect::PutRole { tenant, role }, outcome) if state.transit(tenant)?.is_some() => (
                 match state.role(tenant, &role.id)? {
                     Some(old) => Some(old.modified),
-                    // A deleted role of this name may have had any revision of the source.
+                    None if version >= since::UNIQUE_ROLE_VERSIONS => {
+                        state.arrival(tenant)?.map(|arrival| above_deleted_roles(arrival, revision))
+                    }
+                    // Version 11 considers only the revisions of the last source.
                     None => state
                         .arrival(tenant)?
                         .map(|it| it.last_watched)
@@ -118,6 +121,13 @@ pub(crate) fn keep_versions_rising<S: State>(
         }
     }
     Ok(())
+}
+
+/// A deleted role may have had any revision of any shard that the tenant was in, and only the last of those is known. No log grows by
+/// an entry per microsecond, so the time of the arrival bounds them all, as it does for the first revision after a restore.
+fn above_deleted_roles(arrival: Arrival, revision: Revision) -> Revision {
+    let arrived_us = u64::try_from(arrival.at.0).unwrap_or(0).saturating_mul(1_000);
+    Revision(arrived_us.max(arrival.last_watched.0).saturating_add(revision.0.saturating_sub(arrival.revision.0)))
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "preconditions name only roles and grants")]
