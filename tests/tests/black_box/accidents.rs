@@ -165,7 +165,7 @@ async fn a_locked_data_folder_is_not_reported_as_corrupt() -> anyhow::Result<()>
     let listeners = ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];
     let ran = run_in(&[], &[&["serve", "--node-id", "1", "--data-dir", &data_dir], &listeners[..]].concat()).await?;
     ran.assert_refused(&[&data_dir, "stop that process"]);
-    assert!(!ran.stderr.contains("wipe"), "{ran:?}");
+    assert!(!ran.stderr.contains("aside"), "{ran:?}");
     cluster.finish()
 }
 

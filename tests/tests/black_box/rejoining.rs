@@ -54,7 +54,8 @@ async fn a_node_that_is_removed_while_it_runs_ends() -> anyhow::Result<()> {
     cluster.client_of_all()?.remove_node(v1::RemoveNodeRequest { id: removed }).await?;
     for _ in 0..2 {
         assert_eq!(cluster.until_ended(removed).await?.code(), Some(FAILED));
-        let text = format!("node id {removed} is retired: wipe the node's data folder and let it join under a new id");
+        let text =
+            format!("node id {removed} is retired: move the node's data folder aside and let it join under a new id");
         assert!(cluster.node(removed).log().contains(&text), "{}", cluster.node(removed).log());
         // It also exits after a restart.
         cluster.restart_unready(removed)?;

@@ -153,7 +153,7 @@ async fn a_damaged_data_folder_is_refused() -> anyhow::Result<()> {
         let data = copy.path().display().to_string();
         let refused = serve(&["--node-id", "1", "--data-dir", &data]).await;
         println!("{what}: {}", refused.stderr);
-        refused.assert_refused(&[&data, names, "wipe the node's data folder"]);
+        refused.assert_refused(&[&data, names, "move the node's data folder aside"]);
     }
     cluster.restart(1).await?;
     assert_allowed(&cluster, &views("alice", "plan")).await;

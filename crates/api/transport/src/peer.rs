@@ -192,7 +192,8 @@ fn check_sender(node: &Node, from: u64) -> Result<(), Status> {
     match node.is_excluded(from) {
         Ok(false) => Ok(()),
         Ok(true) => {
-            let why = format!("node id {from} is retired: wipe the node's data folder and let it join under a new id");
+            let why =
+                format!("node id {from} is retired: move the node's data folder aside and let it join under a new id");
             // While its removal is in progress, the other nodes may still need its vote.
             if !node.has_left(from) {
                 return Err(error::status(Code::FailedPrecondition, "NODE_RETIRED", why));

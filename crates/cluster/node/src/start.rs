@@ -88,7 +88,7 @@ pub enum StartError {
     /// The log no longer has entries that the state has not applied.
     #[error(
         "the state in `{}` ends at entry {applied}, and the log begins after entry {purged}: the state was \
-         lost; wipe the node's data folder and let it join again as a learner under a new node id",
+         lost; move the node's data folder aside and let it join again as a learner under a new node id",
         path.display()
     )]
     StateLost {
@@ -101,7 +101,7 @@ pub enum StartError {
     /// The state has applied entries, but the log has never been written.
     #[error(
         "the log in `{}` is empty, and the state ends at entry {applied}: the log was lost, with the node's votes and \
-         acknowledged writes; put it back, or wipe the node's data folder and let it join again as a learner under a new \
+         acknowledged writes; put it back, or move the node's data folder aside and let it join again as a learner under a new \
          node id; if no other node is left, restore a backup or run `cluster force-new`",
         path.display()
     )]
@@ -111,8 +111,8 @@ pub enum StartError {
         applied: u64,
     },
     #[error(
-        "this node was removed, or the root was recovered without this node, so the data in `{}` is out of date: empty the folder, and let the node join \
-         under a new id",
+        "this node was removed, or the root was recovered without this node: move `{}` aside, and let the node join \
+         under a new id; keep the folder until every shard serves, because it may hold the newest data",
         .0.display()
     )]
     Superseded(PathBuf),
@@ -340,7 +340,7 @@ fn list_recovered_root(process: &Process, store: &state::Store) -> std::io::Resu
     Ok(())
 }
 
-/// Returns the error for a failure that is known not to be corruption, so that operators are not advised to wipe intact
+/// Returns the error for a failure that is known not to be corruption, so that operators are not advised to give up intact
 /// data.
 pub(crate) fn inaccessible(path: &Path, cause: String) -> Option<StartError> {
     let (_, remedy) = INTACT_FAILURES.into_iter().find(|(message, _)| cause.contains(message))?;

@@ -43,7 +43,7 @@ const PROMOTION_EVERY: Duration = Duration::from_millis(500);
 /// Long enough for the removal of a lost member, which waits for its lease to end.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(90);
 const REMOVED: &str = "this node was removed from the cluster: once `cluster status` no longer lists it, stop it, or \
-                       empty its data folder so that it joins under a new id";
+                       move its data folder aside so that it joins under a new id";
 
 /// A node that was started with `bootstrap-expect`, once it has an id and credentials.
 pub struct Bootstrap {

@@ -66,7 +66,7 @@ pub fn check(settings: &Settings) -> anyhow::Result<()> {
 pub(super) fn check_empty(settings: &Settings, data_dir: &Path) -> anyhow::Result<()> {
     ensure!(
         !data_dir.join("log").exists(),
-        "the data folder `{}` has a log but no TLS credentials: start it without the bootstrap settings, or empty it so that \
+        "the data folder `{}` has a log but no TLS credentials: start it without the bootstrap settings, or move it aside so that \
          the node joins under a new id",
         data_dir.display()
     );

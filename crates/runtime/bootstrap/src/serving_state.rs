@@ -91,11 +91,11 @@ impl ServingState {
             Self::Suspended { rival, .. } => Some(format!(
                 "this node belongs to the restored cluster {cluster}, and has found another cluster, {rival}, among its peers: \
                  to keep this one, restart with `--keep-cluster {cluster}`, which the other must not have, and repeat the other's \
-                 revocations; to keep the other, empty this node's data folder"
+                 revocations; to keep the other, move this node's data folder aside"
             )),
             Self::Superseded { by } => Some(format!(
-                "this node belongs to cluster {cluster}, and another cluster, {by}, was restored from it and has served: empty \
-                 this node's data folder, so that it joins that one"
+                "this node belongs to cluster {cluster}, and another cluster, {by}, was restored from it and has served: move \
+                 this node's data folder aside, so that it joins that one, and keep it, because it may hold later changes"
             )),
         }
     }

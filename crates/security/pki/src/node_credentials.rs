@@ -64,7 +64,7 @@ pub enum NodeCredentialsError {
         #[source]
         source: std::io::Error,
     },
-    #[error("`{}` is damaged: restore it, or wipe the node's data folder and let it join under a new id", path.display())]
+    #[error("`{}` is damaged: restore it, or move the node's data folder aside and let it join under a new id", path.display())]
     Damaged { path: PathBuf },
     #[error(transparent)]
     Sign(#[from] SignError),

@@ -85,7 +85,7 @@ pub enum RebuildError {
     #[error("the data folder `{}` is in use by another process: stop it, or wait until it has finished", .0.display())]
     InUse(PathBuf),
     /// The folder holds only part of a restore.
-    #[error("a restore into `{}` was interrupted: run `backup restore` again, or empty the folder", .0.display())]
+    #[error("a restore into `{}` was interrupted: run `backup restore` again, or move the folder aside", .0.display())]
     Interrupted(PathBuf),
     #[error("`{}` is not a node's data folder: specify the one that `serve` uses", .0.display())]
     NoNode(PathBuf),

@@ -242,7 +242,7 @@ impl Shards<'_> {
                 }
             }
             if directory.retired.contains(&me) && !directory.nodes.contains_key(&me) && root.is_outside() {
-                return root.fail_permanently(format!("node id {me} is retired: wipe the node's data folder"));
+                return root.fail_permanently(format!("node id {me} is retired: move the node's data folder aside"));
             }
             let hosted: Vec<Weak<Node>> = root.hosted.load().values().map(Arc::downgrade).collect();
             for replica in hosted.iter().filter_map(Weak::upgrade) {

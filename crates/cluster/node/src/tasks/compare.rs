@@ -66,7 +66,7 @@ async fn compare(node: &Arc<Node>) -> Option<String> {
             None
         }
         Verdict::Wrong => Some(format!(
-            "{differs}, and this node disagrees with the majority of voters: wipe the node's data folder and \
+            "{differs}, and this node disagrees with the majority of voters: move the node's data folder aside and \
              let it join again as a learner under a new node id"
         )),
         Verdict::Split => Some(format!(

@@ -16,7 +16,7 @@ use super::{Bounds, Log, Options, Shared, View, Vote};
 use crate::wal::{self, CorruptRecord};
 
 /// The remedy that errors suggest for a corrupt store.
-const REMEDY: &str = "wipe the node's data folder and let it join again as a learner under a new node id";
+const REMEDY: &str = "move the node's data folder aside and let it join again as a learner under a new node id";
 
 /// Recent entries are read from memory, and older ones once and in order, so a larger cache would save nothing.
 const BLOCK_CACHE_BYTES: usize = 4 * 1_024 * 1_024;

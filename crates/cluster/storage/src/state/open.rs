@@ -94,7 +94,7 @@ pub enum OpenError {
         source: std::io::Error,
     },
     #[error(
-        "the state in `{}` does not open: if it is damaged, wipe the node's data folder and let it join again under a \
+        "the state in `{}` does not open: if it is damaged, move the node's data folder aside and let it join again under a \
          new node id",
         path.display()
     )]
@@ -104,7 +104,7 @@ pub enum OpenError {
         source: rocksdb::Error,
     },
     #[error(
-        "the state is damaged: the record at byte {at} of `{}` is corrupt; wipe the node's data folder and \
+        "the state is damaged: the record at byte {at} of `{}` is corrupt; move the node's data folder aside and \
          let it join again under a new node id",
         path.display()
     )]

@@ -56,7 +56,7 @@ fn remedy(source: &DecodeError) -> &'static str {
     match source {
         DecodeError::Version { .. } => "was written by a newer version: upgrade this node's binary",
         DecodeError::Empty | DecodeError::Malformed(_) | DecodeError::TooLong(_) => {
-            "is damaged: stop the node, wipe its data folder and let it join again under a new node id"
+            "is damaged: stop the node, move its data folder aside and let it join again under a new node id"
         }
     }
 }

@@ -273,7 +273,7 @@ fn newer_row_format_is_distinguished_from_corruption() {
     let whole = bench.store.reads.raw(&row).unwrap().unwrap().into_owned();
     for (byte, says) in [
         (2, "was written by a newer version: upgrade this node's binary"),
-        (0, "is damaged: stop the node, wipe its data folder and let it join again under a new node id"),
+        (0, "is damaged: stop the node, move its data folder aside and let it join again under a new node id"),
     ] {
         // The version byte follows the revision.
         let mut value = whole.clone();

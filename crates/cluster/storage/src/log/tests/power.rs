@@ -68,7 +68,7 @@ impl History {
 fn assert_says_what_to_do(error: &OpenError, path: &Path) {
     let text = error.to_string();
     assert!(text.contains(&path.display().to_string()), "no folder in: {text}");
-    assert!(text.contains("wipe the node's data folder"), "no remedy in: {text}");
+    assert!(text.contains("move the node's data folder aside"), "no remedy in: {text}");
 }
 
 /// Truncating the write-ahead log anywhere within the next batch preserves all acknowledged data.
