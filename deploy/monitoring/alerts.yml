@@ -76,7 +76,7 @@ groups:
           summary: "{{ $labels.job }} has had more than five elections in 15 minutes."
           runbook: "docs/runbook.md#portcullisfrequentelections"
       - alert: PortcullisCriticalAlarm
-        expr: portcullis_alarm{alarm=~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN|ARCHIVE_FAILED|BACKUP_FAILED|CLUSTER_SPLIT"} == 1
+        expr: portcullis_alarm{alarm=~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|ROOT_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN|ARCHIVE_FAILED|BACKUP_FAILED|CLUSTER_SPLIT"} == 1
         for: 1m
         labels:
           severity: critical
@@ -84,7 +84,7 @@ groups:
           summary: "{{ $labels.instance }} has raised {{ $labels.alarm }}."
           runbook: "docs/runbook.md#{{ $labels.alarm | toLower }}"
       - alert: PortcullisAlarm
-        expr: portcullis_alarm{alarm!~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN|ARCHIVE_FAILED|BACKUP_FAILED|CLUSTER_SPLIT"} == 1
+        expr: portcullis_alarm{alarm!~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|ROOT_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN|ARCHIVE_FAILED|BACKUP_FAILED|CLUSTER_SPLIT"} == 1
         for: 5m
         labels:
           severity: warning

@@ -7,6 +7,7 @@
 mod accident;
 mod cluster;
 mod properties;
+mod reverted_root;
 mod tasks;
 
 use portcullis_model::GroupId;
@@ -45,6 +46,8 @@ enum Mutant {
     ForgetsGaps,
     /// V7: a return to an older copy is not recorded.
     ForgetsRollbacks,
+    /// S7: a shard follows any root that has reached its position.
+    IgnoresHistory,
 }
 
 /// What an operator does. Each is followed by a write and a new right in every tenant.

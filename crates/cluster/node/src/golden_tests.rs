@@ -379,7 +379,8 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::TargetFailing { .. }) => Alarm::InvariantBroken { revision: Revision(300) },
         Some(Alarm::InvariantBroken { .. }) => Alarm::ClusterSplit { cause: "a".to_owned() },
         Some(Alarm::ClusterSplit { .. }) => Alarm::SystemCopyStale { seconds: 300 },
-        Some(Alarm::SystemCopyStale { .. }) => return None,
+        Some(Alarm::SystemCopyStale { .. }) => Alarm::RootReverted,
+        Some(Alarm::RootReverted) => return None,
     })
 }
 

@@ -12,6 +12,7 @@ mod deletion;
 mod directory;
 mod follow;
 mod health;
+mod history;
 mod host;
 mod incarnation;
 mod locate;

@@ -156,6 +156,7 @@ impl Node {
             }
             alarm @ (Alarm::DiskReserve { .. }
             | Alarm::SystemCopyStale { .. }
+            | Alarm::RootReverted
             | Alarm::MemoryBudget { .. }
             | Alarm::ClockDeviates { .. }
             | Alarm::ClockUnsynchronised

@@ -94,7 +94,9 @@ fn succeed(cluster: &mut Cluster, group: &mut Group, shard: GroupId) -> Successi
     let first = Revision(cluster.recoveries * 10_u64.pow(13));
     let last = std::mem::replace(&mut group.revision, first);
     group.gaps.insert(Gap { shard, after: last, before: first });
-    Succession { previous: CLUSTER, committed: last, last, first }
+    let succession = Succession { previous: CLUSTER, committed: last, last, first };
+    group.successions.push(succession);
+    succession
 }
 
 fn restore_root(

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use portcullis_machine::command::{
-    CreateGrant, CreateRole, CreateTenant, DeleteTenant, End, Initialise, RaiseVersion, RevokeGrants, Update,
-    WriteRelationships,
+    CreateGrant, CreateRole, CreateTenant, DeleteTenant, End, Initialise, RaiseVersion, RevokeGrants, Succession,
+    Update, WriteRelationships,
 };
 use portcullis_machine::memory::Memory;
 use portcullis_machine::shard::moves::{AdvanceMove, Fence, MovePhase, StartMove};
@@ -54,6 +54,9 @@ pub(super) struct Group {
     pub(super) state: Memory,
     pub(super) revision: Revision,
     pub(super) gaps: BTreeSet<Gap>,
+    pub(super) successions: Vec<Succession>,
+    /// The revision of the snapshot from which its folders were put back.
+    pub(super) reverted_to: Option<Revision>,
     /// The root's changes in `system`.
     pub(super) log: Vec<Rc<Change>>,
     /// The removals in `system` that it has made or copied.

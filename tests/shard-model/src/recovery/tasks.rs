@@ -55,10 +55,11 @@ impl Cluster {
         let listed = root.shards().unwrap().into_iter().find(|listed| listed.id == shard);
         let is_reconciled =
             listed.is_some_and(|it| it.state == Phase::Serving && !recovery.awaited().contains(&it.name));
-        if position <= continues || !is_reconciled || !recovery.running.is_empty() {
+        if position <= continues || !is_reconciled || !recovery.running.is_empty() || !self.may_follow(shard) {
             return false;
         }
-        let rows = dump(root, shard).changed_from(dump(own, shard)).into_vec();
+        let mut rows = dump(root, shard).changed_from(dump(own, shard)).into_vec();
+        rows.push(Row::History(self.groups[&ROOT].history_hash(position)));
         let removals = self.groups[&ROOT].removals.clone();
         self.group(shard).removals.extend(removals);
         self.propose(shard, ShardCommand::CopySystem(CopySystem { continues, position, reduces_rights: true, rows }))

@@ -4,7 +4,7 @@ use portcullis_consensus::Peer;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MovePhase, MoveStep, Stage, Transit};
 use portcullis_machine::shard::recovery::{Claim, CopyRank, ReclaimShard, Report, RootRecovery, TenantCopy};
-use portcullis_machine::shard::{Membership, Phase, Shard};
+use portcullis_machine::shard::{CopiedHistory, HistoryHash, Membership, Phase, Shard};
 use portcullis_machine::{Action, Outcome, command};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Timestamp, Trust};
 use portcullis_storage::golden::GoldenFile;
@@ -54,6 +54,10 @@ fn directory() -> Box<Directory> {
         (fields, vec![("t", ListedMove { tenant_move: tenant_move(), phase: MovePhase::Copying })], Revision(200));
     let fields = (fields, Revision(150), Some(RootRecovery::default()), vec![ClusterId([8; 16])]);
     portcullis_storage::codec::decode(&portcullis_storage::codec::encode(&fields)).unwrap()
+}
+
+fn copied_history() -> CopiedHistory {
+    CopiedHistory { last: HistoryHash { position: Revision(300), hash: [7; 32] }, is_serving: true }
 }
 
 fn request_after(previous: Option<&Request>) -> Option<Request> {
@@ -106,7 +110,9 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         Some(Request::Rename(_)) => Request::IsErasing("user:a".parse().unwrap()),
         Some(Request::IsErasing(_)) => Request::Draining,
         Some(Request::Draining) => Request::Report(Revision(300)),
-        Some(Request::Report(_)) => return None,
+        Some(Request::Report(_)) => Request::MayFollow(copied_history()),
+        Some(Request::MayFollow(_)) => Request::ConfirmCopy(Revision(300)),
+        Some(Request::ConfirmCopy(_)) => return None,
     })
 }
 
@@ -153,7 +159,9 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
             is_serving: true,
             recoveries: <_>::default(),
         })),
-        Some(Reply::Report(_)) => return None,
+        Some(Reply::Report(_)) => Reply::MayFollow(true),
+        Some(Reply::MayFollow(_)) => Reply::Copied(Some(copied_history())),
+        Some(Reply::Copied(_)) => return None,
     })
 }
 

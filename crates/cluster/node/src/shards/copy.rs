@@ -5,8 +5,9 @@
 //! 2. Any replica of the root supplies them, or a dump, which the leader reduces to its differences from the copy.
 //! 3. The leader proposes the rows. A waiting write is confirmed by any replica that has published its position.
 //!
-//! [`portcullis_machine::shard::copy`] has the rules, S1 to S6.
+//! [`portcullis_machine::shard::copy`] has the rules, S1 to S7.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use crate::node::Node;
 use crate::tasks::health::Alarm;
 use crate::tasks::scheduler::propose;
 
-const ASK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The pause before a failed attempt is repeated while a write waits.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The first timeout of a request to the root. Each time it runs out, it doubles up to the second, because a dump may be large.
@@ -44,11 +45,20 @@ pub(crate) struct CopyState {
     wanted: watch::Sender<Revision>,
     /// Since when this node has led without bringing the copy up to date.
     failing_since: Mutex<Option<Instant>>,
+    /// Whether the root last told this leader that it has another history.
+    pub(super) is_root_reverted: AtomicBool,
+    /// When this replica of the root last told a shard so.
+    pub(super) refused_at: watch::Sender<Option<Instant>>,
 }
 
 impl Default for CopyState {
     fn default() -> Self {
-        Self { wanted: watch::Sender::new(Revision::default()), failing_since: Mutex::default() }
+        Self {
+            wanted: watch::Sender::new(Revision::default()),
+            failing_since: Mutex::default(),
+            is_root_reverted: AtomicBool::new(false),
+            refused_at: watch::Sender::new(None),
+        }
     }
 }
 
@@ -58,6 +68,9 @@ impl CopyState {
     }
 
     pub(crate) fn alarm(&self) -> Option<Alarm> {
+        if self.is_root_reverted.load(Ordering::Acquire) {
+            return Some(Alarm::RootReverted);
+        }
         let silent_for = self.failing_since().map(|since| since.elapsed()).filter(|time| *time >= ALARM_AFTER)?;
         Some(Alarm::SystemCopyStale { seconds: silent_for.as_secs() })
     }
@@ -92,6 +105,7 @@ pub(crate) async fn keep_copying(node: Weak<Node>) {
                 }
             }
         } else {
+            node.copy.is_root_reverted.store(false, Ordering::Release);
             *node.copy.failing_since() = None;
         }
         let is_behind = node.shards().progress().is_some_and(|progress| progress.position < at_least);
@@ -108,7 +122,19 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
     let incarnation = node.incarnation().unwrap_or_default();
     let request = Request::Supply { shard, incarnation, after: continues, at_least };
     // A dump may fill a slow link, where the host would seem silent. Only the timeout, which grows, may end it.
-    let reply = shards.call_node(host, ROOT_GROUP, request, deadline).await;
+    let supplied = shards.call_node(host, ROOT_GROUP, request, deadline);
+    // S7. Both are sent at once, so that a revocation waits for no further round trip.
+    let compared = async {
+        let Some(copied) = shards.copied_history()? else { return Ok(()) };
+        let reply = shards.call_node(host, ROOT_GROUP, Request::MayFollow(copied), deadline).await?;
+        let compared = shards.note_comparison(&reply);
+        if compared.is_err() {
+            shards.announce_history(copied).await;
+        }
+        compared
+    };
+    let (compared, supplied) = futures::future::join(compared, supplied).await;
+    let reply = compared.and(supplied);
     let Reply::Supply(supply) = reply.inspect_err(|_| shards.forget_host(ROOT_GROUP))? else {
         return Err(ShardError::UnexpectedReply);
     };
@@ -156,7 +182,7 @@ impl<'n> Shards<'n> {
             };
             // Creating a shard counts as a reduction of rights, so no write that was authorized without seeing it commits.
             if node.reader.shard_head().map_err(|error| unknown(&error))?.is_none() {
-                return Ok(());
+                return self.require_no_refused_shard();
             }
             node.group.wait_published(revision.0, deadline).await.map_err(|error| unknown(&error))?;
             // A later head and later shards only make the wait longer.
@@ -171,7 +197,7 @@ impl<'n> Shards<'n> {
             listed.retain(|shard| self.copied().get(&shard.id).is_none_or(|copied| *copied < head));
             self.read_directory().await.map_err(|error| unknown(&error))?;
             let waits = listed.into_iter().map(async |shard| {
-                if self.call(shard.id, Request::AwaitCopy(head), deadline).await.is_err() {
+                if !self.confirms(shard.id, head, deadline).await {
                     return Some(shard.name);
                 }
                 self.copied().entry(shard.id).and_modify(|copied| *copied = head.max(*copied)).or_insert(head);
@@ -179,7 +205,7 @@ impl<'n> Shards<'n> {
             });
             let unconfirmed: Vec<String> = join_all(waits).await.into_iter().flatten().collect();
             if unconfirmed.is_empty() {
-                Ok(())
+                self.require_no_refused_shard()
             } else {
                 Err(ShardError::Unconfirmed(Unconfirmed { shards: unconfirmed, refusal: None }))
             }
@@ -198,7 +224,8 @@ impl<'n> Shards<'n> {
             published.mark_unchanged();
             let rows = node.reader.present().map_err(|error| ShardError::failed(&error))?;
             let (progress, _) = rows.copied_rights().map_err(|error| ShardError::failed(&error))?;
-            if progress.is_some_and(|progress| progress.position >= position) {
+            let is_comparable = !node.copy.is_root_reverted.load(Ordering::Acquire);
+            if is_comparable && progress.is_some_and(|progress| progress.position >= position) {
                 let reached = node.group.wait_published(rows.revision().0, deadline).await;
                 return reached.map_err(|error| self.unreachable(node.group_id, &error));
             }
@@ -239,7 +266,13 @@ impl<'n> Shards<'n> {
         }
         self.require_reconciled(shard, incarnation)?;
         let reader = node.reader.clone();
-        read(node, move || reader.present()?.supply(shard, after)).await
+        read(node, move || {
+            let rows = reader.present()?;
+            let Some(mut supply) = rows.supply(shard, after)? else { return Ok(None) };
+            supply.rows.extend(rows.history_row(supply.position)?);
+            Ok(Some(supply))
+        })
+        .await
     }
 
     fn copied(self) -> MutexGuard<'n, std::collections::BTreeMap<GroupId, Revision>> {

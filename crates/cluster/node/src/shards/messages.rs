@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::Peer;
-use portcullis_machine::shard::Membership;
 use portcullis_machine::shard::copy::Row;
 use portcullis_machine::shard::moves::Move;
 use portcullis_machine::shard::recovery::{Claim, ReclaimShard, Report};
+use portcullis_machine::shard::{CopiedHistory, Membership};
 use portcullis_machine::{IdempotencyRecordKey, Outcome, Refusal};
 use portcullis_model::{GroupId, IdempotencyKey, NodeId, Object, Revision, Subject, TenantId, Timestamp};
 use portcullis_storage::state::Supply;
@@ -79,6 +79,10 @@ pub(crate) enum Request {
     Draining,
     /// Asks an incarnation of a shard for its evidence in a recovery. It replaces `Claim` from cluster version 11 on.
     Report(Revision),
+    /// Asks the root whether it continues the history that a shard has copied.
+    MayFollow(CopiedHistory),
+    /// Replaces `AwaitCopy` from cluster version 12 on. The reply names the history that the shard has copied.
+    ConfirmCopy(Revision),
 }
 
 /// A subject that uses rights over a tenant.
@@ -120,6 +124,8 @@ pub(crate) enum Reply {
     IsErasing(bool),
     Draining(u64),
     Report(Box<Report>),
+    MayFollow(bool),
+    Copied(Option<CopiedHistory>),
 }
 
 impl Request {
@@ -151,6 +157,8 @@ impl<'n> Shards<'n> {
                 | Request::Write(..)
                 | Request::Head
                 | Request::AwaitCopy(_)
+                | Request::ConfirmCopy(_)
+                | Request::MayFollow(_)
                 | Request::Wake(_)
                 | Request::IsSuspended(_)
                 | Request::Found
@@ -239,6 +247,14 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             return Ok(Reply::Head(head.unwrap_or_default()));
         }
         Request::AwaitCopy(position) => shards.await_own_copy(position, deadline).await?,
+        Request::ConfirmCopy(position) => {
+            // Every history has position 0, so even a shard that has stopped copying answers.
+            if position > Revision(0) {
+                shards.await_own_copy(position, deadline).await?;
+            }
+            return shards.copied_history().map(Reply::Copied);
+        }
+        Request::MayFollow(copied) => return shards.may_follow(copied, deadline).await.map(Reply::MayFollow),
         Request::Wake(position) => node.copy.want(position),
         Request::IsSuspended(suspect) => {
             let is_suspended = node.auth().is_suspended(&suspect, deadline).await;

@@ -61,8 +61,8 @@ impl Display for Unconfirmed {
         }
         write!(
             f,
-            " not yet in force in these shards, which cannot be reached: {}; repeat the call to wait for them. If it \
-             revokes a caller, `shard block` stops that caller there now",
+            " not yet in force in these shards, which have an alarm or cannot be reached: {}; repeat the call to wait \
+             for them. If it revokes a caller, `shard block` stops that caller there now",
             self.shards.join(", ")
         )
     }

@@ -22,6 +22,7 @@ impl<'n> Shards<'n> {
         deadline: Instant,
     ) -> BoxFuture<'n, Result<Written, WriteError>> {
         async move {
+            self.require_same_history(deadline).await?;
             write_request.preconditions = self.translate(write_request.preconditions)?;
             write_request.idempotency_key.get_or_insert_with(|| self.node.process.new_key());
             let reply = self.call(ROOT_GROUP, Request::Write(Box::new(write_request), in_force), deadline).await?;
@@ -41,6 +42,7 @@ impl<'n> Shards<'n> {
     /// Waits until this replica of a shard has copied every change that the root acknowledged before the call.
     pub fn catch_up(self, deadline: Instant) -> BoxFuture<'n, Result<(), ShardError>> {
         async move {
+            self.require_same_history(deadline).await?;
             let Reply::Head(position) = self.call(ROOT_GROUP, Request::Head, deadline).await? else {
                 return Err(ShardError::UnexpectedReply);
             };

@@ -154,6 +154,12 @@ pub enum Alarm {
          revoked since: restore the link, or use `shard block`"
     )]
     SystemCopyStale { seconds: u64 },
+    /// The root lacks changes that a shard has copied, and no recovery explains that.
+    #[error(
+        "ROOT_REVERTED: the root runs on an older copy of its data, so this shard copies nothing from it, and accepts \
+         callers that are revoked there: recover the root as the runbook says, and until then use `shard block`"
+    )]
+    RootReverted,
 }
 
 /// A member whose disk is nearly full.

@@ -9,8 +9,9 @@ use portcullis_machine::shard::recovery::{
     Recoveries, Rollback, RootRecovery,
 };
 use portcullis_machine::shard::{
-    BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, Phase, PlaceTenant, Placement,
-    Progress, Put, Refusal, RegisterNode, Registration, ReleaseTenant, Shard, ShardChange, ShardCommand, StampTime,
+    BlockCaller, ChangeShard, CopySystem, CreateShard, HistoryHash, InitialiseShard, Membership, Phase, PlaceTenant,
+    Placement, Progress, Put, Refusal, RegisterNode, Registration, ReleaseTenant, Shard, ShardChange, ShardCommand,
+    StampTime,
 };
 use portcullis_model::{ClusterId, GrantState, GroupId, NodeId, Revision, Timestamp};
 
@@ -216,7 +217,8 @@ fn row_after(previous: Option<&Row>) -> Option<Row> {
         Some(Row::Deactivation(..)) => Row::NotBefore(scope(), Timestamp(2_000)),
         Some(Row::NotBefore(..)) => Row::Owner(tenant(), Some((ID, Revision(300)))),
         Some(Row::Owner(..)) => Row::Recoveries(recoveries().into()),
-        Some(Row::Recoveries(_)) => return None,
+        Some(Row::Recoveries(_)) => Row::History(HistoryHash { position: Revision(300), hash: [7; 32] }),
+        Some(Row::History(_)) => return None,
     })
 }
 
@@ -236,7 +238,8 @@ fn put_after(previous: Option<&Put>) -> Option<Put> {
         Some(Put::Recovery(_)) => Put::Recoveries(recoveries().into()),
         Some(Put::Recoveries(_)) => Put::Owner(tenant(), Some((ID, Revision(300)))),
         Some(Put::Owner(..)) => Put::Withheld(tenant(), true),
-        Some(Put::Withheld(..)) => return None,
+        Some(Put::Withheld(..)) => Put::History(HistoryHash { position: Revision(300), hash: [7; 32] }),
+        Some(Put::History(_)) => return None,
     })
 }
 

@@ -206,6 +206,7 @@ fn keys_and_rows_match_golden_bytes() {
         ("Cluster/incarnation", shards::INCARNATION.key(keys, Global, ())),
         ("Cluster/root-recovery", shards::RECOVERY.key(keys, Global, ())),
         ("Cluster/recoveries", shards::RECOVERIES.key(keys, Global, ())),
+        ("Cluster/root-history", shards::ROOT_HISTORY.key(keys, Global, ())),
     ] {
         frozen.bytes(&format!("key/{name}"), key.as_bytes());
     }

@@ -12,6 +12,7 @@
 mod block;
 pub mod copy;
 mod directory;
+mod history;
 pub mod moves;
 mod placement;
 pub mod recovery;
@@ -26,6 +27,7 @@ pub(crate) use block::ID_PREFIX as BLOCK_ID_PREFIX;
 pub use block::{BlockCaller, is_block};
 pub use copy::{CopySystem, InitialiseShard};
 pub use directory::{ChangeShard, CreateShard, RegisterNode, ShardChange};
+pub use history::{CopiedHistory, HistoryHash};
 pub use placement::{PlaceTenant, ReleaseTenant};
 pub use refusal::Refusal;
 
@@ -155,6 +157,8 @@ pub enum Put {
     Owner(TenantId, Option<(GroupId, Revision)>),
     /// In a shard, whether it withholds a [disputed](Recoveries::disputes) tenant.
     Withheld(TenantId, bool),
+    /// In a shard, the history that it has copied.
+    History(HistoryHash),
 }
 
 /// The rows about shards that commands read.
@@ -272,6 +276,7 @@ impl Put {
             Self::Owner(tenant, None) => format!("tenant {tenant} no longer listed"),
             Self::Withheld(tenant, true) => format!("tenant {tenant} withheld"),
             Self::Withheld(tenant, false) => format!("tenant {tenant} no longer withheld"),
+            Self::History(history) => format!("hash of the root at revision {}", history.position),
             Self::Progress(progress) => format!("system copied up to revision {}", progress.position),
         }
     }

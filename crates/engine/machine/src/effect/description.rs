@@ -150,7 +150,9 @@ impl Effect {
             Self::Remember { tenant, .. } | Self::Forget { tenant, .. } | Self::HoldingsReduced(tenant, _) => {
                 unwatched(tenant, Bookkeeping)
             }
-            Self::RightsReduced(_) | Self::Shard(crate::shard::Put::Head { .. }) => cluster(Bookkeeping),
+            Self::RightsReduced(_) | Self::Shard(crate::shard::Put::Head { .. } | crate::shard::Put::History(_)) => {
+                cluster(Bookkeeping)
+            }
             Self::PutNotBefore { .. } => cluster(MayRemove),
             Self::Trust(_) | Self::SigningKeys(_) => Description { has_secrets: true, ..cluster(Neutral) },
             Self::Cluster(_)

@@ -8,7 +8,7 @@ use super::Memory;
 use crate::Read;
 use crate::shard::moves::{self, Arrival, ListedMove, Transit};
 use crate::shard::recovery::{Directory, Recoveries, RootRecovery};
-use crate::shard::{Placement, Progress, Put, Records, Shard};
+use crate::shard::{HistoryHash, Placement, Progress, Put, Records, Shard};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shards {
@@ -18,6 +18,7 @@ pub(super) struct Shards {
     transits: BTreeMap<TenantId, Transit>,
     head: Option<Revision>,
     progress: Option<Progress>,
+    history: Option<HistoryHash>,
     recovery: Option<RootRecovery>,
     recoveries: Recoveries,
     owners: Directory,
@@ -41,6 +42,7 @@ impl Shards {
             Put::Withheld(tenant, false) => _ = self.withheld.remove(tenant),
             Put::Head { revision, .. } => self.head = Some(*revision),
             Put::Progress(progress) => self.progress = Some(*progress),
+            Put::History(history) => self.history = Some(*history),
         }
     }
 }
@@ -49,6 +51,11 @@ impl Memory {
     /// Returns a shard's copy of the root's tenants.
     pub fn owners(&self) -> &Directory {
         &self.shards.owners
+    }
+
+    /// Returns the history that a shard has copied.
+    pub fn history_hash(&self) -> Option<HistoryHash> {
+        self.shards.history
     }
 
     pub(super) fn apply_move(&mut self, tenant: &TenantId, put: &moves::Put) {

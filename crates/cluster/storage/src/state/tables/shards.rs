@@ -7,7 +7,7 @@ use portcullis_machine::shard::copy::{Row, Rows, listed_tenant};
 use portcullis_machine::shard::moves::{Arrival, ListedMove, Transit};
 use portcullis_machine::shard::recovery::{Incarnation, Ownership, Recoveries, RootRecovery, directory};
 use portcullis_machine::shard::{
-    Phase, Placement, Progress, Put, Records, Registration, Shard, ShardCommand, relayed_tenant,
+    HistoryHash, Phase, Placement, Progress, Put, Records, Registration, Shard, ShardCommand, relayed_tenant,
 };
 use portcullis_machine::{Change, Command, Effect, Read, elevation, since};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
@@ -53,6 +53,7 @@ tables! {
 
 pub(in crate::state) static HEAD: Single<Revision> = CLUSTER.single("shard-head");
 pub(in crate::state) static PROGRESS: Single<Progress> = CLUSTER.single("shard-progress");
+pub(in crate::state) static ROOT_HISTORY: Single<HistoryHash> = CLUSTER.single("root-history");
 pub(in crate::state) static INCARNATION: Single<Incarnation> = CLUSTER.single("incarnation");
 pub(in crate::state) static RECOVERY: Single<RootRecovery> = CLUSTER.single("root-recovery");
 pub(in crate::state) static RECOVERIES: Single<Recoveries> = CLUSTER.single("recoveries");
@@ -96,6 +97,7 @@ impl Batch<'_> {
             Put::Head { revision, .. } => self.set(&HEAD, revision),
             Put::Move(listed) => self.put(&LISTED_MOVE, Global, &listed.tenant_move.tenant, listed),
             Put::Progress(progress) => self.set(&PROGRESS, progress),
+            Put::History(history) => self.set(&ROOT_HISTORY, history),
             Put::Incarnation(incarnation) => self.set(&INCARNATION, incarnation),
             Put::Recovery(recovery) => self.set(&RECOVERY, recovery),
             Put::Recoveries(recoveries) => self.set(&RECOVERIES, recoveries),
@@ -286,6 +288,12 @@ impl LatestReader {
         };
         let reduces_rights = effects.iter().any(|effect| matches!(effect, Effect::RightsReduced(_)));
         Ok(Some(Supply { position, is_dump: false, reduces_rights, rows: self.rows_for(shard, &effects)? }))
+    }
+
+    /// Returns the row that identifies the root's history up to a position, once every node can read it (S7).
+    pub fn history_row(&self, position: Revision) -> Result<Option<Row>, StoreError> {
+        let is_active = self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= since::HISTORY_HASH);
+        is_active.then(|| self.history_hash(position).map(Row::History)).transpose()
     }
 
     /// Converts the root's effects. A relay's grant that is older than its tenant is void, which the shard could not tell if it

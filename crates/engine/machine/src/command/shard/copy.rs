@@ -13,7 +13,7 @@
 //!
 //! # Rules
 //!
-//! `tests/shard-model` checks these rules. The node's `shards` module enforces S1, S5 and S6.
+//! `tests/shard-model` checks these rules. The node's `shards` module enforces S1 and S5 to S7.
 //!
 //! * S1. A shard copies only what is visible in the root, from any of its replicas. Otherwise it could honour a grant
 //!   that never commits.
@@ -29,6 +29,8 @@
 //! * S6. A write to `system`, even one that changed nothing, succeeds only once its position is visible in every shard
 //!   that is listed as formed there, whether or not that shard serves yet. A write that cannot leave access in another
 //!   shard need not wait. A recovering shard is not awaited, because it takes a dump before it serves (V1).
+//! * S7. A shard copies and confirms nothing unless the root has the same [`HistoryHash`] at the shard's position, or a
+//!   recovery explains the difference. A root whose folders were put back uses its revisions a second time.
 //!
 //! An unreachable shard keeps accepting a revoked caller. An operator can *block* the caller there, with a lock that
 //! copying leaves alone.
@@ -42,7 +44,7 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use super::recovery::Recoveries;
-use super::{Phase, Placement, Progress, Put, Refusal, is_block};
+use super::{HistoryHash, Phase, Placement, Progress, Put, Refusal, is_block};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Read, State, Touch, WriteSet, elevation};
 
@@ -65,6 +67,8 @@ pub enum Row {
     /// The shard and the generation of any tenant. They tell a recovery which tenants the rights in this copy are over.
     Owner(TenantId, Option<(GroupId, Revision)>),
     Recoveries(Box<Recoveries>),
+    /// Part of every batch from [`crate::since::HISTORY_HASH`] on.
+    History(HistoryHash),
 }
 
 /// Identifies the item of a [`Row`]. Items are written in this order, so that each finds those that it refers to.
@@ -82,6 +86,7 @@ enum Key {
     NotBefore(Object),
     Owner(TenantId),
     Recoveries,
+    History,
 }
 
 /// Rows with at most one for each item.
@@ -154,6 +159,7 @@ impl Row {
                 | Put::Withheld(..)
                 | Put::Head { .. }
                 | Put::Progress(_)
+                | Put::History(_)
                 | Put::Move(_)
                 | Put::Incarnation(_)
                 | Put::Recovery(_) => None,
@@ -220,6 +226,7 @@ impl Row {
             Self::NotBefore(subject, _) => Key::NotBefore(subject.clone()),
             Self::Owner(tenant, _) => Key::Owner(tenant.clone()),
             Self::Recoveries(_) => Key::Recoveries,
+            Self::History(_) => Key::History,
         }
     }
 
@@ -235,7 +242,7 @@ impl Row {
             Self::Owner(tenant, _) => Some(Self::Owner(tenant, None)),
             Self::Recoveries(_) => Some(Self::Recoveries(Box::default())),
             // Only an erasure removes a not-before time, and it visits every shard.
-            Self::Version(_) | Self::Serving | Self::Terms(_) | Self::NotBefore(..) => None,
+            Self::Version(_) | Self::Serving | Self::Terms(_) | Self::NotBefore(..) | Self::History(_) => None,
         }
     }
 
@@ -246,7 +253,7 @@ impl Row {
             may_remove.push(touch);
         };
         match self {
-            Self::Version(_) | Self::Serving | Self::Terms(_) | Self::Owner(..) => {}
+            Self::Version(_) | Self::Serving | Self::Terms(_) | Self::Owner(..) | Self::History(_) => {}
             Self::Recoveries(recoveries) => recoveries.disputes.keys().cloned().map(Touch::Tenant).for_each(either),
             Self::Tenant(tenant, _) => either(Touch::Tenant(tenant.clone())),
             Self::Role(id, _) => either(Touch::Role(system(), id.clone())),
@@ -293,6 +300,8 @@ impl Row {
             effects.push(Effect::Shard(Put::Owner(tenant.clone(), *owner)));
         } else if let Self::Recoveries(recoveries) = self {
             effects.push(Effect::Shard(Put::Recoveries(recoveries.clone())));
+        } else if let Self::History(history) = self {
+            effects.push(Effect::Shard(Put::History(*history)));
         }
         progress.is_serving |= *self == Self::Serving;
         self.write_right(context, effects)
@@ -300,7 +309,15 @@ impl Row {
 
     /// Returns whether it is a row of `system`, and not about the shard itself.
     pub fn is_right(&self) -> bool {
-        !matches!(self, Self::Version(_) | Self::Serving | Self::Tenant(..) | Self::Owner(..) | Self::Recoveries(_))
+        !matches!(
+            self,
+            Self::Version(_)
+                | Self::Serving
+                | Self::Tenant(..)
+                | Self::Owner(..)
+                | Self::Recoveries(_)
+                | Self::History(_)
+        )
     }
 
     /// Returns whether a recovered root needs this row of a shard's copy. Blocks are the shard's own.
@@ -314,7 +331,12 @@ impl Row {
         let Context { state, revision, .. } = *context;
         let tenant = TenantId::system();
         match self {
-            Self::Version(_) | Self::Serving | Self::Tenant(..) | Self::Owner(..) | Self::Recoveries(_) => {}
+            Self::Version(_)
+            | Self::Serving
+            | Self::Tenant(..)
+            | Self::Owner(..)
+            | Self::Recoveries(_)
+            | Self::History(_) => {}
             Self::Role(id, role) => match (state.role(&tenant, id)?, role) {
                 (old, Some(role)) => {
                     let created = old.map_or(revision, |old| old.created);

@@ -70,7 +70,7 @@ structs! {
 enums! {
     shard::copy::Row {
         Version(a), Serving, Tenant(a, b), Role(a, b), Grant(a, b), Terms(a), Relationship(a, b), Lock(a, b),
-        Deactivation(a, b), NotBefore(a, b), Owner(a, b), Recoveries(a)
+        Deactivation(a, b), NotBefore(a, b), Owner(a, b), Recoveries(a), History(a)
     }
     shard::recovery::Reconcile {
         Directory { shards, nodes, retired, version }, Authorities(a), Rights { head, position, rows },

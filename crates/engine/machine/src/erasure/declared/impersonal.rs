@@ -37,7 +37,7 @@ impersonal! {
     shard::Refusal, shard::RegisterNode, shard::Registration, shard::ReleaseTenant, shard::Shard, shard::StampTime,
     moves::AdvanceMove, moves::Arrival, moves::Fence, moves::ListedMove, moves::Move, moves::MovedWebhook, moves::StartMove,
     recovery::AwaitShards, recovery::Owners, recovery::ReclaimShard, recovery::RecoverGroup, recovery::Recoveries,
-    model::EventKind, model::GroupId,
+    shard::HistoryHash, model::EventKind, model::GroupId,
     model::AccessReviewId, model::AlertRule, model::CaveatName, model::ClusterId, model::DeadLetter,
     model::EntitlementId, model::EventPlace, model::Fate, model::Fingerprint, model::GrantId, model::JoinTokenId,
     model::Justification, model::Label, model::LockId, model::Narrowed, model::NodeId, model::PermissionPattern,
