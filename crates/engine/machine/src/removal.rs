@@ -71,6 +71,9 @@ pub struct Removals {
     locks: BTreeMap<TenantId, LockReach>,
     /// The restored relationships that have been deleted, and not written since. That write is an addition.
     deleted: BTreeSet<(TenantId, Relationship)>,
+    /// The restored relationships that were deleted or rewritten at any time, and the tenants that were dropped.
+    touched: BTreeSet<(TenantId, Relationship)>,
+    dropped: BTreeSet<TenantId>,
     /// The latest version of each restored record that could block an erasure.
     latest: BTreeMap<(TenantId, reapply::RecordId), Put>,
 }
@@ -115,7 +118,7 @@ impl Removals {
     /// Starts at the restore point.
     pub fn new(survey: Survey) -> Self {
         let (roles, exclusions, locks, latest, deleted) = Default::default();
-        Self { survey, roles, exclusions, locks, deleted, latest }
+        Self { survey, roles, exclusions, locks, deleted, touched: BTreeSet::new(), dropped: BTreeSet::new(), latest }
     }
 
     /// Returns the effects of the next change that removed access. `state` is the restored state.
@@ -123,8 +126,9 @@ impl Removals {
         let mut removals = Vec::new();
         let mut unmet = intent::unmet(state, change)?;
         let is_ignored = is_left_out(&change.command);
-        for effect in &change.effects {
+        for effect in net_effects(change) {
             self.note_latest(state, effect)?;
+            self.note_touched(state, effect)?;
             if let Effect::DeleteRelationship { tenant, relationship } = effect
                 && !is_ignored
                 && state.has_relationship(tenant, relationship)?
@@ -158,10 +162,10 @@ impl Removals {
             }
             let role =
                 if let Effect::PutRole { tenant, role } = &effect { state.role(tenant, &role.id)? } else { None };
-            // A refused command must not add access.
+            // A refused command must not add access, nor take what it found and left in place.
             if let Effect::DeleteRelationship { tenant, relationship } = &effect
                 && change.result.is_err()
-                && self.is_exclusion(state, tenant, relationship)?
+                && (self.was_kept(change, tenant, relationship) || self.is_exclusion(state, tenant, relationship)?)
             {
                 continue;
             }
@@ -180,6 +184,25 @@ impl Removals {
             }));
         }
         Ok(removals)
+    }
+
+    fn note_touched<S: State>(&mut self, state: &S, effect: &Effect) -> Read<()> {
+        if let [Effect::DropTenant(tenant)] = effect.unwrapped() {
+            self.dropped.insert(tenant.clone());
+        }
+        if let Some((tenant, relationship, _)) = effect.relationship()
+            && state.has_relationship(tenant, relationship)?
+        {
+            self.touched.insert((tenant.clone(), relationship.clone()));
+        }
+        Ok(())
+    }
+
+    /// Returns whether a restored relationship certainly still existed when `change` was refused.
+    fn was_kept(&self, change: &Change, tenant: &TenantId, relationship: &Relationship) -> bool {
+        !matches!(change.result, Err(crate::Refusal::TenantMissing(_)))
+            && !self.dropped.contains(tenant)
+            && !self.touched.contains(&(tenant.clone(), relationship.clone()))
     }
 
     fn replaced_role<S: State>(&mut self, state: &S, effect: &Effect) -> Read<Option<Role>> {
@@ -296,6 +319,19 @@ impl Removals {
         }
         Ok(&self.locks[tenant])
     }
+}
+
+/// Returns the effects of a change, with only the last one on each relationship. One write may delete a ban and create it again.
+fn net_effects(change: &Change) -> Vec<&Effect> {
+    let mut seen = BTreeSet::new();
+    let mut effects = Vec::new();
+    for effect in change.effects.iter().rev() {
+        if effect.relationship().is_none_or(|(tenant, relationship, _)| seen.insert((tenant, relationship))) {
+            effects.push(effect);
+        }
+    }
+    effects.reverse();
+    effects
 }
 
 fn is_left_out(command: &Command) -> bool {

@@ -2,7 +2,8 @@
 //!
 //! The product has three lock rules. Checks have compared the evaluator's with the model. Here the state machine's must enclose
 //! the model's, and a restore must list every relationship that the model says has extended a lock. A restore that reapplies the
-//! later removals must also leave no request open that they had closed.
+//! later removals must also leave no request open that they had closed. It must take nothing that the history kept, and fail only
+//! over a change that was left out, or over a lock, which a restore never lifts.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,11 +12,11 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use portcullis_machine::elevation::{CloseRequest, Elevation, Put};
 use portcullis_machine::removal::{Conflict, Removals, Survey};
-use portcullis_machine::{Change, Command, Effect};
+use portcullis_machine::{Change, Command, Effect, Refusal};
 use portcullis_model::{
-    AccessRequest, Clock, Close, GrantState, GroupId, Relationship, RequestState, TenantId, Verified,
+    AccessRequest, Clock, Close, GrantState, GroupId, Relationship, RequestState, Revision, TenantId, Verified,
 };
-use portcullis_storage::state::{ArchivedChange, ReapplyError, Store};
+use portcullis_storage::state::{ArchivedChange, ReadLimits, ReapplyError, Store};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -150,12 +151,18 @@ impl Replay<'_> {
         let records = self.state_after(point).records(point.tenant.as_str());
         let pending: Vec<&AccessRequest> =
             records.requests.values().map(|it| &*it.record).filter(|it| is_pending(it)).collect();
-        if pending.is_empty() {
-            return Ok(());
-        }
+        let Some(last) = later.last() else { return Ok(()) };
         let folder = self.folder.join(point.revision.0.to_string());
         self.store.copy_to(&folder)?;
         let mut copy = open_store(&folder, self.group)?;
+        // This stands for the record of the restore, which is made after the last change.
+        let at = later.iter().fold(point.at, |at, change| at.max(change.at)).plus_ms(60_000);
+        let restore = Change { revision: Revision(last.revision.0 + 1), at, effects: Vec::new(), ..point.clone() };
+        let mut reached = restore.revision;
+        copy.replay(&ArchivedChange { change: restore, version: None, is_altered: false })?;
+        let history = self.ledger.between(point.revision.0, last.revision.0);
+        let may_skip = self.rng.random_bool(0.5);
+        let mut except = Vec::new();
         let closes_any = |change: &&&Change| pending.iter().any(|request| closes(change, request));
         let accident = match later.iter().find(closes_any) {
             Some(change) if self.rng.random_bool(0.3) => Some(change.revision),
@@ -164,14 +171,35 @@ impl Replay<'_> {
         let (mut removals, mut closed) = (survey(later), BTreeMap::new());
         for change in later {
             let found = copy.removals(&mut removals, change)?;
-            if accident == Some(change.revision) {
+            if accident == Some(change.revision) || (may_skip && !found.is_empty() && self.rng.random_bool(0.1)) {
+                except.push(change.revision.0);
                 continue;
             }
+            let describe = |what: String| anyhow::anyhow!("a restore to {}, except {except:?}: {what}", point.revision);
             match copy.reapply(change, &found) {
-                // The operator would have to leave it out.
-                Err(ReapplyError::Conflict(Conflict::Refused(_))) => continue,
+                Err(ReapplyError::Conflict(Conflict::Refused(refusal))) => {
+                    if except.is_empty() && !protects_lock(&refusal) {
+                        self.note("a restore can reapply every change", change, Err(describe(refusal.to_string())));
+                    }
+                    except.push(change.revision.0);
+                    continue;
+                }
                 result => result?,
             };
+            copy.publish()?;
+            let upto = copy.applied().map_or(reached, |id| Revision(id.index));
+            if upto > reached {
+                let written = copy.reader().changes(reached, upto, ReadLimits { records: 1_000, bytes: usize::MAX })?;
+                let mut effects = written.records.iter().flat_map(|record| &record.change.effects);
+                if let Some(effect) = effects.find(|effect| takes_what_was_kept(history, effect)) {
+                    self.note(
+                        "a restore takes only what the history took",
+                        change,
+                        Err(describe(format!("{effect:?}"))),
+                    );
+                }
+                reached = upto;
+            }
             for request in pending.iter().filter(|request| change.tenant == point.tenant && closes(change, request)) {
                 closed.entry(&request.id).or_insert(*change);
                 if ends_grant(change, request) {
@@ -184,7 +212,7 @@ impl Replay<'_> {
         for (id, change) in closed {
             if restored.access_request(&point.tenant, id)?.is_some_and(|request| is_pending(&request)) {
                 let problem =
-                    anyhow::anyhow!("`{id}` is pending after a restore to {}, except {accident:?}", point.revision);
+                    anyhow::anyhow!("`{id}` is pending after a restore to {}, except {except:?}", point.revision);
                 self.note("a restore reopens no request", change, Err(problem));
             }
         }
@@ -200,6 +228,44 @@ impl Replay<'_> {
             let detail = format!("{problem:#}: revision {} of shard {}", change.revision.0, self.group);
             self.broken.push((rule, change.command.name(), detail));
         }
+    }
+}
+
+fn protects_lock(refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::SchemaLocked { .. }
+            | Refusal::LockOnGrants(_)
+            | Refusal::LockPath { .. }
+            | Refusal::LockedDefinition { .. }
+    )
+}
+
+/// Returns whether an effect removes something permanent that every state of the history had.
+fn takes_what_was_kept(history: &[(u64, Arc<State>)], effect: &Effect) -> bool {
+    let always = |tenant: &TenantId, has: &dyn Fn(&super::model::Tenant) -> bool| {
+        history.iter().all(|(_, state)| has(&state.tenant(tenant.as_str())))
+    };
+    let covers = |patterns: &[String], permission: &str| {
+        patterns.iter().any(|it| it == permission || it.strip_suffix('*').is_some_and(|of| permission.starts_with(of)))
+    };
+    match effect {
+        Effect::DeleteRelationship { tenant, relationship } => {
+            let text = relationship.to_string();
+            always(tenant, &|it| it.relationships.get(text.as_str()).is_some_and(|edge| edge.end.is_none()))
+        }
+        Effect::PutGrant { tenant, grant } if !grant.state.gives() => {
+            always(tenant, &|it| it.grants.get(grant.id.as_str()).is_some_and(|it| it.is_active && it.end.is_none()))
+        }
+        Effect::DeleteRole { tenant, role } => always(tenant, &|it| it.roles.contains_key(role.as_str())),
+        Effect::PutRole { tenant, role } => {
+            let id = role.id.as_str();
+            let Some(first) = history[0].1.tenant(tenant.as_str()).roles.get(id).cloned() else { return false };
+            let left: Vec<String> = role.permissions.iter().map(ToString::to_string).collect();
+            let mut lost = first.permissions.iter().filter(|it| !covers(&left, it));
+            lost.any(|lost| always(tenant, &|it| it.roles.get(id).is_some_and(|it| covers(&it.permissions, lost))))
+        }
+        _ => false,
     }
 }
 

@@ -160,7 +160,8 @@ fn undo(setup: &str, later: &str) -> (Bench, Vec<String>) {
     let mut removals = Removals::new(survey);
     let mut listed = Vec::new();
     for (nth, ArchivedChange { change, .. }) in records[point..].iter().enumerate() {
-        assert!(change.result.is_ok() || later.contains("edit-role"), "{later}: {:?}", change.result);
+        let may_fail = later.contains("edit-role") || later.contains("write-tuples");
+        assert!(change.result.is_ok() || may_fail, "{later}: {:?}", change.result);
         let found = bench.store.removals(&mut removals, change).unwrap();
         if nth > 0 {
             bench.store.reapply(change, &found).expect(later);
@@ -221,6 +222,26 @@ fn a_restore_keeps_the_members_of_a_locked_group_that_was_deleted_later() {
         let (bench, _) = undo(&setup, &format!("write-relationships delete {member}\ndelete-object group:vendor"));
         assert_eq!(is_stored(&bench, member), !lock.is_empty());
     }
+}
+
+#[test]
+fn a_refused_write_takes_only_what_was_gone_already() {
+    let [gone, kept] = ["doc:a#viewer@user:bob", "doc:a#viewer@user:eve"];
+    let model = "write-model 1 use openfga definition user {} definition doc { relation viewer: user }";
+    let setup = format!("in system\ncreate-store shop Shop\nin shop\n{model}\nwrite-tuples create {gone} {kept}");
+    let (_, listed) = undo(&setup, &format!("write-tuples delete {gone}\nwrite-tuples delete {gone} {kept}"));
+    assert_eq!(listed, [format!("deleted {gone} (it changed nothing then)")]);
+}
+
+#[test]
+fn only_the_last_update_of_a_relationship_in_a_write_is_reapplied() {
+    let schema = "write-schema definition user {} definition doc { relation viewer: user relation banned: user \
+                  permission view = viewer - banned }";
+    let [viewer, ban, brief] = ["doc:a#viewer@user:bob", "doc:a#banned@user:eve", "doc:a#banned@user:bob"];
+    let write = format!("write-relationships delete {viewer} {ban} create {viewer} {ban} {brief} delete {brief}");
+    let setup = format!("{schema}\nwrite-relationships touch {viewer} {ban}");
+    let (bench, _) = undo(&setup, &format!("deactivate-subject user:m\n{write}"));
+    assert_eq!([viewer, ban, brief].map(|it| is_stored(&bench, it)), [true, true, false]);
 }
 
 #[test]
