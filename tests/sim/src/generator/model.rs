@@ -149,12 +149,12 @@ impl Moment<'_> {
 
     /// Returns whether `subject` is `set` or one of its members.
     pub(super) fn is_in(self, tenant: &str, subject: &str, set: &str) -> Decision {
-        self.is_in_with(tenant, subject, &[], set)
+        self.walk(tenant, &Question::about(subject, &[], ""), &|walk| walk.is(set))
     }
 
-    /// Like [`Self::is_in`], for a subject whose token makes it a member of the usersets in `groups`.
-    pub(super) fn is_in_with(self, tenant: &str, subject: &str, groups: &[String], set: &str) -> Decision {
-        self.walk(tenant, &Question::about(subject, groups, ""), &|walk| walk.is(set))
+    /// Returns whether a lock on `set` covers a subject whose token makes it a member of the usersets in `groups`.
+    pub(super) fn is_covered(self, tenant: &str, subject: &str, groups: &[String], set: &str) -> Decision {
+        self.walk(tenant, &Question::about(subject, groups, ""), &|walk| walk.under_any_model(&|walk| walk.is(set)))
     }
 
     /// Returns whether a lock or a deactivation covers a subject with the groups of its token.
@@ -318,12 +318,16 @@ impl<'a> Walk<'a> {
         any(tenant.grants.values().filter(applies).collect(), |grant| self.is(&grant.subject))
     }
 
-    /// In a store, neither a model nor a contextual relationship takes a subject out of a lock.
     fn locked(&self) -> Decision {
+        self.under_any_model(&|walk| walk.locked_under_schema())
+    }
+
+    /// In a store, neither a model nor a contextual relationship takes a subject out of a lock.
+    fn under_any_model(&self, ask: &dyn Fn(&mut Walk<'_>) -> Decision) -> Decision {
         let mut locked = Decision::Deny;
         for schema in self.tenant.models.values().map(AsRef::as_ref).chain([self.schema]) {
             for contextual in [self.contextual].into_iter().chain(self.tenant.is_store.then_some(&[][..])) {
-                locked = locked.max(Walk { schema, contextual, path: Vec::new(), ..*self }.locked_under_schema());
+                locked = locked.max(ask(&mut Walk { schema, contextual, path: Vec::new(), ..*self }));
             }
         }
         locked

@@ -108,7 +108,7 @@ pub(super) fn own_restriction_stays(applied: &Applied<'_>) -> Result<()> {
     for (name, groups) in names(actor) {
         ensure!(!old.deactivated.contains(&name) || new.deactivated.contains(&name), "{name} reactivated itself");
         let covers =
-            |state: &State, lock: &Lock| state.at(change.at.0).is_in_with(tenant, &name, &groups, &lock.target);
+            |state: &State, lock: &Lock| state.at(change.at.0).is_covered(tenant, &name, &groups, &lock.target);
         for (id, lock) in old.locks.iter().filter(|(_, lock)| lock.by != by) {
             match (covers(before, lock), new.locks.contains_key(id)) {
                 (Decision::Deny, _) => {}
