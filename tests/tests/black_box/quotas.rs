@@ -192,7 +192,12 @@ async fn dry_runs_report_quotas() -> anyhow::Result<()> {
     let (node, folder) = start_with_grants().await?;
     node.set_up("revoke eve\ntenant quota default --grants 1 --storage-mib 0").await?;
     let wider = write_file(folder.path(), "wider.zed", &format!("{SCHEMA}\ndefinition page {{}}"))?;
-    for line in [&format!("schema check {wider}"), "--as user:eve request create now --for 30m --dry-run"] {
+    node.set_up("entitlement create ask --role operator --scope doc:z --who user:zoe --max 1h --approve 1~of~user:leo")
+        .await?;
+    node.run(&node.root, "--as user:zoe request create ask --for 30m --id asked").await?;
+    for line in
+        [&format!("schema check {wider}"), "request get asked", "--as user:eve request create now --for 30m --dry-run"]
+    {
         let ran = node.run(&node.root, line).await?;
         let said = format!("{}{}", ran.stdout, ran.stderr);
         assert!(said.contains("would exceed its quota"), "{line}: {said}");

@@ -30,7 +30,7 @@ pub struct Demand {
 impl Demand {
     const NARROWS: Self = Self { adds_grant: false, relationships: 0, adds_bytes: false, narrows: true };
     const BYTES: Self = Self { adds_grant: false, relationships: 0, adds_bytes: true, narrows: false };
-    const GRANT: Self = Self { adds_grant: true, ..Self::BYTES };
+    pub const GRANT: Self = Self { adds_grant: true, ..Self::BYTES };
 
     /// Returns the demand of a command that is not a plain removal, if it were applied at `revision`.
     pub fn of<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Self> {

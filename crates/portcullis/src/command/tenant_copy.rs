@@ -98,7 +98,7 @@ pub(super) async fn check_grant_quotas(client: &Client, global: &Global, count: 
     let Some(earlier) = count.checked_sub(1) else { return Ok(()) };
     let Some(mut allowance) = Allowance::read(client, global).await? else { return Ok(()) };
     allowance.usage.grants += earlier;
-    allowance.check(Demand { adds_grant: true, adds_bytes: true, ..Demand::default() })
+    allowance.check(Demand::GRANT)
 }
 
 struct Allowance {

@@ -1,8 +1,9 @@
 //! Selects access requests, orders them by age, and tells whether each can still be approved.
 
+use portcullis_machine::Demand;
 use portcullis_machine::elevation::ReviewOf;
 use portcullis_model::{AccessRequest, Object, RequestFilter, RequestState, Subject, TenantId, Verdict};
-use portcullis_node::{Node, RequestsByAge, Right, Source, ViewError};
+use portcullis_node::{Node, OverQuota, RequestsByAge, Right, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::shown::permissions_digest;
@@ -263,7 +264,10 @@ fn obstacle(
         return Ok(None);
     }
     if request.is_open() {
-        return present_obstacle(node, tenant, request);
+        let refusal = present_obstacle(node, tenant, request)?;
+        let adds_grant =
+            request.state == RequestState::Pending && node.reads().renewed_by(source, tenant, &request.id)?.is_none();
+        return Ok(if refusal.is_none() && adds_grant { full_quota(node, tenant) } else { refusal });
     }
     if !matches!(request.state, RequestState::Cancelled { .. }) {
         return Ok(None);
@@ -290,6 +294,14 @@ fn present_obstacle(node: &Node, tenant: &TenantId, request: &AccessRequest) -> 
         "LOCKED" => Obstacle::Locked,
         reason => Obstacle::Other { reason, message: refusal.to_string() },
     }))
+}
+
+/// The leader tests quotas before it proposes a write, so the state machine's dry run does not.
+fn full_quota(node: &Node, tenant: &TenantId) -> Option<Obstacle> {
+    let measured = node.metering().measured(tenant)?;
+    let (quota, max) = OverQuota::first_exceeded(&measured.quotas, measured.stored, Demand::GRANT)?;
+    let message = OverQuota { tenant: tenant.clone(), quota, max, wait: None }.to_string();
+    Some(Obstacle::Other { reason: "QUOTA_EXCEEDED", message })
 }
 
 /// Returns whether the caller can approve a request, or deny one whose obstacle may pass.
