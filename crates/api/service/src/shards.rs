@@ -68,6 +68,13 @@ impl Service {
             call.try_change(&shard, ShardChange::Delete, message.reason.clone()).await?;
             let now = Instant::now();
             let deadline = now + DRAIN_TIMEOUT.min(call.deadline.saturating_duration_since(now) / 2);
+            if call.node.shards().has_other_history(shard.id, deadline).await? {
+                return Err(reason::SHARD_NOT_EMPTY.error(format!(
+                    "shard `{}` may have tenants that the root has forgotten, because the root runs on an older copy of its \
+                     data: first recover the root, as the runbook says under ROOT_REVERTED",
+                    shard.name
+                )));
+            }
             let draining = call.node.shards().await_drained(shard.id, deadline).await;
             if draining > 0 {
                 return Err(reason::SHARD_NOT_EMPTY.error(format!(
