@@ -31,6 +31,7 @@ async fn access_that_was_given_again_and_revoked_is_refused() -> anyhow::Result<
         "grant user:ann viewer doc:plan",
         "grant user:bob viewer doc:plan",
         "grant user:cat viewer doc:plan",
+        "grant user:eve viewer doc:plan",
         "grant user:dan viewer doc:plan --from 2090-01-01T00:00:00Z",
     ];
     let later = [
@@ -40,7 +41,8 @@ async fn access_that_was_given_again_and_revoked_is_refused() -> anyhow::Result<
         "grant group:eng#member viewer doc:plan",
         "relationship create group:eng#member@user:cat",
         "grant user:dan viewer doc:plan --from 2090-01-01T00:00:00Z --id future",
-        "revoke again unrelated future",
+        "grant user:eve viewer doc:plan --from 2090-01-01T00:00:00Z --id soon",
+        "revoke again unrelated future soon",
         "relationship delete group:eng#member@user:cat",
     ];
     let (mut cluster, restore) = stopped_after(folder.path(), &before, &later, 1).await?;
@@ -48,6 +50,7 @@ async fn access_that_was_given_again_and_revoked_is_refused() -> anyhow::Result<
     assert!(stdout.contains("tenant default: user:ann view doc:plan"), "{stdout}");
     assert!(stdout.contains("found nothing to remove in tenant default: grant again"), "{stdout}");
     assert!(stderr.contains("user:bob regains") && stderr.contains("user:cat regains"), "{stderr}");
+    assert!(stderr.contains("user:eve regains the grant"), "{stderr}");
     assert!(stderr.contains("user:dan regains the scheduled grant"), "{stderr}");
     assert!(!stderr.contains("user:ann"), "{stderr}");
     cluster.restart(1).await?;

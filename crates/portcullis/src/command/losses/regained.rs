@@ -183,7 +183,7 @@ impl<'a> Regained<'a> {
         Ok(covered)
     }
 
-    /// Describes the restored grants that have yet to start, which no check shows, if `change` revoked their replacement.
+    /// Describes the restored grants whose replacement `change` revoked, if no check shows it because either had yet to start.
     fn scheduled_again(&self, change: &Change) -> anyhow::Result<Vec<String>> {
         let mut found = Vec::new();
         for effect in &change.effects {
@@ -194,12 +194,14 @@ impl<'a> Regained<'a> {
             let alike =
                 GrantFilter { subject: Some(grant.subject.clone()), role: None, scope: Some(grant.scope.clone()) };
             for restored in self.restored.state().live_grants(tenant, &alike, usize::MAX)? {
-                if restored.state == GrantState::Scheduled
+                let is_scheduled = restored.state == GrantState::Scheduled;
+                if (is_scheduled || grant.window.start.is_some_and(|start| start > change.at))
                     && restored.window.end.is_none_or(|end| end > values::now())
                     && self.last.state().grant(tenant, &restored.id)?.is_none_or(|last| !last.state.is_live())
                 {
+                    let kind = if is_scheduled { "scheduled grant" } else { "grant" };
                     found.push(format!(
-                        "tenant `{tenant}`: {} regains the scheduled grant {} on {}, although revision {} revoked one like it",
+                        "tenant `{tenant}`: {} regains the {kind} {} on {}, although revision {} revoked one like it",
                         grant.subject, restored.id, grant.scope, change.revision
                     ));
                 }
