@@ -230,7 +230,7 @@ async fn commands_write_read_compare_and_check() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

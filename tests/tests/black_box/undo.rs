@@ -250,3 +250,63 @@ async fn access_does_not_outlast_the_end_that_it_would_have_had() -> anyhow::Res
     assert_eq!(office.allowed("ann bob", "edit doc:a").await?, "ann");
     office.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_removal_does_not_take_what_a_lock_or_its_limit_would_have_kept() -> anyhow::Result<()> {
+    let schema = SCHEMA.replace("definition doc {", "definition folder {}\ndefinition doc {\nrelation parent: folder");
+    let office = Office::with_schema(&schema).await?;
+    for (id, limit) in [("a", "--limit 1"), ("b", "--limit 1 --partial")] {
+        office.must(&format!("relationship create doc:{id}#viewer@user:ann doc:{id}#viewer@user:bob")).await?;
+        office.must(&format!("relationship create doc:{id}#banned@user:bob doc:0#banned@user:bob")).await?;
+        let undo = office.mistake(&format!("relationship delete-by doc:{id}")).await?;
+        office.must(&format!("relationship delete-by doc#banned {limit}; {undo}")).await?;
+        assert_eq!(office.allowed("ann bob", &format!("view doc:{id}")).await?, "ann");
+    }
+    for (id, removal) in [("c", "offboard"), ("d", "relationship delete-object")] {
+        let link = format!("doc:{id}#parent@folder:{id}");
+        office.must(&format!("relationship create doc:{id}#viewer@user:bob {link}")).await?;
+        let undo =
+            office.mistake(&format!("lock add folder:{id} --reason leak; relationship delete-by doc:{id}")).await?;
+        office.must(&format!("{removal} folder:{id}")).await?;
+        assert_has(&office.run(&undo).await?.stderr, &link);
+        assert_eq!(office.allowed("bob", &format!("view doc:{id}")).await?, "");
+    }
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ban_that_the_mistake_made_expire_returns() -> anyhow::Result<()> {
+    let office = Office::with_schema(&SCHEMA.replace("banned: user", "banned: user | user with expiration")).await?;
+    office.must("relationship create doc:a#viewer@user:bob doc:a#banned@user:bob").await?;
+    let end = now().plus_ms(5_000);
+    let undo = office.mistake(&format!("relationship touch doc:a#banned@user:bob[expiration:{end}]")).await?;
+    wait::until_true("the deletion of the expired ban", WAIT_TIMEOUT, async || {
+        Ok(office.must("audit tail").await?.contains("ExpireRelationships"))
+    })
+    .await?;
+    assert_eq!(office.allowed("bob", "view doc:a").await?, "bob");
+    office.must(&undo).await?;
+    assert_eq!(office.allowed("bob", "view doc:a").await?, "");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_lock_on_the_banned_keeps_its_members() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    office.must("relationship create doc:a#viewer@user:ann doc:a#viewer@user:bob").await?;
+    let undo = office.mistake("relationship create doc:b#banned@user:bob").await?;
+    office.must(&format!("lock add doc:b#banned --reason leak; {undo}")).await?;
+    assert_eq!(office.allowed("ann bob", "view doc:a").await?, "ann");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoking_the_old_id_names_the_restored_grant() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    let undo = office.mistake("grant user:ann editor doc:a --id g1; revoke g1").await?;
+    assert!(!office.run("revoke g1").await?.stderr.contains("warning"));
+    office.run(&format!("{undo} --dry-run --metadata [1]")).await?.assert_refused(&["JSON object"]);
+    office.must(&undo).await?;
+    assert!(office.run("revoke g1").await?.stderr.contains("restored `g1` as `g1.undo-"));
+    office.cluster.finish()
+}

@@ -186,6 +186,7 @@ pub(super) fn report_usable(usable_for: Option<portcullis_wire::Duration>) {
 
 /// Revokes grants, and prints how many ended and at which revision.
 pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> anyhow::Result<()> {
+    const COPIES_TIMEOUT: Duration = Duration::from_secs(3);
     let options = Some(write_options(revoke.write));
     let tenant = String::new();
     let summary = |count: u64, position: Option<&v1::Position>| {
@@ -207,6 +208,16 @@ pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> a
     } else {
         let answer = client.revoke_grants(v1::RevokeGrantsRequest { tenant, ids: revoke.ids.clone(), options }).await?;
         output::one(output, &answer, |answer| summary(answer.ids.len() as u64, answer.position.as_ref()));
+        for id in revoke.ids.iter().filter(|id| !answer.ids.contains(id)) {
+            // The revocation has succeeded, so a read that is refused or slow must not fail it.
+            let Ok(Ok(copies)) = tokio::time::timeout(COPIES_TIMEOUT, super::undo::live_copies(client, id)).await
+            else {
+                break;
+            };
+            for copy in copies {
+                eprintln!("warning: `undo` restored `{id}` as `{copy}`, which still gives access: revoke that too");
+            }
+        }
         Revoked::Ids(revoke.ids.into_iter().collect())
     };
     if revoke.wait_targets {

@@ -18,6 +18,7 @@ use portcullis_wire::timestamp;
 use serde_json::json;
 
 use super::configuration::{Comparison, Preview, access_lines};
+use super::pages::all_pages;
 use super::tenant_copy::check_grant_quotas;
 use super::update_plan::UpdatePlan;
 use crate::args::Annotations;
@@ -43,6 +44,11 @@ pub(crate) struct Flags {
 pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let Flags { revision, dry_run, yes, annotations } = flags;
     let mut options = v1::WriteOptions::from(annotations);
+    ensure!(
+        options.metadata.is_empty() || options.metadata.trim_start().starts_with('{'),
+        "--metadata `{}` is not a JSON object: give one such as {{\"ticket\": 7}}",
+        options.metadata
+    );
     let separator = if options.reason.is_empty() { "" } else { ": " };
     options.reason = format!("undo of revision {revision}{separator}{}", options.reason);
 
@@ -80,6 +86,16 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
         Output::Json | Output::Csv => eprintln!("{summary}"),
     }
     Ok(if dry_run && !planned.is_empty() { ExitCode::from(output::DIFFERS) } else { ExitCode::SUCCESS })
+}
+
+/// Returns the ids of the live grants that undos have made from an ended one.
+pub(super) async fn live_copies(client: &Client, id: &str) -> anyhow::Result<Vec<String>> {
+    let ended = client.get_grant(v1::GetGrantRequest { id: id.to_owned(), ..Default::default() }).await?;
+    let v1::Grant { subject, role, scope, .. } = ended.grant.unwrap_or_default();
+    let filter = Some(v1::GrantFilter { subject, role, scope, ..Default::default() });
+    let request = v1::ListGrantsRequest { filter, active_only: true, ..Default::default() };
+    let live: Vec<v1::Grant> = all_pages!(client.list_grants(request).grants)?;
+    Ok(live.into_iter().map(|grant| grant.id).filter(|live| history::is_copy(live, id)).collect())
 }
 
 /// Makes the writes on a copy of the tenant. A refused grant is left out. A refused relationship stops the undo, because it may be
@@ -131,9 +147,8 @@ async fn write(
     const INCOMPLETE: &str = "the undo is incomplete: remove the cause, and run it again";
     let known_locks = history.locks.clone();
     history.catch_up(client).await.context(UNCHANGED)?;
-    let deletes = planned.iter().any(|at| matches!(history.items[*at].step, Step::Update(Update::Delete(_))));
     ensure!(
-        (!deletes || history.locks.is_subset(&known_locks))
+        history.locks.is_subset(&known_locks)
             && planned.iter().all(|at| history.items[*at].is_planned() && history.items[*at].doubt.is_none()),
         "{UNCHANGED}, because another write has changed the plan: run it again"
     );
@@ -216,7 +231,7 @@ fn print_plan(output: Output, history: &History, access: &Comparison, dry_run: b
             }));
         }
         Output::Csv => {
-            output::rows(output, &["action", "item", "status", "why"], &rows.map(Vec::from).collect::<Vec<_>>())
+            output::rows(output, &["action", "item", "status", "why"], &rows.map(Vec::from).collect::<Vec<_>>());
         }
         Output::Table => {
             let (planned, others): (Vec<_>, Vec<_>) = rows.partition(|[.., why]| why.is_empty());

@@ -22,6 +22,7 @@ use serde_json::Value;
 use v1::read_records_request::From;
 
 use super::record::{Intent, Record, grant_filter, parse, text, update_to};
+use crate::command::pages::all_pages;
 use crate::command::{audit, configuration, grants, tenant_group, update_plan};
 
 /// Number of grants that are read at a time.
@@ -40,6 +41,8 @@ pub(super) struct History {
     positions: BTreeMap<Relationship, usize>,
     /// The later locks that are still in place.
     pub(super) locks: BTreeSet<String>,
+    /// The tenant's locks when the run began, of any age.
+    all_locks: Vec<v1::Lock>,
     /// A relationship that was left out in doubt, although the planned steps may need it as a ban.
     pub(super) undecided: Option<String>,
     group: Option<GroupId>,
@@ -82,6 +85,8 @@ impl History {
         let (index, record) = find(client, &tenant, revision).await?;
         check_reversible(&record, &tenant)?;
         let [caller, time] = [&record.json["actor"]["caller"], &record.json["time"]].map(text);
+        let request = v1::ListLocksRequest { tenant: tenant.to_string(), ..Default::default() };
+        let all_locks = all_pages!(client.list_locks(request).locks)?;
         let mut history = Self {
             headline: format!("revision {revision} of tenant {tenant}: {} by {caller} at {time}", record.command),
             tenant,
@@ -89,6 +94,7 @@ impl History {
             items: Vec::new(),
             positions: BTreeMap::new(),
             locks: BTreeSet::new(),
+            all_locks,
             undecided: None,
             group,
             next_index: index + 1,
@@ -193,7 +199,8 @@ impl History {
                 if let Some(item) = self.item_of(&update) {
                     if item.step.update() == Some(&update) {
                         item.settle(Status::Undone(record.revision));
-                    } else {
+                    } else if record.command != "ExpireRelationships" {
+                        // An expiration is nobody's decision, and may be the mistake itself.
                         item.status = Status::LeftOut(format!("{by} changed it"));
                     }
                 }
@@ -239,28 +246,24 @@ impl History {
     }
 
     fn note_intent(&mut self, record: &Record, intent: &Intent, by: &str) {
+        // Without the mistake, a lock or the command's own limit might have stopped the removal.
+        let may_keep = record.is_refused() || (record.keeps_lock_paths() && !self.all_locks.is_empty());
         let mut remove = |matches: &dyn Fn(&Step) -> bool| {
-            for item in self.items.iter_mut().filter(|item| item.step.restores() && matches(&item.step)) {
-                item.rule_out(format!("{by} would have removed it"), !record.is_refused());
+            let matched: Vec<&mut Item> =
+                self.items.iter_mut().filter(|item| item.step.restores() && matches(&item.step)).collect();
+            let is_certain = !may_keep && record.has_room_for(matched.len());
+            let verb = if is_certain { "would" } else { "might" };
+            for item in matched {
+                item.rule_out(format!("{by} {verb} have removed it"), is_certain);
             }
         };
         match intent {
-            Intent::Delete(filter) => {
-                // The record does not tell `@group:**` from `@group:**#*`, and only the second matches usersets.
-                let mut narrow = filter.clone();
-                if let Some(subject) = &mut narrow.subject {
-                    subject.relation = Some(subject.relation.take().flatten());
-                }
-                remove(&|step| step.is_in(&narrow));
-                if narrow != *filter {
-                    self.doubt(|step| step.restores() && step.is_in(filter), &format!("{by} might have removed it"));
-                }
-            }
+            Intent::Delete(filter) => remove(&|step| step.is_in(filter)),
             Intent::DeleteObject(deleted) => remove(&|step| step.names(|object| object == deleted)),
             Intent::Revoke(filter) => remove(&|step| step.restored_grant().is_some_and(|grant| selects(filter, grant))),
             // The caller may know a grant by the id that it had before an earlier undo.
             Intent::RevokeId(id) => {
-                remove(&|step| step.restored_grant().is_some_and(|grant| grant.id == *id || is_copy(&grant.id, id)))
+                remove(&|step| step.restored_grant().is_some_and(|grant| grant.id == *id || is_copy(&grant.id, id)));
             }
             Intent::MayDelete(filter) => {
                 self.doubt(|step| step.restores() && step.is_in(filter), &format!("{by} might have removed it"));
@@ -299,6 +302,8 @@ impl History {
 
     async fn resolve_doubts(&mut self, client: &Client, global: &Global) -> anyhow::Result<()> {
         let lock = self.locks.first();
+        // Any relation can be locked, even one that otherwise only bans.
+        let userset_lock = self.all_locks.iter().find(|it| self.locks.contains(&it.id) && it.target.contains('#'));
         let open: Vec<&mut Item> = self.items.iter_mut().filter(|item| item.is_planned()).collect();
         if !open.iter().any(|item| item.doubt.is_some() || (lock.is_some() && !item.step.restores())) {
             return Ok(());
@@ -313,13 +318,14 @@ impl History {
                 Step::Revoke(_) => Impact::Takes,
                 Step::Grant { .. } | Step::Other(_) => Impact::Gives,
             };
+            let lock = if impact == Impact::Both { lock } else { userset_lock.map(|it| &it.id) };
             let lock = lock.filter(|_| !item.step.restores());
-            let why = match (impact, item.doubt.take()) {
-                (Impact::Takes | Impact::None, _) => None,
-                (Impact::Gives, doubt) => doubt,
-                (Impact::Both, doubt) => doubt
-                    .or_else(|| lock.map(|lock| format!("the later lock {lock} may depend on it")))
-                    .map(|why| format!("{why}; review it, because it may also take access")),
+            let doubt =
+                item.doubt.take().or_else(|| lock.map(|lock| format!("the later lock {lock} may depend on it")));
+            let why = match impact {
+                Impact::Takes | Impact::None => None,
+                Impact::Gives => doubt,
+                Impact::Both => doubt.map(|why| format!("{why}; review it, because it may also take access")),
             };
             item.status = why.map_or(Status::Planned, Status::LeftOut);
             if item.is_planned() {
@@ -490,7 +496,7 @@ fn records_from(tenant: &TenantId, from: From) -> v1::ReadRecordsRequest {
 }
 
 /// Returns whether an undo derived the grant id `id` from `original`.
-fn is_copy(id: &str, original: &str) -> bool {
+pub(super) fn is_copy(id: &str, original: &str) -> bool {
     id.strip_prefix(original).is_some_and(|rest| rest.starts_with(RESTORED))
 }
 

@@ -49,6 +49,17 @@ impl Record {
         list(&self.json["changes"])
     }
 
+    /// Returns whether the command never deletes a relationship through which a lock covers others.
+    pub(super) fn keeps_lock_paths(&self) -> bool {
+        matches!(self.command.as_str(), "OffboardSubject" | "DeleteObject")
+    }
+
+    /// Returns whether the command's limit, if it has one, would have let it remove `more` items too.
+    pub(super) fn has_room_for(&self, more: usize) -> bool {
+        let (_, request) = variant(&self.json["request"]);
+        request["max"].as_u64().is_none_or(|max| (self.changes().len() + more) as u64 <= max)
+    }
+
     pub(super) fn intents(&self) -> anyhow::Result<Vec<Intent>> {
         let (name, request) = variant(&self.json["request"]);
         let filter = &request["filter"];
