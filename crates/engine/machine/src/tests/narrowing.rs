@@ -69,7 +69,7 @@ request g e {GRANT} for 60s"
             match (step.split_once(' ').unwrap(), self.renewal) {
                 (("approve", who), None) => _ = self.run(&format!("as user:{who}\napprove g {GRANT}")),
                 (("approve", who), Some(id)) => {
-                    _ = self.run(&format!("as user:{who}\nrenewal g approve renewal-{id} {GRANT}"))
+                    _ = self.run(&format!("as user:{who}\nrenewal g approve renewal-{id} {GRANT}"));
                 }
                 (("renew", reason), _) => {
                     self.seconds += 60;

@@ -80,9 +80,9 @@ pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) ->
         "nothing was written, because {deleted} of {stored} relationships would be deleted and the limit is {max}: check that \
          the file is complete, and pass `--max-deletions {deleted}`"
     );
-    let updates = changes.iter().map(update).collect();
+    let writes = changes.iter().map(update).collect();
     let plan =
-        UpdatePlan::new(client, global, updates, command.annotations.into()).await.context("nothing was written")?;
+        UpdatePlan::new(client, global, writes, command.annotations.into()).await.context("nothing was written")?;
     if !command.dry_run {
         plan.write().await?;
     } else if !changes.is_empty() {
