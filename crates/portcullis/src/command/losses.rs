@@ -10,7 +10,7 @@ use std::fmt;
 
 use anyhow::bail;
 use clap::{Args, ValueEnum};
-use portcullis_cli::output;
+use portcullis_cli::{Output, output};
 use portcullis_machine::shard::{Membership, Records};
 use portcullis_node::Rebuild;
 pub(super) use rewind::{Choices, Rewind};
@@ -114,4 +114,13 @@ pub(super) fn stopped_shards(rebuild: &mut Rebuild, goal: &Goal) -> anyhow::Resu
         }
     }
     Ok(losses)
+}
+
+/// Prints a line of the report. Scripts take every JSON line of standard output but the last for a later change.
+fn report(format: Output, line: &str) {
+    if format == Output::Json {
+        eprintln!("{line}");
+    } else {
+        output::line(line);
+    }
 }

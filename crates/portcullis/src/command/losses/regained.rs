@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use portcullis_cli::{Output, output, values};
+use portcullis_cli::{Output, values};
 use portcullis_eval::{Budget, EvaluationContext, SubjectQuery, Verdict, check_anyone, check_subjects};
 use portcullis_machine::idp::{Expected, IdpCommand};
 use portcullis_machine::membership::{Bound, Graph};
@@ -22,7 +22,7 @@ use portcullis_storage::resident::TenantIndex;
 use portcullis_storage::state::{ExportCursor, Store, Stored};
 use serde_json::json;
 
-use super::{Choices, Kind, Loss};
+use super::{Choices, Kind, Loss, report};
 use crate::command::configuration::access::{self, ANY_OTHER, Access, Comparison, Universe};
 
 /// The number of lines that a table shows for one tenant.
@@ -74,7 +74,7 @@ impl<'a> Regained<'a> {
     }
 
     pub(super) fn show(&self, output: Output) {
-        let line = |text: String| output::line(self.choices.later.mask(text));
+        let line = |text: String| report(output, &self.choices.later.mask(text));
         if output != Output::Json {
             let none = if self.tenants.is_empty() { " none found" } else { "" };
             line(format!("access that the last archived state did not allow:{none}"));

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_backup::archive::Later;
-use portcullis_cli::{Output, output, values};
+use portcullis_cli::{Output, values};
 use portcullis_eval::{Budget, is_member};
 use portcullis_machine::membership::Graph;
 use portcullis_machine::shard::Records;
@@ -19,7 +19,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::regained::{Regained, index};
-use super::{Kind, Loss};
+use super::{Kind, Loss, report};
 use crate::command::recovery_goal::Goal;
 
 /// Limits the in-memory index of each of the three states. A tenant that does not fit is reported as not compared.
@@ -188,12 +188,15 @@ impl Review<'_> {
             items.push("the whole change".to_owned());
         }
         for item in items.into_iter().map(|item| self.choices.later.mask(item)) {
-            output::line(if self.output == Output::Json {
-                json!({ "unmatchedRemoval": { "revision": revision.0, "tenant": tenant.to_string(), "item": item } })
+            report(
+                self.output,
+                &if self.output == Output::Json {
+                    json!({ "unmatchedRemoval": { "revision": revision.0, "tenant": tenant.to_string(), "item": item } })
                     .to_string()
-            } else {
-                format!("revision {revision} found nothing to remove in tenant {tenant}: {item}")
-            });
+                } else {
+                    format!("revision {revision} found nothing to remove in tenant {tenant}: {item}")
+                },
+            );
         }
         Ok(())
     }
@@ -215,12 +218,17 @@ impl Review<'_> {
                 {
                     let object = self.choices.later.mask(object);
                     let id = lock.id.to_string();
-                    output::line(if self.output == Output::Json {
-                        let found = json!({ "revision": revision.0, "tenant": tenant.to_string(), "object": object, "lock": id });
-                        json!({ "outsideLock": found }).to_string()
-                    } else {
-                        format!("revision {revision} leaves {object} outside the restored lock {id} in tenant {tenant}")
-                    });
+                    report(
+                        self.output,
+                        &if self.output == Output::Json {
+                            let found = json!({ "revision": revision.0, "tenant": tenant.to_string(), "object": object, "lock": id });
+                            json!({ "outsideLock": found }).to_string()
+                        } else {
+                            format!(
+                                "revision {revision} leaves {object} outside the restored lock {id} in tenant {tenant}"
+                            )
+                        },
+                    );
                 }
             }
         }
