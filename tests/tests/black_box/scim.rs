@@ -508,5 +508,16 @@ async fn a_refused_move_within_a_banned_group_lifts_no_ban() -> anyhow::Result<(
         assert_eq!(run(&format!("check user:eve view doc:{name}")).await?.status, Some(1), "{name}");
         assert_eq!(run(&format!("check user:bob view doc:{name}")).await?.status, Some(0), "{name}");
     }
+    let [only_eve, only_bob] = [&eve, &bob].map(|user| json!({"value": id(user)}));
+    let pair = idp.create("/Groups", json!({"displayName": "pair", "members": [only_eve, only_bob]})).await?;
+    let pair = json!({"value": id(&pair)});
+    let group = idp.create("/Groups", json!({"displayName": "both", "members": [only_eve, pair]})).await?;
+    let patch = json!({"Operations": [
+        {"op": "add", "path": "members", "value": [only_eve]},
+        {"op": "remove", "path": "members", "value": [pair]},
+        {"op": "replace", "path": "displayName", "value": "team"},
+    ]});
+    assert_eq!(idp.at(1, &format!("PATCH {group}"), &patch).await?.status, 409);
+    assert_eq!(run("check user:bob member group:both").await?.status, Some(1));
     cluster.finish()
 }

@@ -179,8 +179,14 @@ impl Directory<'_> {
         if added.is_empty() || removed.is_empty() {
             return Ok(moved);
         }
+        // A PATCH may add a present member, who stays anyway.
+        let mut added: BTreeSet<Subject> = added.into_iter().map(|member| member.subject).collect();
+        self.members(group, &mut |_, _, subject| {
+            added.remove(&subject);
+            Ok(())
+        })?;
         let group = group.subject();
-        let staying = self.with_nested(added.into_iter().map(|member| member.subject).collect(), &group)?;
+        let staying = self.with_nested(added.into_iter().collect(), &group)?;
         for member in removed {
             if !self.with_nested(vec![member.clone()], &group)?.is_disjoint(&staying) {
                 moved.insert(member.clone());
