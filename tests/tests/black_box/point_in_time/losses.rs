@@ -24,6 +24,17 @@ async fn refused_until_accepted(restore: &str, kind: &str) -> anyhow::Result<Com
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_lock_does_not_hide_a_loss() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let before = [VIEWER, "grant user:bob viewer doc:plan --id g", "lock add doc:plan --for 1h --reason leak"];
+    let later = ["revoke g", "grant user:bob viewer doc:plan --id h", "revoke h"];
+    let (_cluster, restore) = stopped_after(folder.path(), &before, &later, 1).await?;
+    let stderr = refused_until_accepted(&restore, "revived-access").await?.stderr;
+    assert!(stderr.contains("not compared in full"), "{stderr}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn access_that_was_given_again_and_revoked_is_refused() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let before = [
@@ -56,6 +67,18 @@ async fn access_that_was_given_again_and_revoked_is_refused() -> anyhow::Result<
     cluster.restart(1).await?;
     assert_statuses(&cluster, &["check user:ann view doc:plan"], 0).await?;
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_temporary_grant_does_not_hide_a_loss() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let before = [VIEWER, "grant user:bob viewer doc:plan --id g"];
+    let later =
+        ["revoke g", "grant user:bob viewer doc:plan --id h", "grant user:bob viewer doc:plan --for 1h", "revoke h"];
+    let (_cluster, restore) = stopped_after(folder.path(), &before, &later, 1).await?;
+    let stderr = refused_until_accepted(&restore, "revived-access").await?.stderr;
+    assert!(stderr.contains("regains the grant g"), "{stderr}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

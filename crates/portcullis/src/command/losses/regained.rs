@@ -64,6 +64,11 @@ impl<'a> Regained<'a> {
             } else {
                 Comparison { incomplete: Some("it is too large".to_owned()), ..Comparison::default() }
             };
+            // A lock denies until its expiry is committed, even if its end has passed.
+            if let Some(lock) = restored.state().locks(tenant)?.iter().find(|lock| lock.end.is_some()) {
+                let why = format!("the temporary lock {} may hide access that returns at its end", lock.id);
+                comparison.incomplete.get_or_insert(why);
+            }
             comparison.changes.retain(|change| change.after > change.before.max(Access::Deny));
             if !comparison.changes.is_empty() || comparison.incomplete.is_some() {
                 let checks = comparison.changes.iter().filter_map(Check::of).collect();
@@ -149,7 +154,7 @@ impl<'a> Regained<'a> {
                 found.extend(describe(tenant, change, allowed));
             }
             found.extend(self.omitted_members(history, change)?);
-            found.extend(self.scheduled_again(change)?);
+            found.extend(self.revoked_again(change)?);
             Ok(())
         })?;
         if !self.choices.skipped.is_empty() {
@@ -183,8 +188,8 @@ impl<'a> Regained<'a> {
         Ok(covered)
     }
 
-    /// Describes the restored grants whose replacement `change` revoked, if no check shows it because either had yet to start.
-    fn scheduled_again(&self, change: &Change) -> anyhow::Result<Vec<String>> {
+    /// Describes the restored grants whose replacement `change` revoked, which a later start, a lock or a third grant hides from checks.
+    fn revoked_again(&self, change: &Change) -> anyhow::Result<Vec<String>> {
         let mut found = Vec::new();
         for effect in &change.effects {
             let Effect::PutGrant { tenant, grant } = effect else { continue };
@@ -195,7 +200,8 @@ impl<'a> Regained<'a> {
                 GrantFilter { subject: Some(grant.subject.clone()), role: None, scope: Some(grant.scope.clone()) };
             for restored in self.restored.state().live_grants(tenant, &alike, usize::MAX)? {
                 let is_scheduled = restored.state == GrantState::Scheduled;
-                if (is_scheduled || grant.window.start.is_some_and(|start| start > change.at))
+                let is_replaced = restored.role == grant.role && restored.id != grant.id;
+                if (is_replaced || is_scheduled || grant.window.start.is_some_and(|start| start > change.at))
                     && restored.window.end.is_none_or(|end| end > values::now())
                     && self.last.state().grant(tenant, &restored.id)?.is_none_or(|last| !last.state.is_live())
                 {
