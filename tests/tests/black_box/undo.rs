@@ -211,7 +211,7 @@ async fn other_changes_and_callers_are_refused() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn viewers_do_not_return_without_a_ban_that_is_in_doubt() -> anyhow::Result<()> {
-    let office = Office::with_schema(&SCHEMA.replace("banned: user", "banned: group | group#member")).await?;
+    let office = Office::with_schema(&SCHEMA.replace("banned: user", "banned: group")).await?;
     let members = "group:staff#member@user:ann group:staff#member@user:bob";
     let (viewers, ban) = ("doc:a#viewer@group:staff#member", "group:bad#member@user:bob");
     office.must(&format!("relationship create {members} {viewers} {ban} doc:a#banned@group:bad#member")).await?;
@@ -303,10 +303,20 @@ async fn a_later_lock_on_the_banned_keeps_its_members() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn revoking_the_old_id_names_the_restored_grant() -> anyhow::Result<()> {
     let office = Office::start().await?;
+    office.must("grant user:ann editor doc:a --id g0; revoke g0").await?;
     let undo = office.mistake("grant user:ann editor doc:a --id g1; revoke g1").await?;
-    assert!(!office.run("revoke g1").await?.stderr.contains("warning"));
     office.run(&format!("{undo} --dry-run --metadata [1]")).await?.assert_refused(&["JSON object"]);
     office.must(&undo).await?;
     assert!(office.run("revoke g1").await?.stderr.contains("restored `g1` as `g1.undo-"));
+    assert!(!office.run("revoke g0").await?.stderr.contains("warning"));
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_a_later_locked_group_gets_no_expiration_back() -> anyhow::Result<()> {
+    let office = Office::with_schema(&SCHEMA.replace("member: user", "member: user | user with expiration")).await?;
+    office.must("relationship create group:x#member@user:bob[expiration:2099-01-01T00:00:00Z]").await?;
+    let undo = office.mistake("relationship touch group:x#member@user:bob").await?;
+    assert_has(&office.must(&format!("lock add group:x#member --reason leak; {undo}")).await?, "the later lock");
     office.cluster.finish()
 }

@@ -39,6 +39,8 @@ pub(super) struct History {
     pub(super) items: Vec<Item>,
     /// The position of each relationship's item. All other items follow these.
     positions: BTreeMap<Relationship, usize>,
+    /// The relationships that get a caveat or an expiration back, which can end a lock's cover as a removal does.
+    narrowed: BTreeSet<Relationship>,
     /// The later locks that are still in place.
     pub(super) locks: BTreeSet<String>,
     /// The tenant's locks when the run began, of any age.
@@ -93,6 +95,7 @@ impl History {
             revision,
             items: Vec::new(),
             positions: BTreeMap::new(),
+            narrowed: BTreeSet::new(),
             locks: BTreeSet::new(),
             all_locks,
             undecided: None,
@@ -130,6 +133,9 @@ impl History {
                     // Leaving it out would keep a relationship that only the mistake has kept from expiring.
                     if has_expired(&update) && !change["after"].is_null() {
                         update = Update::Delete(update.relationship().clone());
+                    }
+                    if matches!(update, Update::TouchQualified(_)) && !change["after"].is_null() {
+                        self.narrowed.insert(update.relationship().clone());
                     }
                     // One write may change a relationship twice. The first change has the earlier value.
                     self.positions.entry(update.relationship().clone()).or_insert_with(|| {
@@ -304,8 +310,10 @@ impl History {
         let lock = self.locks.first();
         // Any relation can be locked, even one that otherwise only bans.
         let userset_lock = self.all_locks.iter().find(|it| self.locks.contains(&it.id) && it.target.contains('#'));
+        let may_free =
+            |step: &Step| !step.restores() || step.update().is_some_and(|it| self.narrowed.contains(it.relationship()));
         let open: Vec<&mut Item> = self.items.iter_mut().filter(|item| item.is_planned()).collect();
-        if !open.iter().any(|item| item.doubt.is_some() || (lock.is_some() && !item.step.restores())) {
+        if !open.iter().any(|item| item.doubt.is_some() || (lock.is_some() && may_free(&item.step))) {
             return Ok(());
         }
         let mut undecided = None;
@@ -319,7 +327,7 @@ impl History {
                 Step::Grant { .. } | Step::Other(_) => Impact::Gives,
             };
             let lock = if impact == Impact::Both { lock } else { userset_lock.map(|it| &it.id) };
-            let lock = lock.filter(|_| !item.step.restores());
+            let lock = lock.filter(|_| may_free(&item.step));
             let doubt =
                 item.doubt.take().or_else(|| lock.map(|lock| format!("the later lock {lock} may depend on it")));
             let why = match impact {
