@@ -50,7 +50,7 @@ async fn an_entry_that_stops_every_replica_is_shown_skipped_and_audited() -> any
     let delete =
         v1::DeleteRoleRequest { id: "unused".to_owned(), options: requests::idempotency_key("k"), ..<_>::default() };
     let leader = cluster.leader().await?;
-    // This waits for the earlier entries. The deletion could otherwise overtake them, and be answered before it meets the defect.
+    // This waits until the new leader serves.
     cluster.client(leader).list_grants(v1::ListGrantsRequest::default()).await?;
     assert!(cluster.client(leader).delete_role(delete.clone()).await.is_err());
     assert_eq!(cluster.until_ended(leader).await?.code(), Some(2));

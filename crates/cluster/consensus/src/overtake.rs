@@ -180,6 +180,8 @@ impl Overtaker {
             Selected::Restart => return Ok(false),
             Selected::Skip if self.leases.faults().has(Fault::OvertakesStamps) => overlay.state.skip(position.index),
             Selected::Skip => overlay.state.skip_stamped(position.index, extent.stamp).map_err(io::Error::other)?,
+            // A real defect in a command would stop the overlay too, but the planted one is only in the replica's path.
+            Selected::Apply if self.leases.faults().has(Fault::ApplyPanics) => overlay.is_stuck = true,
             Selected::Apply => {
                 let decided = overlay.state.decide_within(position.index, envelope(&command)?, overlay.effects_left);
                 match decided.map_err(io::Error::other)? {

@@ -115,7 +115,10 @@ async fn credentials_end_behind_their_own_tenant() -> Result<()> {
         let client = fixture.cluster.node(1).client_of(&credential)?.for_tenant("acme");
         assert!(client.check(views("stays", "plan")).await.is_err());
     }
-    fixture.finish(&["leaver", "ann"]).await
+    for user in ["leaver", "ann"] {
+        assert_eq!(fixture.decisions(user).await?, [v1::Decision::Deny; 3], "{user}");
+    }
+    fixture.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
