@@ -34,7 +34,9 @@ pub(super) fn check(frozen: &mut GoldenFile) {
         std::iter::successors(put_after(None), |put| put_after(Some(put))).map(|put| put.text()).collect();
     let (of_version_10, later) = texts.split_at(9);
     frozen.bytes("ShardPut/texts", of_version_10.join("\n").as_bytes());
-    frozen.bytes("ShardPut/texts-11", later.join("\n").as_bytes());
+    let (of_version_11, later) = later.split_at(3);
+    frozen.bytes("ShardPut/texts-11", of_version_11.join("\n").as_bytes());
+    frozen.bytes("ShardPut/texts-12", later.join("\n").as_bytes());
 }
 
 pub(super) fn command() -> Command {
