@@ -320,3 +320,14 @@ async fn a_member_of_a_later_locked_group_gets_no_expiration_back() -> anyhow::R
     assert_has(&office.must(&format!("lock add group:x#member --reason leak; {undo}")).await?, "the later lock");
     office.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_later_locked_permission_subtracts_is_left_out() -> anyhow::Result<()> {
+    let group = "member: user\nrelation cleared: user\npermission suspect = member - cleared";
+    let office = Office::with_schema(&SCHEMA.replace("member: user", group)).await?;
+    office.must("relationship create doc:a#viewer@user:bob group:x#member@user:bob group:x#cleared@user:bob").await?;
+    let undo = office.mistake("relationship delete group:x#cleared@user:bob").await?;
+    assert_has(&office.must(&format!("lock add group:x#suspect --reason leak; {undo}")).await?, "the later lock");
+    assert_eq!(office.allowed("bob", "view doc:a").await?, "");
+    office.cluster.finish()
+}

@@ -309,11 +309,12 @@ impl History {
     async fn resolve_doubts(&mut self, client: &Client, global: &Global) -> anyhow::Result<()> {
         let lock = self.locks.first();
         // Any relation can be locked, even one that otherwise only bans.
-        let userset_lock = self.all_locks.iter().find(|it| self.locks.contains(&it.id) && it.target.contains('#'));
+        let userset_locks: Vec<&v1::Lock> =
+            self.all_locks.iter().filter(|it| self.locks.contains(&it.id) && it.target.contains('#')).collect();
         let may_free =
             |step: &Step| !step.restores() || step.update().is_some_and(|it| self.narrowed.contains(it.relationship()));
         let open: Vec<&mut Item> = self.items.iter_mut().filter(|item| item.is_planned()).collect();
-        if !open.iter().any(|item| item.doubt.is_some() || (lock.is_some() && may_free(&item.step))) {
+        if lock.is_none() && open.iter().all(|item| item.doubt.is_none()) {
             return Ok(());
         }
         let mut undecided = None;
@@ -326,8 +327,15 @@ impl History {
                 Step::Revoke(_) => Impact::Takes,
                 Step::Grant { .. } | Step::Other(_) => Impact::Gives,
             };
-            let lock = if impact == Impact::Both { lock } else { userset_lock.map(|it| &it.id) };
-            let lock = lock.filter(|_| may_free(&item.step));
+            let lock = match (may_free(&item.step), impact == Impact::Both) {
+                (true, true) => lock,
+                (true, false) => userset_locks.first().map(|it| &it.id),
+                // A locked userset may subtract any relation but its own.
+                (false, true) => {
+                    userset_locks.iter().find(|it| !item.step.has_relation_of(&it.target)).map(|it| &it.id)
+                }
+                (false, false) => None,
+            };
             let doubt =
                 item.doubt.take().or_else(|| lock.map(|lock| format!("the later lock {lock} may depend on it")));
             let why = match impact {
@@ -386,6 +394,12 @@ impl Step {
 
     fn is_in(&self, filter: &TupleFilter) -> bool {
         self.update().is_some_and(|update| filter.matches(update.relationship()))
+    }
+
+    fn has_relation_of(&self, userset: &str) -> bool {
+        let Ok(Subject::Userset { object, relation }) = userset.parse::<Subject>() else { return false };
+        let own = self.update().map(Update::relationship);
+        own.is_some_and(|own| own.relation == relation && own.resource.object_type == object.object_type)
     }
 
     /// Returns whether the object on either side passes a test.
