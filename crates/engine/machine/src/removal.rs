@@ -366,7 +366,7 @@ fn api_key(grant: &Grant) -> Option<&str> {
     key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == "api_key").map(|(id, _hash)| id)
 }
 
-/// Describes a new grant if it is a further secret of an API key. Whoever stole the old secret may have made it, so it is lost.
+/// Describes a new grant if it is a further secret of an API key. A stolen secret may have created it, so it is not reapplied.
 fn rotated_key(grant: &Grant) -> Option<String> {
     let id = api_key(grant)?;
     let number: u64 = grant.id.as_str().rsplit('.').next()?.parse().ok()?;

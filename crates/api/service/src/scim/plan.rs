@@ -25,7 +25,7 @@ pub(super) struct Plan {
     pub(super) commands: Vec<Provision>,
     /// The other names of a user.
     pub(super) aliases: BTreeSet<Object>,
-    /// If only the removals of a request are planned: those that cover somebody whom its additions would keep in the group.
+    /// If only the removals of a request are planned: those that cover a member that its additions would keep in the group.
     pub(super) moved: BTreeSet<Subject>,
 }
 

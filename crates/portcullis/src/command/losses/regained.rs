@@ -1,6 +1,6 @@
 //! The access that a restored state allows and the last archived state did not.
 //!
-//! Most of it is the purpose of the restore. The rest is what somebody meant to remove after the mistake, in a way that reapplying
+//! Most of it is the purpose of the restore. The rest is what a caller meant to remove after the mistake, in a way that reapplying
 //! cannot repeat:
 //!
 //! * A mistake revokes Bob's grant. He gets a new one, which is revoked when he leaves. The restore brings back the first.

@@ -263,7 +263,7 @@ impl<S: State> Conclusion<'_, '_, S> {
     }
 }
 
-/// Returns the effects of a request's last approval, whoever gives it.
+/// Returns the effects of a request's last approval, by any reviewer.
 pub(super) fn last_approval<S: State>(context: &Context<'_, S>, id: &RequestId) -> Result<Vec<Effect>, Stop> {
     let request = open(context, id)?;
     check_time(context, &request, Verdict::Approve)?;
