@@ -5,7 +5,7 @@ import sys
 import unittest
 from types import SimpleNamespace
 
-from mocks import HOME, OTHER, Aws, Rbac, denies
+from mocks import HOME, OTHER, Aws, Rbac, denies, status
 from suite import FOLDER, PORTCULLIS, Case, setUpModule  # noqa: F401
 from systems import Process, attempt, free_port, run, until
 
@@ -84,6 +84,24 @@ class Iam(MockCase):
         until("the denial", lambda: denies(aws.policies[HOME], session))
         aws.throttles_reads = False
         self.becomes(grant, "removed")
+
+    def test_a_failed_revocation_is_retried_while_reads_are_throttled(self):
+        aws = self.begin()
+        session = self.session(grant := self.grant(self.target))
+        aws.throttles_reads = True
+        self.fails_with("Throttling")
+        aws.delays = "PutRolePolicy"
+        self.cli(f"revoke {grant}")
+        until("the denial", lambda: denies(aws.policies[HOME], session))
+        self.assertTrue(aws.delayed)
+
+    def test_a_grant_with_max_uses_causes_a_warning(self):
+        self.begin()
+        self.becomes(self.grant(self.target, "user:bo"), "usable")
+        self.cli("entitlement create e --role dba --scope system:aws --who user:ann --max 1h --max-uses 1")
+        self.cli(f"--api-key-file {self.key('user:ann')} request create e --id once")
+        self.becomes("once", "usable")
+        self.assertEqual(self.broker.log.read_text().count("targets consume no uses"), 1)
 
     def test_a_policy_that_an_operator_replaced_is_kept(self):
         aws = self.begin()
@@ -215,6 +233,7 @@ class Namespaces(MockCase):
         self.api = Rbac()
         (FOLDER / "mock.token").write_text("token")
         config = f'[kubernetes.kube]\nserver = "{self.api.url}"\ntoken-file = "mock.token"\n'
+        config += 'users = { user = "{id}", service = "{id}", bot = "b-{id}", job = "{id}-j" }\n'
         for name in ("guarded", "healthy"):
             config += f'[[kubernetes.kube.rules]]\nrole = "dba"\nscope = "system:{name}"\n'
             config += f'namespace = "{name}"\ncluster-role = "edit"\n'
@@ -243,6 +262,36 @@ class Namespaces(MockCase):
     def test_a_hanging_namespace_costs_no_timeout_for_each_binding(self):
         self.holds_back_nothing_else("hang")
         self.assertLess(self.api.faults, 4)
+
+    def test_a_failing_list_does_not_stop_a_revocation(self):
+        grants = [self.bind("ann", namespace) for namespace in ("guarded", "healthy", "healthy")]
+        self.bind("bo", "healthy")
+        self.api.fault, self.api.page = 500, lambda *_: status(429)
+        self.cli(f"revoke {grants[0]}")
+        self.fails_with("429")
+        self.cli(f"revoke {grants[1]} {grants[2]}")
+        until("the deletions", lambda: self.api.users("healthy") == ["bo"])
+        self.assertRegex(self.state(grants[1]), "^not yet removed")
+        del self.api.page
+        self.becomes(grants[1], "removed")
+
+    def test_a_name_that_fits_two_templates_of_one_length_is_refused(self):
+        for subject, state in [("bot:x-j", "^failed"), ("job:b-x", "^failed"), ("bot:x", "^usable")]:
+            grant = self.becomes(self.cli(f"grant {subject} dba system:healthy"), ("usable", "failed"))
+            self.assertRegex(self.state(grant), state)
+
+    def test_identical_templates_cause_a_warning(self):
+        self.becomes(self.cli("grant service:ci dba system:healthy"), "usable")
+        self.assertIn("`service:ID` and `user:ID` share an account", self.broker.log.read_text())
+
+    def test_a_grant_in_a_forbidden_or_missing_namespace_is_removed_after_a_restart(self):
+        for fault in (403, 404):
+            self.api.fault = fault
+            grant = self.becomes(self.cli("grant user:ann dba system:guarded"), "failed")
+            self.broker.stop()
+            self.cli(f"revoke {grant}")
+            self.broker.start()
+            self.becomes(grant, "removed")
 
     def test_no_status_confirms_a_removal(self):
         grant = self.bind("ann", "guarded")

@@ -205,6 +205,21 @@ class SystemVersion(Case):
         self.becomes(grant, "removed")
         self.assertEqual((hers.is_open(), other.is_open()), (False, True))
 
+    def test_a_failed_grant_whose_role_was_dropped_leaves_no_session(self) -> None:
+        def add_failing_rule(db: Database) -> None:
+            db.config = db.config.replace("}]", '}, { role = "dba", scope = "system:db", database-role = "missing" }]')
+
+        db = self.begin(add_failing_rule)
+        grants = [self.becomes(self.grant(db, user), "failed") for user in ("user:ann", "user:unknown")]
+        session = db.session()
+        self.broker.stop()
+        db.server.sql(f"DROP ROLE {self.own(db)}")
+        self.cli(f"revoke {' '.join(grants)}")
+        self.broker.start()
+        for grant in grants:
+            self.becomes(grant, "removed")
+        self.assertFalse(session.is_open())
+
     def test_a_role_that_is_used_again_gives_nothing_to_its_earlier_members(self) -> None:
         db = self.begin(lambda db: db.login("bo"))
         grant = self.becomes(self.grant(db), "usable")

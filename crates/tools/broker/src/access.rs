@@ -30,6 +30,7 @@ pub(crate) struct ActiveGrant {
     pub(crate) agreed_end: Option<Timestamp>,
     /// Whether it came from an access request.
     pub(crate) is_elevated: bool,
+    pub(crate) has_max_uses: bool,
 }
 
 /// The name of one piece of access in a target: `e` for elevated or `s` for standing, a hash of the owner and the grant,
@@ -48,6 +49,7 @@ pub(crate) struct Access {
     pub(crate) gives: String,
     /// See [`ActiveGrant::agreed_end`].
     pub(crate) end: Option<Timestamp>,
+    pub(crate) has_max_uses: bool,
 }
 
 /// Selects the grants of a role on a scope.
@@ -89,6 +91,7 @@ impl ActiveGrant {
             end: grant.end.as_ref().map(time),
             agreed_end: grant.agreed_end.or(grant.end).as_ref().map(time),
             is_elevated: !grant.entitlement.is_empty(),
+            has_max_uses: grant.uses_left.is_some(),
         }
     }
 }
@@ -161,12 +164,19 @@ impl Mapping {
         users: Option<BTreeMap<String, String>>,
         rules: Vec<Rule>,
     ) -> anyhow::Result<Self> {
+        let mut types_by_template = BTreeMap::new();
         for (subject_type, template) in users.iter().flatten() {
             subject_type.parse::<TypeName>().context("users")?;
             ensure!(
                 template.contains(ID) && !template.replace(ID, "").contains(['{', '}']),
                 "users: `{template}` is not a template: include `{ID}`, and no other placeholder"
             );
+            if let Some(other) = types_by_template.insert(template, subject_type) {
+                tracing::warn!(
+                    "in the target `{name}`, `{other}:ID` and `{subject_type}:ID` share an account and its access; \
+                     to separate them, give them different templates in `users`"
+                );
+            }
         }
         Ok(Self { name: name.to_owned(), owner: hash(&[tenant, name], OWNER_DIGITS), users, rules })
     }
@@ -196,6 +206,7 @@ impl Mapping {
                 user,
                 gives: rule.gives.clone(),
                 end: active.agreed_end,
+                has_max_uses: active.has_max_uses,
             })
         };
         self.rules.iter().filter(|rule| rule.role == active.role && rule.scope == active.scope).map(access).collect()
@@ -216,12 +227,12 @@ impl Mapping {
         }
         let user = template.replace(ID, &id);
         // With `{id}` and `svc_{id}`, the user `svc_ci` would share an account with the service `ci`.
-        let is_taken = |(other_type, other): (&String, &String)| {
+        let is_taken = |other: &String| {
             let (prefix, suffix) = other.split_once(ID).unwrap_or_default();
             let fits = user.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix));
-            other_type != subject_type && other.len() > template.len() && fits
+            other != template && other.len() >= template.len() && fits
         };
-        if users.iter().any(is_taken) {
+        if users.values().any(is_taken) {
             return Err(MappingError::NameTaken);
         }
         Ok(user)
@@ -264,7 +275,7 @@ pub(crate) mod tests {
 
     pub(crate) fn active(id: &str, subject: &str) -> ActiveGrant {
         let [id, subject, role, scope] = [id, subject, "dba", "database:orders"].map(str::to_owned);
-        ActiveGrant { id, subject, role, scope, end: None, agreed_end: None, is_elevated: true }
+        ActiveGrant { id, subject, role, scope, end: None, agreed_end: None, is_elevated: true, has_max_uses: false }
     }
 
     #[test]

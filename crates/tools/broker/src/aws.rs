@@ -100,6 +100,8 @@ pub(crate) struct DenyPolicy {
     intended: Option<BTreeSet<Key>>,
     /// Whether this process has written the policy since the cluster answered, and no later write has an unknown outcome.
     is_written: bool,
+    /// Whether the policy may still exempt sessions that a failed write took out of `intended`.
+    is_revoking: bool,
     /// Whether the last policy that was read lacks the broker's mark.
     is_foreign: bool,
     /// Each [`Access::gives`] for which STS has issued a trial session.
@@ -251,6 +253,7 @@ impl DenyPolicy {
             wanted: None,
             intended: None,
             is_written: false,
+            is_revoking: false,
             is_foreign: false,
             probed: BTreeSet::new(),
             late_writes: LateWrites::default(),
@@ -276,7 +279,9 @@ impl DenyPolicy {
             Ok(stored) => stored,
             Err(failure) => {
                 // A failed read must not delay a revocation. Nothing else is written without seeing the policy.
-                let revokes = |keys: &BTreeSet<Key>| self.wanted.as_ref().is_some_and(|wanted| !keys.is_subset(wanted));
+                let revokes = |keys: &BTreeSet<Key>| {
+                    self.is_revoking || self.wanted.as_ref().is_some_and(|wanted| !keys.is_subset(wanted))
+                };
                 if let Some(keys) = self.intended.clone().filter(|keys| !self.is_foreign && revokes(keys)) {
                     self.write(keys)?;
                 }
@@ -336,6 +341,8 @@ impl DenyPolicy {
         }
         // After an unknown outcome, the next `list` writes the policy again.
         if !matches!(result, Err(Failure::Refused(_))) {
+            let revokes = self.intended.as_ref().is_none_or(|before| !before.is_subset(&keys));
+            self.is_revoking = result.is_err() && (self.is_revoking || revokes);
             self.intended = Some(keys);
             self.is_written = result.is_ok() && self.wanted.is_some();
         }

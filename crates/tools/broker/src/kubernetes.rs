@@ -18,7 +18,7 @@ use crate::access::{Access, Key, Mapping, Rule, access_hash};
 use crate::https::{self, Https};
 use crate::late_writes::LateWrites;
 use crate::setting_file::{SecretFile, read_file};
-use crate::target::{Entry, Failure, Results, Target, one_by_one};
+use crate::target::{BATCH_TIME_MAX, Entry, Failure, Results, Target, one_by_one};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 const NAME_PREFIX: &str = "portcullis-";
@@ -68,6 +68,10 @@ pub(crate) struct Kubernetes {
     /// The namespace and the UID of each binding that may exist. The UID is null until the binding has been seen.
     /// An entry ends with the deletion of its binding.
     bindings: BTreeMap<Key, (String, Value)>,
+    /// The keys of the `bindings` that the cluster no longer wants.
+    unwanted: BTreeSet<Key>,
+    /// The last key that `delete_unwanted` tried.
+    last_tried: Option<Key>,
     stalls: Stalls,
     late_writes: LateWrites,
     /// The paths of the roles that the broker may not read, and has warned about.
@@ -95,6 +99,8 @@ impl Kubernetes {
             token: settings.token_file.as_deref().map(|path| SecretFile::new("token-file", path)).transpose()?,
             reserved_prefixes: templates.filter_map(|template| template.split('{').next()).map(str::to_owned).collect(),
             bindings: BTreeMap::new(),
+            unwanted: BTreeSet::new(),
+            last_tried: None,
             stalls: Stalls::default(),
             late_writes: LateWrites::default(),
             unreadable_roles: BTreeSet::new(),
@@ -268,9 +274,32 @@ impl Kubernetes {
         self.bindings.remove(key);
         Ok(())
     }
+
+    /// Deletes a batch of unwanted bindings, because a failed list must not delay a revocation. They take turns, so that one that
+    /// fails holds back no other.
+    fn delete_unwanted(&mut self) {
+        let began = Instant::now();
+        let mut keys = Vec::from_iter(std::mem::take(&mut self.unwanted));
+        keys.sort_by_key(|key| Some(key) <= self.last_tried.as_ref());
+        for key in keys.into_iter().take_while(|_| began.elapsed() < BATCH_TIME_MAX) {
+            let Some((namespace, uid)) = self.bindings.get(&key).cloned() else { continue };
+            match self.delete(&namespace, &key, uid) {
+                Ok(()) => tracing::info!(%key, "removed access"),
+                Err(failure) => tracing::debug!(%key, %failure, "cannot confirm a deletion"),
+            }
+            self.last_tried = Some(key);
+        }
+    }
 }
 
 impl Target for Kubernetes {
+    fn note_wanted(&mut self, accesses: &mut dyn Iterator<Item = &Access>) {
+        self.unwanted = self.bindings.keys().cloned().collect();
+        for access in accesses {
+            self.unwanted.remove(&access.key);
+        }
+    }
+
     fn list(&mut self) -> Result<BTreeMap<Key, Entry>, Failure> {
         self.late_writes.expire();
         // A known binding that is not listed may only have lost its label.
@@ -284,7 +313,7 @@ impl Target for Kubernetes {
                 .append_pair("limit", &PAGE_SIZE.to_string())
                 .append_pair("continue", &next)
                 .finish();
-            let page = self.page(&format!("/rolebindings?{query}"))?;
+            let page = self.page(&format!("/rolebindings?{query}")).inspect_err(|_| self.delete_unwanted())?;
             entries.extend(page["items"].as_array().into_iter().flatten().filter_map(|binding| self.note(binding)));
             page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
             if next.is_empty() {

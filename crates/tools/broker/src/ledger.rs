@@ -62,9 +62,8 @@ impl Records for Ledger {
             let page = self.call(timeout, self.client.list_target_grants(request.clone()))?;
             for row in page.grants {
                 let Some(report) = row.report else { continue };
-                if report.progress() != v1::grant_report::Progress::Failed {
-                    record.active.extend(row.grant.as_ref().map(ActiveGrant::in_any_state));
-                }
+                // A failed grant counts too, because another of its rules may have given access.
+                record.active.extend(row.grant.as_ref().map(ActiveGrant::in_any_state));
                 record.grants.insert(report.grant_id.clone(), report);
             }
             if page.next_page_token.is_empty() {

@@ -132,7 +132,7 @@ impl Postgres {
     }
 
     fn create(&mut self, access: &Access) -> Result<(), Failure> {
-        let Access { key, grant, user, gives, end } = access;
+        let Access { key, grant, user, gives, end, .. } = access;
         // The server cuts a long name to 63 bytes, where it may be another user's, so the names are compared again.
         let accounts: Vec<Account> = self.connection.query(&format!(
             "SELECT rolname AS name, oid::bigint AS id, rolcanlogin AS can_login, pg_has_role(oid, 'MEMBER') AS is_member \

@@ -418,7 +418,7 @@ impl Worker {
         for access in missing.iter().take(results.len()) {
             self.failed.remove(&access.grant);
         }
-        for (Access { key, grant, user, end, .. }, result) in missing.into_iter().zip(results) {
+        for (Access { key, grant, user, end, has_max_uses, .. }, result) in missing.into_iter().zip(results) {
             if let Err(failure) = result {
                 tracing::warn!(%grant, %user, %failure, "cannot add access");
                 if matches!(failure, Failure::Uncertain(_)) {
@@ -427,6 +427,9 @@ impl Worker {
                 self.failed.insert(grant.clone(), (without_name(failure, user), plan.now.0 + RETRY_GRANT));
             } else {
                 tracing::info!(%grant, %user, %key, "added access");
+                if *has_max_uses {
+                    tracing::warn!(%grant, "targets consume no uses, so `--max-uses` does not limit this access; limit its duration");
+                }
                 actual.insert(key.clone(), Entry { grant: Some(grant.clone()), end: *end, is_intact: true });
             }
         }
