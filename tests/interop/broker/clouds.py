@@ -233,7 +233,8 @@ class Namespaces(MockCase):
         self.api = Rbac()
         (FOLDER / "mock.token").write_text("token")
         config = f'[kubernetes.kube]\nserver = "{self.api.url}"\ntoken-file = "mock.token"\n'
-        config += 'users = { user = "{id}", service = "{id}", bot = "b-{id}", job = "{id}-j" }\n'
+        config += 'users = { user = "{id}", service = "{id}", bot = "b-{id}", job = "{id}-j", '
+        config += 'app = "{id}.{id}", runner = "system:serviceaccount:{id}:runner" }\n'
         for name in ("guarded", "healthy"):
             config += f'[[kubernetes.kube.rules]]\nrole = "dba"\nscope = "system:{name}"\n'
             config += f'namespace = "{name}"\ncluster-role = "edit"\n'
@@ -279,6 +280,19 @@ class Namespaces(MockCase):
         for subject, state in [("bot:x-j", "^failed"), ("job:b-x", "^failed"), ("bot:x", "^usable")]:
             grant = self.becomes(self.cli(f"grant {subject} dba system:healthy"), ("usable", "failed"))
             self.assertRegex(self.state(grant), state)
+
+    def users_after_granting(self, *subjects):
+        for subject in subjects:
+            self.becomes(self.cli(f"grant {subject} dba system:healthy"), ("usable", "failed"))
+        return self.api.users("healthy")
+
+    def test_templates_that_repeat_the_id_keep_their_names(self):
+        users = self.users_after_granting("app:a", "user:b.b", "user:b.c", "user:%C3%ABx")
+        self.assertEqual(users, ["a.a", "b.c", "ëx"])
+
+    def test_reserved_templates_open_no_names_to_other_types(self):
+        users = self.users_after_granting("runner:ci", "user:system:x", "user:system:serviceaccount:ci:default")
+        self.assertEqual(users, ["system:serviceaccount:ci:runner"])
 
     def test_identical_templates_cause_a_warning(self):
         self.becomes(self.cli("grant service:ci dba system:healthy"), "usable")

@@ -70,6 +70,8 @@ pub(crate) struct Mapping {
     pub(crate) owner: String,
     /// User name templates by subject type. `None` accepts every subject under its own name.
     users: Option<BTreeMap<String, String>>,
+    /// A user name may start with this only if its own template does.
+    pub(crate) reserved_prefix: Option<&'static str>,
     rules: Vec<Rule>,
 }
 
@@ -155,6 +157,8 @@ pub(crate) enum MappingError {
     ControlCharacter,
     #[error("the holder's name in the target belongs to another subject type: see its `users`")]
     NameTaken,
+    #[error("names that start with `{prefix}` are reserved by Kubernetes")]
+    ReservedName { prefix: &'static str },
 }
 
 impl Mapping {
@@ -178,7 +182,13 @@ impl Mapping {
                 );
             }
         }
-        Ok(Self { name: name.to_owned(), owner: hash(&[tenant, name], OWNER_DIGITS), users, rules })
+        Ok(Self {
+            name: name.to_owned(),
+            owner: hash(&[tenant, name], OWNER_DIGITS),
+            users,
+            reserved_prefix: None,
+            rules,
+        })
     }
 
     pub(crate) fn default_users() -> BTreeMap<String, String> {
@@ -227,16 +237,25 @@ impl Mapping {
         }
         let user = template.replace(ID, &id);
         // With `{id}` and `svc_{id}`, the user `svc_ci` would share an account with the service `ci`.
-        let is_taken = |other: &String| {
-            let (prefix, suffix) = other.split_once(ID).unwrap_or_default();
-            let fits = user.strip_prefix(prefix).is_some_and(|rest| rest.ends_with(suffix));
-            other != template && other.len() >= template.len() && fits
-        };
+        let is_taken = |other: &String| other != template && other.len() >= template.len() && fits(other, &user);
         if users.values().any(is_taken) {
             return Err(MappingError::NameTaken);
         }
+        if let Some(prefix) = self.reserved_prefix
+            && user.starts_with(prefix)
+            && !template.starts_with(prefix)
+        {
+            return Err(MappingError::ReservedName { prefix });
+        }
         Ok(user)
     }
+}
+
+/// Returns whether some id turns the template, which may repeat the placeholder, into this name.
+fn fits(template: &str, user: &str) -> bool {
+    let all_ids_bytes = user.len().saturating_sub(template.replace(ID, "").len());
+    let id = template.find(ID).and_then(|start| user.get(start..start + all_ids_bytes / template.matches(ID).count()));
+    id.is_some_and(|id| template.replace(ID, id) == user)
 }
 
 /// Returns the part of a [`Key`] that identifies the user and what the user gets.

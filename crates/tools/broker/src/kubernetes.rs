@@ -63,8 +63,6 @@ pub(crate) struct Kubernetes {
     owner: String,
     api: Https,
     token: Option<SecretFile>,
-    /// The fixed beginnings of the user name templates that start with [`RESERVED`].
-    reserved_prefixes: Vec<String>,
     /// The namespace and the UID of each binding that may exist. The UID is null until the binding has been seen.
     /// An entry ends with the deletion of its binding.
     bindings: BTreeMap<Key, (String, Value)>,
@@ -81,7 +79,8 @@ pub(crate) struct Kubernetes {
 impl Kubernetes {
     pub(crate) fn new(tenant: &str, name: &str, settings: &Settings) -> anyhow::Result<(Mapping, Self)> {
         let rules = settings.rules.iter().map(rule).collect::<Result<_, _>>()?;
-        let mapping = Mapping::new(tenant, name, Some(settings.users.clone()), rules)?;
+        let mut mapping = Mapping::new(tenant, name, Some(settings.users.clone()), rules)?;
+        mapping.reserved_prefix = Some(RESERVED);
         let certificate = match (&settings.token_file, &settings.certificate_file, &settings.certificate_key_file) {
             (Some(_), None, None) => None,
             (None, Some(chain), Some(key)) => {
@@ -92,12 +91,10 @@ impl Kubernetes {
             }
             _ => bail!("give either `token-file`, or `certificate-file` and `certificate-key-file`"),
         };
-        let templates = settings.users.values().filter(|template| template.starts_with(RESERVED));
         let target = Self {
             owner: mapping.owner.clone(),
             api: Https::new("server", &settings.server, settings.ca_file.as_deref(), certificate)?,
             token: settings.token_file.as_deref().map(|path| SecretFile::new("token-file", path)).transpose()?,
-            reserved_prefixes: templates.filter_map(|template| template.split('{').next()).map(str::to_owned).collect(),
             bindings: BTreeMap::new(),
             unwanted: BTreeSet::new(),
             last_tried: None,
@@ -192,9 +189,6 @@ impl Kubernetes {
 
     fn create(&mut self, access: &Access) -> Result<(), Failure> {
         let user = access.user.as_str();
-        if user.starts_with(RESERVED) && !self.reserved_prefixes.iter().any(|prefix| user.starts_with(prefix)) {
-            return Err(Failure::Holder(format!("names that start with `{RESERVED}` are reserved by Kubernetes")));
-        }
         let [namespace, kind, role] = parts(access);
         self.require_role(access)?;
         let binding = json!({
