@@ -1,4 +1,4 @@
-//! The roles that store fencing tokens. A token is the version of an empty role, and `apply` treats that role like any other.
+//! The roles that store fencing tokens. A token is the version of an empty role, which a move of its tenant also raises.
 
 use portcullis_model::{RoleId, TenantId};
 

@@ -11,12 +11,12 @@
 //!
 //! INVARIANT: each change of a role or a grant raises its version, so a precondition on an earlier state of it never holds.
 
-use portcullis_model::{AccessRequest, Revision, TenantId};
+use portcullis_model::{AccessRequest, Revision, TenantId, Timestamp};
 
 use super::{Arrival, Transfer};
 use crate::command::Context;
 use crate::elevation::Put;
-use crate::{Effect, Outcome, Read, State, WebhookEffect, idp, inert_effect, since};
+use crate::{Effect, Outcome, Read, State, WebhookEffect, fencing, idp, inert_effect, since};
 
 /// As the first threshold, says that revisions below their translation stay. The cluster version cannot say that, because it may
 /// rise during a copy.
@@ -78,6 +78,13 @@ impl Translation<'_> {
         {
             *version = kept;
         }
+        // A move ends all fencing tokens, because only the source knows which of them a restore has ended or lost.
+        if context.version >= since::UNIQUE_ROLE_VERSIONS
+            && let Effect::PutRole { role, .. } = row
+            && fencing::is_reserved(&role.id)
+        {
+            role.modified = Revision(microseconds(context.clock.reading).max(role.modified.0.saturating_add(1)));
+        }
     }
 }
 
@@ -126,8 +133,12 @@ pub(crate) fn keep_versions_rising<S: State>(
 /// A deleted role may have had any revision of any shard that the tenant was in, and only the last of those is known. No log grows by
 /// an entry per microsecond, so the time of the arrival bounds them all, as it does for the first revision after a restore.
 fn above_deleted_roles(arrival: Arrival, revision: Revision) -> Revision {
-    let arrived_us = u64::try_from(arrival.at.0).unwrap_or(0).saturating_mul(1_000);
+    let arrived_us = microseconds(arrival.at);
     Revision(arrived_us.max(arrival.last_watched.0).saturating_add(revision.0.saturating_sub(arrival.revision.0)))
+}
+
+fn microseconds(time: Timestamp) -> u64 {
+    u64::try_from(time.0).unwrap_or(0).saturating_mul(1_000)
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "preconditions name only roles and grants")]
