@@ -1,11 +1,14 @@
 """Scenarios in which an operator or an administrator acts beside a running process."""
 
 import json
+import os
+from pathlib import Path
 
+from broker.systems import attempt
 from local import until
 
-from sync.fixtures import INIT, Case, cluster, request
-from sync.oracle import SCHEMA
+from sync.fixtures import INIT, PORTCULLIS, Case, Node, cluster, request, wait
+from sync.oracle import REFUSED, SCHEMA
 from sync.scenarios import ANN, BAN, BOB, EVE, MEMBER, STAFF_BAN
 
 
@@ -179,3 +182,119 @@ class Interference(Case):
         self.assertEqual(len(self.stored()), 2201)
         self.sql("DELETE FROM portcullis.relationships")
         self.assertRegex(self.outcome(), "^PC003.*--allow-split")
+
+    def test_a_move_after_a_restore_revives_no_fencing_token(self):
+        def call(method, **body):
+            path = f"/portcullis.v1.Relationships/{method}"
+            with request(node.nodes[0]["http"], path, {"tenant": self.name} | body) as response:
+                return json.load(response)
+
+        def acquire():
+            return call("AcquireFencingToken", name="directory")["precondition"]
+
+        def write(token):
+            updates = [{"operation": "OPERATION_TOUCH", "relationship": EVE}]
+            return call("WriteRelationships", updates=updates, options={"preconditions": [token]}).get("code", "ok")
+
+        self.create_tenant(node := Node(self.stack))
+        # The tokens must be ahead of the destination's log.
+        for _ in range(30):
+            replaced = acquire()
+        backup = self.back_up_cluster()
+        lost = acquire()
+        node.restore(backup)
+        node.run("shard create own --nodes=1")
+        for shard in ["own", "root"]:
+            node.run(f"tenant move {self.name} --to {shard}")
+            before = write(replaced)
+            replaced = acquire()
+            self.assertEqual([before, write(lost), write(replaced)], [*["failed_precondition"] * 2, "ok"])
+
+    def test_a_running_process_notices_a_move(self):
+        self.create_tenant(node := Node(self.stack))
+        self.begin(ANN, BOB)
+        node.run("shard create own --nodes=1")
+        # The second destination has the longer log, so the revisions do not show that move.
+        for shard, row in [("own", ANN), ("root", BOB)]:
+            node.run(f"tenant move {self.name} --to {shard}")
+            # Without a write, only the watch can tell.
+            self.assertIn("moved", self.becomes(state="needs_repair")["reason"])
+            self.assertRegex(self.outcome(f"-{row}"), "^PC003")
+            self.assertNotIn(row, self.stored())
+            self.sync("repair --yes")
+            self.apply()
+
+    def test_a_replay_tells_an_offboarding_from_a_deletion(self):
+        process = self.begin(STAFF_BAN, *(MEMBER.replace("eve", name) for name in ["eve", "bob", "cy"]))
+        self.cli("deactivation add user:cy")
+        self.apply(ANN)
+        self.terminate(process)
+        self.cli("offboard user:bob")
+        self.cli("offboard user:cy")
+        process.start()
+        self.apply(f"-{ANN}", EVE)
+        self.terminate(process)
+        self.cli(f"relationship delete {MEMBER}")
+        self.cli("deactivation add user:eve")
+        process.start()
+        self.assertRegex(self.outcome("doc:plan#viewer@user:*"), "^PC002.*it was deleted")
+        self.assert_stored(STAFF_BAN, EVE)
+
+    def command(self, *words):
+        return attempt(PORTCULLIS, *words, env=os.environ | self.variables)
+
+    def test_a_reactivation_warns_if_groups_can_ban(self):
+        self.create_tenant()
+        direct = SCHEMA.replace("banned: user | group#member", "banned: user")
+        for schema, warns in [(direct, False), (SCHEMA, True), (direct.replace("- banned", "- team->member"), True)]:
+            self.write_schema(schema.replace("relation owner", "relation team: group\nrelation owner"))
+            for flags in [[], ["--all-tenants"]]:
+                self.cli("deactivation add user:returning")
+                result = self.command("deactivation", "remove", "user:returning", *flags)
+                self.assertEqual((result.returncode, "nor are their bans" in result.stderr), (0, warns), result)
+
+    def test_the_recipes_for_a_reactivation_lift_no_ban(self):
+        rows = [MEMBER, STAFF_BAN, "doc:plan#viewer@user:*"]
+        self.begin(*rows)
+        for page, is_withheld in [("govern/locks.md", False), ("operate/sync.md", True)]:
+            self.cli("offboard user:eve")
+            self.becomes(suppressed=1)
+            if is_withheld:
+                self.apply(f"-{MEMBER}")
+                self.assertRegex(self.outcome(MEMBER), "^PC002")
+            blocks = (Path(__file__).parents[3] / "docs" / page).read_text().split("```")
+            [recipe] = [block for block in blocks if "--id returning" in block]
+            for line in recipe.splitlines()[1:]:
+                self.cli(line.split("  #")[0].removeprefix("portcullis "))
+                self.assertIn("DENY", self.command("check", "user:eve", "view", "doc:plan").stdout, line)
+            self.becomes(state="ok", suppressed=0, queued=0)
+            self.assert_stored(*rows)
+
+    def test_a_misspelt_relation_of_a_migration_stops_all_but_removals(self):
+        misspelt = BAN.replace("banned", "baned")
+        process = self.begin(ANN)
+        self.terminate(process)
+        self.psql(self.sync("init --relation=doc#baned --print"), "sync")
+        self.commit(EVE, misspelt, f"-{ANN}")
+        process.start()
+        self.assertRegex(self.outcome(), "^PC003.*no relation `doc#baned`")
+        self.assertIn("no relation `doc#baned`", self.attempt("repair --yes").stderr)
+        self.assert_stored()
+        self.commit(f"-{misspelt}", BAN)
+        self.sql("DELETE FROM portcullis.relations WHERE name = 'doc#baned'")
+        self.sync("repair --yes")
+        self.settle()
+        self.assert_stored(EVE, BAN)
+
+    def test_every_writer_of_a_suppressed_row_keeps_failing(self):
+        self.begin()
+        app = self.enterContext(self.connect())
+        tickets = [self.commit(EVE + REFUSED)]
+        self.assertRegex(wait(app, tickets[0]), "^PC002")
+        self.cli("deactivation add user:eve")
+        self.becomes(suppressed=1, queued=0)
+        tickets += [self.commit(EVE), self.commit(EVE)]
+        self.apply(ANN)
+        self.assertEqual([wait(app, ticket)[:5] for ticket in tickets], ["PC002"] * 3)
+        self.apply(f"-{EVE}")
+        self.assertEqual(self.sql("SELECT * FROM portcullis.suppressed_writes"), [])

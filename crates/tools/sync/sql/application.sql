@@ -47,11 +47,20 @@ CREATE TABLE IF NOT EXISTS portcullis.drift (
   subject text COLLATE "C",
   suppressed boolean NOT NULL,
   reason text NOT NULL,
-  ticket xid8,      -- the last transaction that wrote the row
   comparison uuid,  -- a comparison that had already begun, and may have missed it
   PRIMARY KEY (resource, relation, subject)
 );
-CREATE INDEX IF NOT EXISTS drift_ticket ON portcullis.drift (ticket);
+
+-- The transactions that wrote a row while it was suppressed.
+CREATE TABLE IF NOT EXISTS portcullis.suppressed_writes (
+  resource text COLLATE "C",
+  relation text COLLATE "C",
+  subject text COLLATE "C",
+  ticket xid8,
+  PRIMARY KEY (resource, relation, subject, ticket),
+  FOREIGN KEY (resource, relation, subject) REFERENCES portcullis.drift ON DELETE CASCADE
+);
+CREATE INDEX IF NOT EXISTS suppressed_writes_ticket ON portcullis.suppressed_writes (ticket);
 
 -- `ENABLE TRIGGER` does not bring back `ALWAYS`, so this stays false once the triggers have been disabled.
 CREATE OR REPLACE FUNCTION portcullis.is_capturing() RETURNS boolean
@@ -218,7 +227,8 @@ BEGIN
     SELECT resource, relation, subject, coalesce(refusal, restriction) AS reason
     FROM portcullis.changes WHERE queue IN ('middle', 'gives', 'refused') AND ticket = own
     UNION ALL
-    SELECT resource, relation, subject, reason || ': delete the row' FROM portcullis.drift WHERE ticket = own AND suppressed
+    SELECT resource, relation, subject, reason || ': delete the row'
+    FROM portcullis.suppressed_writes w JOIN portcullis.drift USING (resource, relation, subject) WHERE w.ticket = own AND suppressed
   ) held LIMIT 1;
   IF code IS NULL AND restriction IS NOT NULL THEN
     code := 'PC003';

@@ -189,11 +189,16 @@ BEGIN
     DELETE FROM portcullis.changes WHERE queue = source AND id = ANY (ids);
   ELSE
     FOR done IN DELETE FROM portcullis.changes WHERE queue = source AND id = ANY (ids) RETURNING * LOOP
-      DELETE FROM portcullis.changes
-      WHERE (resource, relation, subject) = (done.resource, done.relation, done.subject) AND refusal IS NOT NULL;
-      UPDATE portcullis.drift SET ticket = CASE WHEN done.id > 0 THEN done.ticket ELSE ticket END
-      WHERE (resource, relation, subject) = (done.resource, done.relation, done.subject);
-      CONTINUE WHEN NOT FOUND;
+      WITH refused AS (
+        DELETE FROM portcullis.changes
+        WHERE (resource, relation, subject) = (done.resource, done.relation, done.subject) AND refusal IS NOT NULL
+        RETURNING id, ticket
+      )
+      INSERT INTO portcullis.suppressed_writes (resource, relation, subject, ticket)
+      SELECT resource, relation, subject, ended.ticket
+      FROM portcullis.drift, (SELECT id, ticket FROM refused UNION ALL SELECT done.id, done.ticket) ended
+      WHERE (resource, relation, subject) = (done.resource, done.relation, done.subject) AND suppressed AND ended.id > 0
+      ON CONFLICT DO NOTHING;
       DELETE FROM portcullis.drift
       WHERE (resource, relation, subject) = (done.resource, done.relation, done.subject) AND NOT (suppressed AND EXISTS (
         SELECT FROM portcullis.relationships r
@@ -332,4 +337,5 @@ BEGIN
   DELETE FROM portcullis.drift
   WHERE (NOT suppressed OR (revive AND subject <> ALL (deactivated))) AND comparison IS DISTINCT FROM compared_as;
   UPDATE portcullis.changes SET queue = 'gives', refusal = NULL WHERE queue = 'refused';
+  UPDATE portcullis.relations SET is_new = false WHERE is_new;
 END $$;

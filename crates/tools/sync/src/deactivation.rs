@@ -18,9 +18,10 @@ pub(crate) const OFFBOARDED: &str = "its subject was offboarded";
 const REASON: &str = "its subject was deactivated";
 
 impl Synchronizer {
-    pub(crate) async fn deactivated(&self) -> anyhow::Result<HashSet<String>> {
+    /// Returns the subjects that were deactivated at a token, or else those that are now.
+    pub(crate) async fn deactivated(&self, at: Option<&str>) -> Result<HashSet<String>, portcullis_client::Error> {
         let mut subjects = HashSet::new();
-        let mut request = v1::ListDeactivationsRequest::default();
+        let mut request = v1::ListDeactivationsRequest { consistency: at.map(at_exact), ..Default::default() };
         loop {
             let page = self.client.list_deactivations(request.clone()).await?;
             subjects.extend(page.deactivations.into_iter().map(|one| one.subject));
@@ -69,7 +70,7 @@ impl Session<'_> {
     async fn stored(&self, subject: &str, token: &str) -> anyhow::Result<BTreeSet<Relationship>> {
         let mut request = v1::ReadRelationshipsRequest {
             filter: Some(v1::RelationshipFilter { subject: subject.to_owned(), ..Default::default() }),
-            consistency: Some(v1::Consistency { mode: Some(v1::consistency::Mode::AtExact(token.to_owned())) }),
+            consistency: Some(at_exact(token)),
             ..Default::default()
         };
         let mut stored = BTreeSet::new();
@@ -88,4 +89,8 @@ impl Session<'_> {
             request.page_token = page.next_page_token;
         }
     }
+}
+
+fn at_exact(token: &str) -> v1::Consistency {
+    v1::Consistency { mode: Some(v1::consistency::Mode::AtExact(token.to_owned())) }
 }

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use portcullis_client::{Watch, v1};
 use portcullis_machine::Impact;
 use portcullis_machine::fencing::ROLE_PREFIX;
-use portcullis_model::{Relationship, Token, Tuple};
+use portcullis_model::{GroupId, Relationship, Token, Tuple};
 use serde::{Deserialize, Serialize};
 use v1::change::Change;
 
@@ -34,11 +34,14 @@ const DEACTIVATION: &str = "deactivation:";
 pub(crate) struct History {
     /// Absent if a quota refused it, which must not stop removals.
     watch: Option<Watch>,
+    /// The shard of every revision that the session compares.
+    group: GroupId,
     revision: u64,
     heard: Instant,
     stored: Instant,
     /// Statements that must be committed before the position is.
     findings: Vec<String>,
+    /// As of `revision`, so that an event is judged alike whenever it is read.
     pub(crate) deactivated: HashSet<String>,
     /// The keys that have drifted since the batch was read, or `None` if all of it is outdated.
     pub(crate) affected: Option<HashSet<[String; 3]>>,
@@ -52,10 +55,11 @@ pub(crate) struct Announcement {
 }
 
 impl History {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(group: GroupId) -> Self {
         let now = Instant::now();
         Self {
             watch: None,
+            group,
             revision: 0,
             heard: now,
             stored: now,
@@ -99,18 +103,22 @@ impl Session<'_> {
             self.commit(&format!("UPDATE portcullis.sync_state SET watched = {}", literal(&token))).await?;
             self.state.watched = Some(token);
         }
-        self.history.deactivated = self.sync.deactivated().await?;
         let fenced = self.acquire_fence().await?;
         let created = self.fence_created().await?.context("the fencing token was deleted")?;
         let watched: Token = self.state.watched.as_deref().unwrap_or_default().parse()?;
-        let is_same =
-            self.state.fence_created.is_none_or(|known| known == created) && watched.revision.0 < fenced.revision;
+        let is_same = self.state.fence_created.is_none_or(|known| known == created)
+            && watched.group == self.history.group
+            && watched.revision.0 < fenced.revision;
         if !(is_same && self.watch_until(fenced.revision).await?) {
             self.history
                 .require_repair("the tenant was restored, recreated or moved, or its history is no longer retained");
             self.state.watched = Some(fenced.token);
-            self.history.deactivated = self.sync.deactivated().await?;
             ensure!(self.watch_until(fenced.revision).await?, "the tenant's history has changed again");
+        }
+        // `init --print` cannot test this. Ending the session would also stop the removals in other relations.
+        let unownable = self.relations.why_unownable(&self.sync.client, &self.state.new_relations).await?;
+        if let Some(why) = &unownable {
+            self.history.require_repair(why);
         }
         for relation in self.state.new_relations.clone() {
             let Some(filter) = self.relations.filter(&relation) else { continue };
@@ -122,8 +130,9 @@ impl Session<'_> {
         self.store_findings().await?;
         self.store_relations().await?;
         let sql = format!(
-            "UPDATE portcullis.relations SET is_new = false WHERE is_new; \
+            "UPDATE portcullis.relations SET is_new = {} WHERE is_new; \
              UPDATE portcullis.sync_state SET fence_created = {created}, {}",
+            unownable.is_some(),
             self.watched_sql()
         );
         self.commit(&sql).await
@@ -190,9 +199,14 @@ impl Session<'_> {
     /// Starts the watch at the stored position, and returns false if the history since then is gone.
     async fn watch_until(&mut self, revision: u64) -> anyhow::Result<bool> {
         let kinds = [v1::ChangeKind::Relationship, v1::ChangeKind::Schema, v1::ChangeKind::Lock];
+        let since = self.state.watched.clone().unwrap_or_default();
+        self.history.deactivated = match self.sync.deactivated(Some(&since)).await {
+            Err(error) if HISTORY_GONE.contains(&error.reason()) => return Ok(false),
+            subjects => subjects?,
+        };
         self.history.revision = 0;
         self.history.watch = Some(self.sync.client.watch(v1::WatchRequest {
-            since: self.state.watched.clone().unwrap_or_default(),
+            since,
             kinds: kinds.map(i32::from).to_vec(),
             checkpoint_every: CHECKPOINT_EVERY.try_into().ok(),
             ..Default::default()
@@ -209,6 +223,7 @@ impl Session<'_> {
 
     async fn observe(&mut self, message: v1::WatchResponse) -> anyhow::Result<()> {
         let position = message.position.context("the node sent no position")?;
+        ensure!(position.token.parse::<Token>()?.group == self.history.group, "the tenant has moved to another shard");
         let at = message.committed_at.unwrap_or_default();
         let actor = message.actor.unwrap_or_default();
         let announcement = serde_json::from_str::<Announcement>(&message.metadata).ok();

@@ -69,7 +69,9 @@ impl Synchronizer {
     /// Installs the tables, if the tenant lets them own the relations. Returns all the relations that they now own.
     pub async fn init(&self, owned: &[OwnedRelation]) -> anyhow::Result<Vec<OwnedRelation>> {
         let relations = Relations::read(&self.client, owned.to_vec()).await?;
-        relations.check_ownable(&self.client).await?;
+        if let Some(why) = relations.why_unownable(&self.client, owned).await? {
+            anyhow::bail!(why);
+        }
         let sql = format!(
             "{} {} SELECT portcullis.bind_tenant({}); SELECT json_agg(name ORDER BY name) FROM portcullis.relations",
             installation_sql(owned),

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use portcullis_client::{Client, v1};
 use portcullis_machine::Impact;
 use portcullis_machine::command::Update;
-use portcullis_model::{CaveatUse, Qualifier, RelationName, Relationship, Timestamp, Tuple, TypeName};
+use portcullis_model::{CaveatUse, Qualifier, RelationName, Relationship, Timestamp, Token, Tuple, TypeName};
 use portcullis_schema::{AllowedSubject, Schema, SubjectKind};
 use serde::Deserialize;
 
@@ -32,7 +32,7 @@ pub(crate) struct Relations {
     /// What a new row does in each relation.
     pub(crate) impacts: BTreeMap<OwnedRelation, Impact>,
     /// The impacts are at least this recent. Grants and entitlements change them too, and are not watched.
-    pub(crate) revision: u64,
+    pub(crate) read_at: Token,
     /// The relations whose rows affect others than their subjects, through an arrow or as containers.
     followed: BTreeSet<OwnedRelation>,
 }
@@ -48,8 +48,8 @@ impl Relations {
         let may_be_followed =
             |one: &&OwnedRelation| schema.is_model() || schema.is_container(&one.of, one.name.as_str());
         followed.extend(owned.iter().filter(may_be_followed).cloned());
-        let revision = read.position.context("the node sent no position")?.revision;
-        let mut relations = Self { schema, version: read.version, impacts: BTreeMap::new(), revision, followed };
+        let read_at = read.position.context("the node sent no position")?.token.parse()?;
+        let mut relations = Self { schema, version: read.version, impacts: BTreeMap::new(), read_at, followed };
         // A relation that the schema has lost bans nobody, except under a store's older models.
         let lost = if relations.schema.is_model() { Impact::Both } else { Impact::Gives };
         let mut probes = Vec::new();
@@ -65,19 +65,23 @@ impl Relations {
         Ok(relations)
     }
 
-    pub(crate) async fn check_ownable(&self, client: &Client) -> anyhow::Result<()> {
-        let scim = client.get_scim(v1::GetScimRequest::default()).await?.settings.unwrap_or_default();
-        for relation in self.impacts.keys() {
-            ensure!(
-                !self.subjects(relation).is_empty(),
-                "the schema has no relation `{relation}`: give a relation, not a permission, or write the schema first"
-            );
-            ensure!(
-                relation.name.as_str() != scim.relation || !scim.group.starts_with(&format!("{}:", relation.of)),
-                "SCIM writes `{relation}`: give the application a relation of its own"
-            );
+    /// Returns why the table cannot own one of the `new` relations, if it cannot.
+    pub(crate) async fn why_unownable(&self, client: &Client, new: &[OwnedRelation]) -> anyhow::Result<Option<String>> {
+        if new.is_empty() {
+            return Ok(None);
         }
-        Ok(())
+        let scim = client.get_scim(v1::GetScimRequest::default()).await?.settings.unwrap_or_default();
+        for relation in new {
+            if self.subjects(relation).is_empty() {
+                return Ok(Some(format!(
+                    "the schema has no relation `{relation}`: give a relation, not a permission, or write the schema first"
+                )));
+            }
+            if relation.name.as_str() == scim.relation && scim.group.starts_with(&format!("{}:", relation.of)) {
+                return Ok(Some(format!("SCIM writes `{relation}`: give the application a relation of its own")));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns what a new row like this one does, or `None` if its relation is not owned.

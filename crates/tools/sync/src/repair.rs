@@ -6,14 +6,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use futures::TryStreamExt;
 use portcullis_client::v1;
 use portcullis_model::Tuple;
 use serde::{Deserialize, Serialize};
 
 use crate::database::{Connection, array, literal, nullable};
-use crate::relations::Relations;
+use crate::relations::{OwnedRelation, Relations};
 use crate::session::{LEASE, RESTART_DELAY};
 use crate::{Status, Synchronizer};
 
@@ -66,8 +66,13 @@ impl Synchronizer {
         let result = async {
             let owned = database.query("SELECT json_agg(name) FROM portcullis.relations").await?;
             let relations = Relations::read(&self.client, owned).await?;
+            let new: Vec<OwnedRelation> =
+                database.query("SELECT to_json(ARRAY(SELECT name FROM portcullis.relations WHERE is_new))").await?;
+            if let Some(why) = relations.why_unownable(&self.client, &new).await? {
+                bail!("{why}; to drop it, delete its rows, and then its name from `portcullis.relations`");
+            }
             self.copy_tenant(&database, &relations, &id).await?;
-            let deactivated = array(self.deactivated().await?);
+            let deactivated = array(self.deactivated(None).await?);
             let summary = format!("SELECT portcullis.summary({id}, {revive}, {}, {deactivated})", relations.taking());
             if confirm(&database.query(&summary).await?)? {
                 database

@@ -134,12 +134,13 @@ impl Synchronizer {
         };
         let holder = holder.insert(state.holder.clone());
         let work = async {
+            let relations = Relations::read(&self.client, state.relations.clone()).await?;
             let mut session = Session {
                 sync: self,
                 database: &database,
-                relations: Relations::read(&self.client, state.relations.clone()).await?,
                 state,
-                history: History::new(),
+                history: History::new(relations.read_at.group),
+                relations,
                 retry: Retry::new(),
                 fence: v1::Precondition::default(),
             };
@@ -246,7 +247,7 @@ impl Session<'_> {
 
     /// Precedes every decision on whether a row is a ban, which is restored, or gives access, which is suppressed.
     pub(crate) async fn refresh_relations_to(&mut self, revision: u64) -> anyhow::Result<()> {
-        if self.relations.revision < revision {
+        if self.relations.read_at.revision.0 < revision {
             self.refresh_relations().await?;
         }
         Ok(())
