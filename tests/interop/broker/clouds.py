@@ -118,6 +118,17 @@ class Iam(MockCase):
     def test_a_late_policy_of_an_earlier_process_does_not_outlive_a_removal(self):
         self.overwrites_a_late_policy(restarts=True)
 
+    def test_a_late_policy_is_overwritten_while_reads_are_throttled(self):
+        aws = self.begin()
+        session = self.session(grant := self.grant(self.target))
+        aws.delays = "PutRolePolicy"
+        self.becomes(self.grant(self.target), "usable")
+        aws.throttles_reads = True
+        self.cli(f"revoke {grant}")
+        until("the denial", lambda: denies(aws.policies[HOME], session))
+        aws.answer(*aws.delayed.pop())
+        until("the second denial", lambda: denies(aws.policies[HOME], session))
+
     def overwrites_a_late_policy(self, restarts):
         aws = self.begin()
         session = self.session(grant := self.grant(self.target))
@@ -262,6 +273,16 @@ class Namespaces(MockCase):
 
     def test_a_hanging_namespace_costs_no_timeout_for_each_binding(self):
         self.holds_back_nothing_else("hang")
+        self.assertLess(self.api.faults, 4)
+
+    def test_a_hanging_namespace_is_skipped_while_the_list_fails(self):
+        grants = [self.bind("ann", namespace) for namespace in ("guarded", "healthy") * 6]
+        self.api.fault, self.api.page = 500, lambda *_: status(429)
+        self.cli(f"revoke {grants[0]}")
+        self.fails_with("429")
+        self.api.fault, self.api.faults = "hang", 0
+        self.cli(f"revoke {' '.join(grants[1:])}")
+        until("the deletions", lambda: not self.api.users("healthy"))
         self.assertLess(self.api.faults, 4)
 
     def test_a_failing_list_does_not_stop_a_revocation(self):

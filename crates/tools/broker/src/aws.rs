@@ -100,8 +100,6 @@ pub(crate) struct DenyPolicy {
     intended: Option<BTreeSet<Key>>,
     /// Whether this process has written the policy since the cluster answered, and no later write has an unknown outcome.
     is_written: bool,
-    /// Whether the policy may still exempt sessions that a failed write took out of `intended`.
-    is_revoking: bool,
     /// Whether the last policy that was read lacks the broker's mark.
     is_foreign: bool,
     /// Each [`Access::gives`] for which STS has issued a trial session.
@@ -253,7 +251,6 @@ impl DenyPolicy {
             wanted: None,
             intended: None,
             is_written: false,
-            is_revoking: false,
             is_foreign: false,
             probed: BTreeSet::new(),
             late_writes: LateWrites::default(),
@@ -278,9 +275,9 @@ impl DenyPolicy {
         let stored = match self.read() {
             Ok(stored) => stored,
             Err(failure) => {
-                // A failed read must not delay a revocation. Nothing else is written without seeing the policy.
+                // A failed read must not delay a revocation. A failed or late write may have left one undone.
                 let revokes = |keys: &BTreeSet<Key>| {
-                    self.is_revoking || self.wanted.as_ref().is_some_and(|wanted| !keys.is_subset(wanted))
+                    self.wanted.as_ref().is_some_and(|wanted| !self.is_written || !keys.is_subset(wanted))
                 };
                 if let Some(keys) = self.intended.clone().filter(|keys| !self.is_foreign && revokes(keys)) {
                     self.write(keys)?;
@@ -341,8 +338,6 @@ impl DenyPolicy {
         }
         // After an unknown outcome, the next `list` writes the policy again.
         if !matches!(result, Err(Failure::Refused(_))) {
-            let revokes = self.intended.as_ref().is_none_or(|before| !before.is_subset(&keys));
-            self.is_revoking = result.is_err() && (self.is_revoking || revokes);
             self.intended = Some(keys);
             self.is_written = result.is_ok() && self.wanted.is_some();
         }

@@ -277,7 +277,7 @@ impl Kubernetes {
         keys.sort_by_key(|key| Some(key) <= self.last_tried.as_ref());
         for key in keys.into_iter().take_while(|_| began.elapsed() < BATCH_TIME_MAX) {
             let Some((namespace, uid)) = self.bindings.get(&key).cloned() else { continue };
-            match self.delete(&namespace, &key, uid) {
+            match self.isolate(&namespace, &key, |this| this.delete(&namespace, &key, uid)) {
                 Ok(()) => tracing::info!(%key, "removed access"),
                 Err(failure) => tracing::debug!(%key, %failure, "cannot confirm a deletion"),
             }

@@ -34,7 +34,7 @@ impl Stalls {
 
     /// Takes note of a write that has just ended.
     pub(super) fn note(&mut self, namespace: &str, key: &Key, began: Instant, result: &Result<(), Failure>) {
-        if let Err(Failure::Uncertain(error)) = result
+        if let Err(Failure::Uncertain(error) | Failure::Unavailable(error)) = result
             && began.elapsed() >= STALL_MIN
         {
             self.namespaces.insert(namespace.to_owned(), (Instant::now(), error.clone()));
