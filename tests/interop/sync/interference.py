@@ -280,11 +280,26 @@ class Interference(Case):
         self.assertRegex(self.outcome(), "^PC003.*no relation `doc#baned`")
         self.assertIn("no relation `doc#baned`", self.attempt("repair --yes").stderr)
         self.assert_stored()
-        self.commit(f"-{misspelt}", BAN)
-        self.sql("DELETE FROM portcullis.relations WHERE name = 'doc#baned'")
+        self.commit(BAN)
+        self.psql("CALL portcullis.drop_relation('doc#baned')", "sync")
         self.sync("repair --yes")
         self.settle()
         self.assert_stored(EVE, BAN)
+
+    def test_dropping_a_relation_keeps_another_writer_s_relationships(self):
+        self.create_tenant()
+        self.cli(f"relationship touch {MEMBER}")
+        self.cli("scim enable")
+        self.sync("init --relation=doc#viewer --relation=doc#banned")
+        self.admit_application()
+        self.start()
+        self.apply(EVE, STAFF_BAN)
+        self.psql(self.sync("init --relation=group#member --print"), "sync")
+        self.assertRegex(self.outcome(MEMBER), "^PC00.*SCIM writes")
+        self.psql("CALL portcullis.drop_relation('group#member')", "sync")
+        self.sync("repair --yes")
+        self.settle()
+        self.assert_stored(EVE, STAFF_BAN, MEMBER)
 
     def test_every_writer_of_a_suppressed_row_keeps_failing(self):
         self.begin()

@@ -339,3 +339,16 @@ BEGIN
   UPDATE portcullis.changes SET queue = 'gives', refusal = NULL WHERE queue = 'refused';
   UPDATE portcullis.relations SET is_new = false WHERE is_new;
 END $$;
+
+-- Takes back a relation that the table cannot own. Its deletions must not be sent, because they would remove another writer's relationships.
+CREATE OR REPLACE PROCEDURE portcullis.drop_relation(dropped text) LANGUAGE plpgsql AS $$
+BEGIN
+  LOCK TABLE portcullis.relationships IN EXCLUSIVE MODE;
+  DELETE FROM portcullis.relationships WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
+  DELETE FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
+  DELETE FROM portcullis.drift WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
+  DELETE FROM portcullis.relations WHERE name = dropped AND is_new;
+  IF NOT FOUND THEN
+    RAISE '`%` is unknown or already synchronised: give the relation that `portcullis sync status` complains of', dropped;
+  END IF;
+END $$;

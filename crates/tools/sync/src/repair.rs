@@ -69,7 +69,7 @@ impl Synchronizer {
             let new: Vec<OwnedRelation> =
                 database.query("SELECT to_json(ARRAY(SELECT name FROM portcullis.relations WHERE is_new))").await?;
             if let Some(why) = relations.why_unownable(&self.client, &new).await? {
-                bail!("{why}; to drop it, delete its rows, and then its name from `portcullis.relations`");
+                bail!("{why}; to drop it with its rows, run `CALL portcullis.drop_relation('TYPE#RELATION')`");
             }
             self.copy_tenant(&database, &relations, &id).await?;
             let deactivated = array(self.deactivated(None).await?);
