@@ -200,9 +200,9 @@ impl Parts<'_> {
         object_type("resource", self.resource)
     }
 
-    /// Returns the action's name in lower case, so that an HTTP method can be a permission.
+    /// Returns the action's name in lower case and with `_` for `/`, so that an HTTP or MCP method can be a permission.
     pub(super) fn permission(self) -> Result<String, Problem> {
-        let name = self.action.ok_or_else(|| missing("action"))?.name.to_ascii_lowercase();
+        let name = self.action.ok_or_else(|| missing("action"))?.name.to_ascii_lowercase().replace('/', "_");
         wire::field::<PermissionName>("action.name", &name).map_err(Problem::Unknown)?;
         Ok(name)
     }
