@@ -39,7 +39,7 @@ pub(crate) fn forwarded(path: &str, headers: &[(&str, &str)], extensions: &[(&st
 }
 
 /// Returns the status and the body that Envoy's client gets, or the subject that the application gets.
-async fn ext_authz(cluster: &Cluster, node: u64, request: envoy::CheckRequest) -> anyhow::Result<String> {
+pub(crate) async fn ext_authz(cluster: &Cluster, node: u64, request: envoy::CheckRequest) -> anyhow::Result<String> {
     let mut envoy = AuthorizationClient::connect(format!("http://{}", cluster.node(node).client_address)).await?;
     let response = envoy.check(request).await?.into_inner();
     // Envoy reads nothing but this code.
@@ -65,7 +65,7 @@ fn described(family: &str, path: &str) -> String {
 }
 
 #[track_caller]
-fn assert_starts(outcome: &str, expected: &str) {
+pub(crate) fn assert_starts(outcome: &str, expected: &str) {
     assert!(outcome.starts_with(expected), "expected `{expected}`: {outcome}");
 }
 
@@ -217,13 +217,18 @@ async fn a_gateway_and_its_user_have_separate_credentials() -> anyhow::Result<()
 }
 
 /// Runs a command at the first node.
-async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<crate::shell::CommandOutput> {
+pub(crate) async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<crate::shell::CommandOutput> {
     let endpoint = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
     run_in(&endpoint, &line.split(' ').collect::<Vec<_>>()).await
 }
 
 /// Asks the first node about a request in both protocols, and returns the outcome on which they agree.
-async fn ask(cluster: &Cluster, method: &str, path: &str, headers: &[(&str, &str)]) -> anyhow::Result<String> {
+pub(crate) async fn ask(
+    cluster: &Cluster,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+) -> anyhow::Result<String> {
     let url = format!("http://{}/forward-auth/nginx", cluster.node(1).http_address);
     let lines: Vec<_> = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
     let lines = format!("{}\n{}", described("Original", path).replace("GET", method), lines.join("\n"));

@@ -4,6 +4,7 @@ mod access_reviews;
 mod accidents;
 mod acks;
 mod admission;
+mod agents;
 mod alarms;
 mod approvals;
 mod audit_records;

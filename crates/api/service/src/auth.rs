@@ -27,9 +27,9 @@ use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_identity::certificate::{Names, Rules};
 use portcullis_identity::jwt::{CACHED_TOKENS, FetchError, Issuers, JwksRefresher, SignInClient, Verifier};
 use portcullis_identity::limiter::{FailureLimits, Limiter};
-use portcullis_identity::{Identity, Method};
-use portcullis_model::{Clock, Object, Subject, TenantId, TypeName, Verified};
-use portcullis_node::{Admission, Credential, IssuerAlarms, Node, Right, RightsError, TypeErased};
+use portcullis_identity::{Identity, Method, Presenter};
+use portcullis_model::{Clock, Context, Object, Subject, TenantId, TypeName, Verified};
+use portcullis_node::{Admission, Credential, IssuerAlarms, Node, Party, Right, RightsError, TypeErased};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use serde::Deserialize;
@@ -312,7 +312,7 @@ impl Authentication {
                 return Ok(Some(Credential::Key(key.id(), key.object())));
             }
             let identity = self.verify_token(bearer, node).await?;
-            return Ok(Some(proven(&identity)));
+            return Ok(Some(proven(&identity, Entrance::Api)));
         }
         let Some(arrived) = arrived else { return Ok(None) };
         let Some(certificate) = &arrived.certificate else { return Ok(None) };
@@ -331,7 +331,7 @@ impl Authentication {
         if identity.is_expired(&node.wall()) {
             return Err("the certificate has expired: connect with a new one".into());
         }
-        Ok(Some(proven(&identity)))
+        Ok(Some(proven(&identity, Entrance::Api)))
     }
 
     /// Records an authentication failure and returns its error. A source that fails too often is asked to back off,
@@ -364,14 +364,32 @@ pub fn bearer(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| credential.trim_start_matches(' '))
 }
 
-fn proven(identity: &Identity) -> Credential {
+/// Where a credential is presented. An agent's token authenticates the agent at the API, and its user at a gateway.
+#[derive(Clone, Copy)]
+enum Entrance {
+    Api,
+    Gateway,
+}
+
+fn proven(identity: &Identity, entrance: Entrance) -> Credential {
     let verified = match &identity.method {
         Method::Certificate { .. } => Verified::Certificate,
         Method::ApiKey { id } => Verified::ApiKey(*id),
         Method::Jwt { .. } => Verified::Token,
     };
-    let Identity { subject, groups, issued_at: issued, expires, context, .. } = identity.clone();
-    Credential::Proven { subject, groups, verified, issued, expires, context }
+    let Identity { subject, groups, issued_at: issued, expires, context, presenter, .. } = identity.clone();
+    let Presenter::Agent(agent) = presenter else {
+        return Credential::Proven { subject, groups, verified, issued, expires, context, other_party: None };
+    };
+    let user = Party { subject, groups };
+    let agent = Party { subject: agent, groups: Vec::new() };
+    let (Party { subject, groups }, other) = match entrance {
+        Entrance::Api => (agent, user),
+        Entrance::Gateway => (user, agent),
+    };
+    // The claims describe the user's sign-in, which must satisfy no condition for an agent.
+    let context = Context::default();
+    Credential::Proven { subject, groups, verified, issued, expires, context, other_party: Some(Box::new(other)) }
 }
 
 /// Parses the `portcullis-as` metadata, if present.

@@ -1,6 +1,7 @@
 //! Per-call context: the deadline and the authorized caller.
 
 mod caller;
+mod metadata;
 mod preconditions;
 mod premises;
 pub(crate) mod tenant_reads;
@@ -16,7 +17,7 @@ use portcullis_call::{DEADLINE_MAX, ListGuard, parse_timeout};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Operation, Output, Precondition, Refusal};
-use portcullis_model::{Context, Revision, Subject, TenantId, Token, limit};
+use portcullis_model::{Revision, Subject, TenantId, Token, limit};
 use portcullis_node::{
     Admission, Freshness, InForce, Node, Right, Source, Withheld, WriteError, WriteRequest, Written,
 };
@@ -380,7 +381,7 @@ impl CallContext {
             idempotency_key: Some(self.node.process().new_key()),
             preconditions,
             ack: Ack::Everywhere,
-            metadata: given(metadata),
+            metadata: self.metadata(metadata)?,
             proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
@@ -404,7 +405,7 @@ impl CallContext {
             idempotency_key: wire::idempotency_key(options)?,
             preconditions: preconditions(options)?,
             ack: ack(options)?,
-            metadata: given(wire::metadata(options)?),
+            metadata: self.metadata(wire::metadata(options)?)?,
             proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
@@ -540,11 +541,6 @@ pub(crate) fn check_dry_run(options: Option<&v1::WriteOptions>) -> Result<(), Fi
     }
     ack(options)?;
     wire::metadata(options).map(drop)
-}
-
-/// Returns metadata unless it is empty, which is the same as none.
-pub(crate) fn given(metadata: Context) -> Option<Context> {
-    (!metadata.is_empty()).then_some(metadata)
 }
 
 /// Returns how long the node may work on a call. An error sent at the caller's deadline would never be read, and the

@@ -225,7 +225,8 @@ async fn is_own(call: &CallContext, id: KeyId, secret: &Grant) -> Result<bool, E
     let (None, Subject::Object(caller)) = (&call.admission.actor.on_behalf_of, &call.admission.actor.caller) else {
         return Ok(false);
     };
-    if secret.scope != *caller {
+    // With a new secret for its key, an agent would escape the restrictions on its user.
+    if secret.scope != *caller || call.admission.other_party().is_some() {
         return Ok(false);
     }
     match call.admission.claim() {

@@ -198,6 +198,7 @@ pub(crate) fn rights(error: &RightsError) -> Error {
         RightsError::KeyUnknown(_) | RightsError::Outdated(_) | RightsError::Expired(_) => unauthenticated(message),
         RightsError::Missing { .. }
         | RightsError::KeyNarrow { .. }
+        | RightsError::Delegated(_)
         | RightsError::Locked(..)
         | RightsError::Suspended(..) => denied(message),
         // Permissions are stored in the `system` tenant, which exists as soon as the cluster is initialized.

@@ -1,7 +1,7 @@
 //! Decides the requests that a gateway forwards, for `ext_authz` and forward-auth.
 //!
 //! There are two identities. The gateway is the caller: it needs `check`, and selects the tenant. Its user is the subject,
-//! and needs no right.
+//! and needs no right. If an agent presents the user's token, the user also needs `use` on the agent.
 //!
 //! INVARIANT: nothing that the user sent is in the headers of the [`Request`]. It is all in [`Forwarded`].
 
@@ -9,11 +9,11 @@ use std::sync::LazyLock;
 
 use http::StatusCode;
 use metrics::{Counter, counter};
-use portcullis_model::{Contextual, RouteRequest, Routed, Subject, Unrouted};
+use portcullis_model::{Contextual, Object, PermissionName, RouteRequest, Routed, Subject, TenantId, Unrouted};
 use portcullis_node::{Answer, CheckError, CheckQuery, Decision, Freshness};
 
 use crate::auth::gateway_users::UserCredential;
-use crate::call::Call;
+use crate::call::{Call, CallContext};
 use crate::check::Basis;
 use crate::{Code, Error, Guarded, Request, Service, error, reason};
 
@@ -114,15 +114,23 @@ impl Service {
         let query = CheckQuery { subject, permission, resource, context: <_>::default(), contextual };
         let mut is_allowed = false;
         let mut has_same_rules = false;
-        let respond = |basis: Basis<'_>, answer: &Answer| {
-            is_allowed = answer.decision == Decision::Allow;
+        let mut respond = |basis: Basis<'_>, allows: bool| {
+            is_allowed = allows;
             // Without a lease nothing is revalidated, and the rules and the data must still be of one version.
             has_same_rules = basis.served.routes(&tenant) == rules.routes(&tenant);
             user.actor.caller.to_string()
         };
-        let decided = self.decide(&call, tenant.clone(), query, Freshness::Linearizable, respond).await?;
+        let decided = if let Some(agent) = user.other_party() {
+            // Boxed so that it does not enlarge the future of every request.
+            Box::pin(decide_with_agent(&call, tenant.clone(), query, agent.subject.clone(), respond)).await?
+        } else {
+            let respond = |basis: Basis<'_>, answer: &Answer| respond(basis, answer.decision == Decision::Allow);
+            self.decide(&call, tenant.clone(), query, Freshness::Linearizable, respond).await?
+        };
         if !is_allowed {
-            let message = "the user lacks the permission that the route rule names: see `route test`".to_owned();
+            let message =
+                "the user lacks the permission that the route rule names, or `use` on its agent: see `route test`"
+                    .to_owned();
             return Err(Rejection::new(Verdict::Deny, reason::ACCESS_DENIED.error(message)));
         }
         if !has_same_rules {
@@ -135,6 +143,29 @@ impl Service {
             node.checks().revalidate_routes(&rules, &tenant) && node.auth().revalidate_admission(&user, deadline)
         }))
     }
+}
+
+/// Decides the route's check and the user's `use` of the agent at one revision. `respond` learns whether both allow.
+async fn decide_with_agent(
+    call: &CallContext,
+    tenant: TenantId,
+    of_route: CheckQuery,
+    agent: Object,
+    respond: impl FnOnce(Basis<'_>, bool) -> String,
+) -> Result<Guarded<String>, Error> {
+    let permission = PermissionName::new("use").expect("INVARIANT: the name matches the grammar");
+    let of_agent = CheckQuery { permission, resource: agent, ..of_route.clone() };
+    let mut failure = None;
+    let respond = |basis: Basis<'_>, _: &[CheckQuery], answers: &[Result<Answer, CheckError>]| {
+        failure = match answers {
+            // A tenant whose schema has no agents lets nobody use one.
+            [Ok(_), Err(CheckError::PermissionUnknown { .. })] => None,
+            _ => answers.iter().find_map(|answer| answer.as_ref().err()).map(|problem| basis.error(problem)),
+        };
+        respond(basis, answers.iter().all(|answer| answer.as_ref().is_ok_and(|it| it.decision == Decision::Allow)))
+    };
+    let decided = call.decide_all((tenant, vec![of_route, of_agent], Freshness::Linearizable), respond).await?;
+    failure.map_or(Ok(decided), Err)
 }
 
 /// Returns whether an application might take a request's method, path or subject from a client's header with this name.

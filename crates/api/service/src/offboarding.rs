@@ -196,8 +196,9 @@ async fn credentials(call: &CallContext, subject: &Object) -> Result<Vec<Planned
 
 fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
     let actor = &call.admission.actor;
+    let is_user = call.admission.other_party().is_some_and(|user| user.subject == *subject);
     let subject = Subject::Object(subject.clone());
-    if call.admission.is_proven() && (actor.caller == subject || *actor.person() == subject) {
+    if call.admission.is_proven() && (is_user || actor.caller == subject || *actor.person() == subject) {
         return Err(error::denied(format!(
             "`{subject}` cannot offboard itself, because it would lose the rights to finish: ask another administrator"
         )));

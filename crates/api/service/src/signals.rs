@@ -241,12 +241,13 @@ async fn write(
     step: impl Operation,
 ) -> Result<(), Error> {
     let actor = call.admission.actor.clone();
+    let metadata = call.metadata(<_>::default())?;
     let idempotency_key = Some(call.node.process().new_key());
     let preconditions = Vec::new();
     let ack = Ack::Everywhere;
     let proposal = step.proposal();
     let written = call
-        .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, proposal })
+        .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata, proposal })
         .await;
     written.map(drop).map_err(|problem| {
         let error = call.record_failure(error::keyed_write(&problem));

@@ -40,7 +40,7 @@ pub use admin::recovery::Recovery;
 pub use admin::split::Withheld;
 pub use auth::refused_calls::RefusedCall;
 pub use auth::right::Right;
-pub use auth::rights::{Admission, CachedAdmission, Credential, Holding, Request, RightsError};
+pub use auth::rights::{Admission, CachedAdmission, Credential, Holding, Party, Request, RightsError};
 pub use config::{ClockSync, Config, Databases};
 pub use entropy::{Entropy, SystemEntropy};
 pub use node::{Lease, MemberStatus, Node};

@@ -20,6 +20,17 @@ pub struct Identity {
     /// The credential's issue time, if it has one.
     pub issued_at: Option<Timestamp>,
     pub expires: Option<Timestamp>,
+    pub presenter: Presenter,
+}
+
+/// The party that presents a subject's credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Presenter {
+    Subject,
+    /// An agent acts for the subject. The groups and the context are still the subject's.
+    Agent(Object),
+    /// The token has `act`, but its issuer has no `agent` setting, so it counts as the subject's own.
+    Unmapped,
 }
 
 /// The credential that a caller presented.
@@ -58,6 +69,7 @@ mod tests {
             context: Context::default(),
             method: Method::Jwt { issuer: "https://example.com".into() },
             issued_at: None,
+            presenter: Presenter::Subject,
             expires: Some(Timestamp(1_000)),
         };
         for (reading, error_ms, expired) in [(999, 0, false), (1_000, 0, true), (899, 100, false), (900, 100, true)] {

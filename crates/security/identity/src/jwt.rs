@@ -9,7 +9,7 @@
 //! 4. Header: an asymmetric algorithm, no critical extensions, and an access token type.
 //! 5. Issuer, by exact match of `iss`, which is not trusted yet and only selects the keys (`verifier.rs`).
 //! 6. The issuer allows the algorithm and has the key, and the key fits the algorithm (`jwks.rs`).
-//! 7. Signature, and only then the claims: audience, times, subject and groups (`claims.rs`).
+//! 7. Signature, and only then the claims: audience, times, subject, groups and agent (`claims.rs`).
 //! 8. Validity period, allowing for the clock's error bound.
 //! 9. The subject's not-before time, which invalidates tokens issued earlier.
 //!

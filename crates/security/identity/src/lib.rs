@@ -56,6 +56,6 @@ mod identity;
 mod sanitized;
 mod spiffe;
 
-pub use identity::{Identity, Method};
+pub use identity::{Identity, Method, Presenter};
 pub use sanitized::Sanitized;
 pub use spiffe::{SpiffeError, SpiffeId};

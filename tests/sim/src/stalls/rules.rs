@@ -153,6 +153,7 @@ fn request() -> Request {
         issued: None,
         expires: None,
         context: Context::default(),
+        other_party: None,
     };
     Request { claim, on_behalf_of: None, needs: &[Right::Read], tenant: TenantId::default_tenant() }
 }

@@ -26,6 +26,10 @@ pub(crate) fn home(message: &v1::EraseSubjectRequest) -> crate::Home<'_> {
 pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::EraseSubjectResponse, Error> {
     let message = &call.message;
     let subject: Object = wire::field("subject", &message.subject)?;
+    if call.admission.other_party().is_some_and(|user| user.subject == subject) {
+        let problem = "an agent cannot erase its user, whom each of its writes names: use another credential";
+        return Err(error::invalid("subject", problem));
+    }
     let reason = wire::reason(message.options.as_ref())?;
     if reason.as_ref().is_some_and(|reason| Erasure::masking(subject.clone()).is_mentioned(reason.as_str())) {
         return Err(error::invalid("options.reason", "the reason is kept in the audit log: leave the name out of it"));
@@ -85,7 +89,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             idempotency_key: None,
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
-            metadata: None,
+            metadata: call.metadata(<_>::default())?,
             proposal: command.proposal(),
         };
         let written =

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use super::tokens::Unverified;
-use super::{Authentication, Callers, Trusted, TrustedError, describe, proven};
+use super::{Authentication, Callers, Entrance, Trusted, TrustedError, describe, proven};
 use crate::{Error, Service, error, reason};
 
 /// The maximum number of cached certificates. The cache is emptied when it is full.
@@ -82,7 +82,7 @@ impl Service {
         };
         let identity = identity.map_err(|why| why.into_error(error::unauthenticated))?;
         let request = portcullis_node::Request {
-            claim: proven(&identity),
+            claim: proven(&identity, Entrance::Gateway),
             on_behalf_of: None,
             needs: &[],
             tenant: tenant.clone(),

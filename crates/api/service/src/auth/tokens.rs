@@ -1,9 +1,10 @@
 //! Verifies a token, and distinguishes an invalid one from one that this node lacks the keys to judge.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use portcullis_identity::{Identity, jwt};
+use portcullis_identity::{Identity, Method, Presenter, jwt};
 use portcullis_node::Node;
 
 use super::{Authentication, describe};
@@ -57,7 +58,7 @@ impl Authentication {
             }
             verified = verify();
         }
-        verified.map_err(|problem| match problem {
+        verified.inspect(|identity| warn_of_unmapped_actor(identity)).map_err(|problem| match problem {
             jwt::Error::NoKeys { .. } => Unverified::Undecided(describe(&problem)),
             _ => Unverified::Invalid(describe(&problem)),
         })
@@ -77,5 +78,15 @@ impl Authentication {
         };
         // With a slow issuer, only the fetch that was already running ends in time. The node is healthy nevertheless.
         tokio::time::timeout(FETCH_WAIT_MAX, fetched).await.is_ok() || trusted.keys.last_satisfied() > before
+    }
+}
+
+/// Warns once for each issuer. Only configured issuers get here, which bounds the set.
+fn warn_of_unmapped_actor(identity: &Identity) {
+    static WARNED: Mutex<BTreeSet<Arc<str>>> = Mutex::new(BTreeSet::new());
+    if let (Presenter::Unmapped, Method::Jwt { issuer }) = (&identity.presenter, &identity.method)
+        && WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::clone(issuer))
+    {
+        tracing::warn!(%issuer, "a token with `act` has all of its user's rights: give the issuer the `agent` setting");
     }
 }

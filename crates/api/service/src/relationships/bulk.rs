@@ -84,7 +84,8 @@ impl Import {
             let progressed_at = Arc::clone(&progressed_at);
             async move {
                 let count = updates.len();
-                let written = import.one(call.context(), updates, sequence, &progressed_at).await;
+                let metadata = call.metadata(import.metadata.clone())?;
+                let written = import.one(call.context(), updates, sequence, metadata, &progressed_at).await;
                 Ok((count, written.map_err(|problem| call.record_failure(error::write(&problem)))?))
             }
         });
@@ -97,6 +98,7 @@ impl Import {
         mut call: CallContext,
         updates: Vec<Update>,
         sequence: u64,
+        metadata: Option<Context>,
         progressed_at: &Mutex<Instant>,
     ) -> Result<Written<Counts>, WriteError> {
         let key = self.key.map(|key| key_of_write(&key, sequence));
@@ -107,7 +109,7 @@ impl Import {
             idempotency_key: Some(key.unwrap_or_else(|| call.node.process().new_key())),
             preconditions: Vec::from_iter(self.first.get().and_then(|first| call.node.reads().same_tenant(*first))),
             ack: self.ack,
-            metadata: crate::call::given(self.metadata),
+            metadata,
             proposal: WriteRelationships { updates }.proposal(),
         };
         let progressed_at = || progressed_at.lock().expect("INVARIANT: nothing panics while holding the time");

@@ -6,6 +6,7 @@
 //! it.
 
 mod blocks;
+mod credential;
 mod error;
 mod suspension;
 
@@ -24,6 +25,7 @@ use portcullis_model::{
 };
 use tokio::time::Instant;
 
+pub use self::credential::{Credential, Party};
 pub use self::error::RightsError;
 use crate::auth::right::Right;
 use crate::facets::Auth;
@@ -43,24 +45,6 @@ thread_local! {
 const NEVER: Timestamp = Timestamp(i64::MAX);
 /// The expiry of an authorization that may end at any time.
 const ANY_TIME: Timestamp = Timestamp(i64::MIN);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Credential {
-    /// A verified credential that identifies the caller.
-    Proven {
-        subject: Object,
-        /// The groups that the issuer asserts for the caller.
-        groups: Vec<Object>,
-        /// The kind of credential.
-        verified: Verified,
-        issued: Option<Timestamp>,
-        expires: Option<Timestamp>,
-        /// Its other verified attributes, for conditions.
-        context: Context,
-    },
-    /// An API key and the object that represents it. Its owner and validity are part of the state.
-    Key(KeyId, Object),
-}
 
 /// An authorization request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,6 +160,11 @@ impl Admission {
         }
     }
 
+    /// Returns the other party of an agent's token. For a caller of the API, that is the agent's user.
+    pub fn other_party(&self) -> Option<&Party> {
+        self.claim()?.other_party()
+    }
+
     /// Returns the caller's credential; `None` on a listener without authentication.
     pub fn claim(&self) -> Option<&Credential> {
         self.decided.as_ref().map(|decided| &decided.request.claim)
@@ -230,6 +219,14 @@ impl<'n> Auth<'n> {
 
     async fn authorize(self, request: Request, deadline: Instant) -> Result<Admission, RightsError> {
         let system = TenantId::system();
+        if request.claim.other_party().is_some() {
+            // The agent could otherwise take its user's name, and the user could approve its own request through the agent.
+            let mut used =
+                request.needs.iter().copied().chain(request.on_behalf_of.is_some().then_some(Right::Impersonate));
+            if let Some(right) = used.find(|right| matches!(right, Right::Impersonate | Right::Review)) {
+                return Err(RightsError::Delegated(right));
+            }
+        }
         let evaluate = |read_context: &ReadContext<'_>| {
             let value = self.find(read_context, &request, deadline)?;
             let allows = matches!(value.0, Finding::Allowed(_));
@@ -418,11 +415,13 @@ impl<'n> Auth<'n> {
         let budget = Budget::new(&is_late);
         let until = Cell::new(NEVER);
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
-            if read_context
-                .not_before(self.node, subject)?
-                .is_some_and(|time| issued.is_none_or(|issued| issued < time))
-            {
-                return Ok((Finding::Outdated(subject.clone()), NEVER));
+            for subject in std::iter::once(subject).chain(request.claim.other_party().map(|party| &party.subject)) {
+                if read_context
+                    .not_before(self.node, subject)?
+                    .is_some_and(|time| issued.is_none_or(|issued| issued < time))
+                {
+                    return Ok((Finding::Outdated(subject.clone()), NEVER));
+                }
             }
             if expires.is_some_and(|expires| clock.latest() >= expires) {
                 return Ok((Finding::Expired(subject.clone()), NEVER));
@@ -465,6 +464,13 @@ impl<S: Snapshot> Authorizer<'_, S> {
                 None => return Ok(None),
             },
         };
+        if let Some(party) = request.claim.other_party() {
+            match self.lacks(&party.subject, &party.groups, &[], &request.tenant)? {
+                Lacks::Nothing => {}
+                Lacks::Unclear => return Ok(None),
+                Lacks::Everything(who) | Lacks::This(who, _) => return Ok(Some(Finding::Locked(who))),
+            }
+        }
         let lacks = match &request.on_behalf_of {
             None => self.lacks(&caller, groups, request.needs, &request.tenant)?,
             Some(other) => match self.lacks(&caller, groups, &[Right::Impersonate], &request.tenant)? {

@@ -7,7 +7,7 @@ use super::Names;
 use super::pattern::Pattern;
 use crate::spiffe::{SpiffeError, SpiffeId};
 use crate::template::{FillError, Template};
-use crate::{Identity, Method, Sanitized};
+use crate::{Identity, Method, Presenter, Sanitized};
 
 /// The maximum number of rules.
 const RULES_MAX: usize = 1_000;
@@ -103,6 +103,7 @@ impl Rules {
                     context: Context::default(),
                     method: Method::Certificate { name: name.to_owned() },
                     issued_at: Some(names.not_before),
+                    presenter: Presenter::Subject,
                     expires: Some(names.not_after),
                 });
             }

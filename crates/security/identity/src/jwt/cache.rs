@@ -130,6 +130,7 @@ mod tests {
             context: Context::default(),
             method: Method::Jwt { issuer: "https://example.org".into() },
             issued_at: None,
+            presenter: crate::Presenter::Subject,
             expires: None,
         };
         Verified { identity: Arc::new(identity), lifetime: Lifetime::until(Timestamp(9)), issuer: 0, generation }

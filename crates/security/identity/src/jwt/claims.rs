@@ -6,9 +6,9 @@ use std::sync::Arc;
 use portcullis_model::{Clock, Context, Object, Timestamp, Value};
 
 use super::error::Error;
-use super::issuers::{Groups, Issuer};
+use super::issuers::{AgentClaim, Groups, Issuer};
 use super::json::Members;
-use crate::{Identity, Method, Sanitized};
+use crate::{Identity, Method, Presenter, Sanitized};
 
 /// How far an issuer's clock may be ahead of this node's, in milliseconds. Expiry has no leeway.
 const LEEWAY_MS: u64 = 5_000;
@@ -118,6 +118,7 @@ impl<'c> Claims<'c> {
             method: Method::Jwt { issuer: Arc::clone(&self.issuer.issuer) },
             issued_at: lifetime.issued_at,
             expires: Some(lifetime.expires),
+            presenter: self.presenter()?,
         })
     }
 
@@ -143,11 +144,7 @@ impl<'c> Claims<'c> {
 
     fn groups(&self) -> Result<Vec<Object>, Error> {
         let Some(Groups { claim, object }) = &self.issuer.groups else { return Ok(Vec::new()) };
-        // An issuer may omit a large claim and reference its location instead (OpenID Connect Core, 5.6.2).
-        let root = claim.split('.').next().unwrap_or(claim);
-        if let Some(Value::Map(elsewhere)) = self.members.get("_claim_names")
-            && (elsewhere.contains_key(claim.as_str()) || elsewhere.contains_key(root))
-        {
+        if self.is_elsewhere(claim) {
             return Err(Error::GroupsElsewhere { claim: claim.clone() });
         }
         let names = match nested(self.members, claim).map_err(|()| wrong(claim, "a path through objects"))? {
@@ -167,6 +164,30 @@ impl<'c> Claims<'c> {
             }
         }
         Ok(groups)
+    }
+
+    /// Only the outermost `act` counts. Those within it are earlier actors (RFC 8693, section 4.1).
+    fn presenter(&self) -> Result<Presenter, Error> {
+        let has_actor = self.members.contains_key("act");
+        let Some(AgentClaim { claim, object, except }) = &self.issuer.agent else {
+            return Ok(if has_actor { Presenter::Unmapped } else { Presenter::Subject });
+        };
+        let invalid = || Error::Agent { claim: claim.clone() };
+        match nested(self.members, claim).map_err(|()| invalid())? {
+            Some(Value::Text(name)) if !except.iter().any(|own| **own == **name) => {
+                object.fill(|_| Some(&**name)).map(Presenter::Agent).map_err(|_| invalid())
+            }
+            // An exception for a client says nothing about an actor that uses it.
+            Some(Value::Text(_)) if !has_actor || claim.starts_with("act.") => Ok(Presenter::Subject),
+            None if !has_actor && !self.is_elsewhere(claim) => Ok(Presenter::Subject),
+            Some(_) | None => Err(invalid()),
+        }
+    }
+
+    /// An issuer may omit a claim and reference its location instead (OIDC Core, 5.6.2).
+    fn is_elsewhere(&self, claim: &str) -> bool {
+        let Some(Value::Map(elsewhere)) = self.members.get("_claim_names") else { return false };
+        elsewhere.contains_key(claim) || elsewhere.contains_key(claim.split('.').next().unwrap_or(claim))
     }
 
     fn context(&self) -> Result<Context, Error> {

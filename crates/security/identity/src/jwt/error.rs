@@ -123,6 +123,11 @@ pub enum Error {
     EmailNotVerified,
     #[error("the token has no valid subject")]
     Subject(#[source] FillError),
+    /// Accepting the token would give an agent its user's rights.
+    #[error(
+        "the token's claim `{claim}` names no valid agent: configure the issuer to put the agent's id there, as a string"
+    )]
+    Agent { claim: String },
     /// A group name does not map to a valid object. Skipping it could allow access that is denied to the group's
     /// members.
     #[error("the token has an invalid group name: rename the group at the issuer, or configure the issuer to omit it")]
@@ -193,6 +198,7 @@ impl Error {
             | Self::Audience { .. }
             | Self::EmailNotVerified
             | Self::Subject(_)
+            | Self::Agent { .. }
             | Self::Group(_)
             | Self::GroupsElsewhere { .. }
             | Self::Context(_)

@@ -35,6 +35,7 @@ const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
 /// jwks-max-age = "24h"                        # how long keys stay trusted while they cannot be fetched; no limit by default
 /// subject = "user:{sub}"                      # claims in braces; the type is fixed
 /// groups = { claim = "groups", object = "group:{}" }
+/// agent = { claim = "act.sub", object = "agent:{}" }
 /// context = ["department"]                    # for conditions, beside acr, amr and auth_time
 /// max-age = "8h"                              # since `iat`, whatever `exp` says
 /// console = { client-id = "portcullis" }      # offers this issuer on the console's sign-in page
@@ -54,6 +55,7 @@ pub struct Issuer {
     pub(super) algorithms: Vec<Algorithm>,
     pub(super) subject: Template,
     pub(super) groups: Option<Groups>,
+    pub(super) agent: Option<AgentClaim>,
     pub(super) context: Vec<String>,
     pub(super) max_age: Option<Duration>,
     pub(super) jwks_max_age: Duration,
@@ -65,6 +67,17 @@ pub struct Issuer {
 pub(super) struct Groups {
     pub(super) claim: String,
     pub(super) object: Template,
+}
+
+/// The claim that names the agent which acts for the subject, and the template that maps it to an object.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AgentClaim {
+    pub(super) claim: String,
+    pub(super) object: Template,
+    /// The values that name people's own clients.
+    #[serde(default)]
+    pub(super) except: Vec<String>,
 }
 
 /// An issuer as written in the configuration.
@@ -83,6 +96,7 @@ pub(super) struct Written {
     jwks_max_age: Option<String>,
     subject: Template,
     groups: Option<Groups>,
+    agent: Option<AgentClaim>,
     #[serde(default)]
     context: Vec<String>,
     max_age: Option<String>,
@@ -93,6 +107,34 @@ impl Issuer {
     /// Returns the type of the subjects of its tokens and that of their groups, if they have groups.
     pub fn group_types(&self) -> Option<(&portcullis_model::TypeName, &portcullis_model::TypeName)> {
         Some((self.subject.object_type(), self.groups.as_ref()?.object.object_type()))
+    }
+
+    fn check_agent(&self) -> Result<(), IssuersError> {
+        let Some(AgentClaim { claim, object, except }) = &self.agent else { return Ok(()) };
+        let issuer = self.issuer.to_string();
+        if claim.split('.').any(str::is_empty) || claim.starts_with("act.act.") {
+            let remedy = "give the claim that names the current actor, such as `act.sub` or `azp`";
+            return Err(IssuersError::Agent { issuer, value: claim.clone(), remedy });
+        }
+        // Clients can often choose their ids, so an agent could otherwise take the name of a person.
+        let of_agents = object.object_type();
+        let is_shared = of_agents == self.subject.object_type()
+            || self.group_types().is_some_and(|(_, of_groups)| of_agents == of_groups)
+            || ["user", crate::api_key::OBJECT_TYPE].contains(&of_agents.as_str());
+        if is_shared || object.placeholders().collect::<Vec<_>>() != [""] {
+            let remedy = "give a type that no user, group or API key has, and one `{}`, as in `agent:{}`";
+            return Err(IssuersError::Agent { issuer, value: object.to_string(), remedy });
+        }
+        if except.len() > ENTRIES_MAX || except.iter().any(String::is_empty) {
+            return Err(IssuersError::List { issuer, list: "agent.except", count: except.len() });
+        }
+        if let Some(console) = &self.console
+            && ["azp", "client_id"].contains(&claim.as_str())
+            && !except.contains(&console.id)
+        {
+            return Err(IssuersError::ConsoleAgent { issuer, client: console.id.clone() });
+        }
+        Ok(())
     }
 }
 
@@ -127,7 +169,8 @@ impl TryFrom<Written> for Issuer {
             return Err(IssuersError::Issuer { issuer });
         }
         let keys = KeySource::new(&written)?;
-        let Written { audiences, algorithms, subject, groups, context, max_age, jwks_max_age, console, .. } = written;
+        let Written { audiences, algorithms, subject, groups, agent, context, max_age, jwks_max_age, console, .. } =
+            written;
         let lists = [
             ("audiences", audiences.len(), 1, audiences.iter().any(String::is_empty)),
             ("algorithms", algorithms.len(), 1, false),
@@ -159,7 +202,7 @@ impl TryFrom<Written> for Issuer {
         };
         let console =
             console.map(|client| SignInClient::new(client, &issuer, &audiences, &keys).map(Arc::new)).transpose()?;
-        Ok(Self {
+        let parsed = Self {
             issuer: issuer.into(),
             keys,
             console,
@@ -167,10 +210,13 @@ impl TryFrom<Written> for Issuer {
             algorithms,
             subject,
             groups,
+            agent,
             context,
             max_age,
             jwks_max_age,
-        })
+        };
+        parsed.check_agent()?;
+        Ok(parsed)
     }
 }
 
@@ -278,11 +324,19 @@ mod tests {
             (("console", r#"{ client-id = "portcullis", secret = "x" }"#), "unknown field `secret`"),
             (("max-age", r#""0s""#), "`max-age` `0s`"),
             (("max-age", r#""soon""#), "`max-age` `soon`"),
+            (("agent", r#"{ claim = "azp", object = "user:{}" }"#), "`user:{}` in its `agent`"),
+            (("agent", r#"{ claim = "azp", object = "agent:all" }"#), "`agent:all` in its `agent`"),
+            (("agent", r#"{ claim = "", object = "agent:{}" }"#), "names the current actor"),
+            (("agent", r#"{ claim = "act.act.sub", object = "agent:{}" }"#), "names the current actor"),
+            (("agent", r#"{ claim = "azp", object = "agent:{}", except = [""] }"#), "has 1 `agent.except`"),
             (("leeway", r#""60s""#), "unknown field `leeway`"),
         ] {
             let refused = read(&[(key, value)]).unwrap_err();
             assert!(refused.contains(expected), "{key} = {value}: {refused}");
         }
+        let by_client = ("agent", r#"{ claim = "azp", object = "agent:{}" }"#);
+        let console = read(&[by_client, ("console", r#"{ client-id = "portcullis" }"#)]);
+        assert!(console.unwrap_err().contains("add it to `agent.except`"));
         let plain = read(&[("jwks-url", r#""http://localhost/keys""#), ("jwks-proxy", r#""http://proxy:3128""#)]);
         assert!(plain.unwrap_err().contains("a proxy could replace"));
         let undiscoverable = read(&[("jwks-url", ""), ("issuer", r#""http://login.example.org""#)]);

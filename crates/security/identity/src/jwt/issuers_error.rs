@@ -54,6 +54,11 @@ pub enum IssuersError {
          in `group:{{}}`"
     )]
     Groups { issuer: String, object: Template },
+    #[error("the issuer `{issuer}` has `{value}` in its `agent` setting: {remedy}")]
+    Agent { issuer: String, value: String, remedy: &'static str },
+    /// Everybody who signs in to the console would become one agent.
+    #[error("the issuer `{issuer}` takes the console client `{client}` for an agent: add it to `agent.except`")]
+    ConsoleAgent { issuer: String, client: String },
     /// `max-age` is not a positive duration.
     #[error("the issuer `{issuer}` has `max-age` `{max_age}`: give a duration above zero, such as `30m` or `8h`")]
     MaxAge { issuer: String, max_age: String },

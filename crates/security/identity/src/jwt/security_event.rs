@@ -82,6 +82,7 @@ impl EventVerifier {
             algorithms: Algorithm::ALL.into(),
             subject: "unused:{sub}".parse().expect("INVARIANT: the template is valid"),
             groups: None,
+            agent: None,
             context: Vec::new(),
             max_age: None,
             jwks_max_age: JWKS_MAX_AGE,

@@ -32,7 +32,7 @@ pub struct SignInClient {
     pub issuer: String,
     /// The name on the sign-in button.
     pub name: String,
-    id: String,
+    pub(super) id: String,
     secret_file: Option<PathBuf>,
     scope: String,
     discovery: Remote,

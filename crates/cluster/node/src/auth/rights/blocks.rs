@@ -55,7 +55,8 @@ impl<'n> Auth<'n> {
             };
             let Some(over) = over else { return Ok(()) };
             let other = request.on_behalf_of.iter().map(|other| (other, [].as_slice()));
-            for holder in std::iter::once((caller, admission.token_groups())).chain(other) {
+            let user = admission.other_party().map(|user| (&user.subject, user.groups.as_slice()));
+            for holder in std::iter::once((caller, admission.token_groups())).chain(other).chain(user) {
                 // An administrator's API key may be narrower than its owner.
                 let is_exempt = self.holds_right(holder, Right::Administer, &system, None, deadline).await?
                     && (holder.0 != caller

@@ -28,6 +28,8 @@ pub enum RightsError {
     },
     #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
     KeyNarrow { id: KeyId, right: Right },
+    #[error("a token that a user delegated to an agent may not be used to `{}`: use a credential of your own", .0.as_str())]
+    Delegated(Right),
     #[error(
         "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`, or it is \
          deactivated there, or blocked in this shard; see `lock list` and `deactivation list` with `--tenant system`, and \
@@ -51,7 +53,11 @@ impl RightsError {
     /// Returns whether a valid credential lacks a right.
     pub fn is_denial(&self) -> bool {
         match self {
-            Self::Missing { .. } | Self::KeyNarrow { .. } | Self::Locked(..) | Self::Suspended(..) => true,
+            Self::Missing { .. }
+            | Self::KeyNarrow { .. }
+            | Self::Delegated(_)
+            | Self::Locked(..)
+            | Self::Suspended(..) => true,
             Self::KeyUnknown(_) | Self::Outdated(_) | Self::Expired(_) | Self::Undecided(_) | Self::Shard(_) => false,
         }
     }
@@ -67,6 +73,7 @@ impl From<RightsError> for WriteError {
             | RightsError::Expired(_)
             | RightsError::Missing { .. }
             | RightsError::KeyNarrow { .. }
+            | RightsError::Delegated(_)
             | RightsError::Locked(..)
             | RightsError::Suspended(..) => Self::RightLost(error.to_string()),
         }

@@ -10,7 +10,7 @@ use portcullis_machine::{NotSuspended, Precondition, key_object, since};
 use portcullis_model::{Actor, Contextual, KeyId, Object, Subject, TenantId, Timestamp, Verified};
 use tokio::time::Instant;
 
-use super::{Admission, Credential, Decided, Request, RightsError};
+use super::{Admission, Credential, Decided, Party, Request, RightsError};
 use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::check::CheckError;
@@ -31,7 +31,12 @@ struct Holder<'a> {
     key: Option<KeyId>,
 }
 
-impl Holder<'_> {
+impl<'a> Holder<'a> {
+    /// The party uses no right, so it is tested on every call, and only administrators are exempt.
+    fn of_party(Party { subject, groups }: &'a Party) -> Self {
+        Self { subject, groups, needs: &[Right::Administer], is_lockable: true, key: None }
+    }
+
     /// Returns whether the holder or its key is deactivated.
     fn deactivated(&self, read_context: &ReadContext<'_>, tenant: &TenantId) -> Bounds {
         let key = self.key.map_or(Bounds::NO, |id| read_context.deactivated(tenant, &key_object(id)));
@@ -44,7 +49,8 @@ impl Holder<'_> {
     }
 }
 
-/// Returns the caller and the subject that it acts for, if they use rights over a tenant other than `system`.
+/// Returns the caller and the subject that it acts for, if they use rights over a tenant other than `system`, and the
+/// other party of an agent's token.
 fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = Holder<'a>> {
     let Request { claim, on_behalf_of, needs, tenant } = request;
     let needs: &[Right] = needs;
@@ -69,7 +75,8 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
         }
         (Subject::Userset { .. } | Subject::Wildcard(_), _) => [None, None],
     };
-    both.into_iter().flatten().filter(|holder| !holder.needs.is_empty())
+    let party = claim.other_party().filter(|_| tenant.as_str() != "system").map(Holder::of_party);
+    both.into_iter().flatten().filter(|holder| !holder.needs.is_empty()).chain(party)
 }
 
 pub(super) fn key_of(actor: &Actor) -> Option<KeyId> {
@@ -141,9 +148,6 @@ impl<'n> Auth<'n> {
             let (Some(decided), Subject::Object(subject)) = (&admission.decided, &admission.actor.caller) else {
                 return Ok(());
             };
-            if self.not_before(subject, deadline).await?.is_some_and(|time| began < time) {
-                return Err(RightsError::Outdated(subject.clone()));
-            }
             let holder = Holder {
                 subject,
                 groups: admission.groups(),
@@ -151,7 +155,15 @@ impl<'n> Auth<'n> {
                 is_lockable: true,
                 key: key_of(&admission.actor),
             };
-            self.check_holder(&holder, tenant, &decided.served, deadline).await.map(drop)
+            let mut holders = vec![holder];
+            holders.extend(admission.other_party().map(Holder::of_party));
+            for holder in &holders {
+                if self.not_before(holder.subject, deadline).await?.is_some_and(|time| began < time) {
+                    return Err(RightsError::Outdated(holder.subject.clone()));
+                }
+                self.check_holder(holder, tenant, &decided.served, deadline).await?;
+            }
+            Ok(())
         })
     }
 

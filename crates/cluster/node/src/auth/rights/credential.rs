@@ -1,0 +1,40 @@
+//! What a caller has presented.
+
+use portcullis_model::{Context, KeyId, Object, Timestamp, Verified};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credential {
+    /// A verified credential that identifies the caller.
+    Proven {
+        subject: Object,
+        /// The groups that the issuer asserts for the caller.
+        groups: Vec<Object>,
+        /// The kind of credential.
+        verified: Verified,
+        issued: Option<Timestamp>,
+        expires: Option<Timestamp>,
+        /// Its other verified attributes, for conditions.
+        context: Context,
+        /// An agent's token names two parties. At the API, `subject` is the agent and this is its user. At a gateway, it is the reverse.
+        other_party: Option<Box<Party>>,
+    },
+    /// An API key and the object that represents it. Its owner and validity are part of the state.
+    Key(KeyId, Object),
+}
+
+/// A subject whose locks, deactivations, blocks and not-before time refuse a credential, but whose rights the credential lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Party {
+    pub subject: Object,
+    /// Its groups in the token.
+    pub groups: Vec<Object>,
+}
+
+impl Credential {
+    pub(super) fn other_party(&self) -> Option<&Party> {
+        match self {
+            Self::Proven { other_party, .. } => other_party.as_deref(),
+            Self::Key(..) => None,
+        }
+    }
+}

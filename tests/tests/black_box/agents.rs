@@ -1,0 +1,262 @@
+//! Tokens that a user has delegated to an agent.
+
+use std::path::Path;
+
+use anyhow::ensure;
+use portcullis_client::v1;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::requests::{grant, question, role};
+use portcullis_tests::{Cluster, wait};
+use serde_json::{Value, json};
+
+use crate::callers::{key_of, right};
+use crate::credentials::{Issuer, write};
+use crate::curl::post;
+use crate::gateways::{ask, assert_starts, ext_authz, forwarded, rule, run};
+use crate::shell::{CommandOutput, run_by};
+
+const BY_ACTOR: &str = "agent = { claim = 'act.sub', object = 'agent:{}' }";
+const BY_CLIENT: &str = "agent = { claim = 'azp', object = 'agent:{}', except = ['web'] }";
+
+fn trusted(folder: &Path, setting: &str) -> anyhow::Result<String> {
+    write(folder, "issuers.toml", &(Issuer::new(1).trusted(folder)? + setting))
+}
+
+fn token(claims: &Value) -> String {
+    Issuer::new(1).token(3_600, claims)
+}
+
+fn delegated(user: &str, agent: &str) -> String {
+    token(&json!({"sub": user, "groups": [format!("of-{user}")], "acr": "mfa", "act": {"sub": agent}}))
+}
+
+/// A cluster whose API accepts the tokens.
+struct Api {
+    cluster: Cluster,
+    admin: String,
+    _folder: tempfile::TempDir,
+}
+
+impl Api {
+    async fn start(nodes: u64, setting: &str) -> anyhow::Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let cluster =
+            Cluster::start_authenticated(nodes, &["--callers-file", &trusted(folder.path(), setting)?]).await?;
+        let admin = key_of(cluster.client(1), "user:root").await?.key;
+        cluster.client(1).create_role(role("viewer", ["doc#view"])).await?;
+        Ok(Self { cluster, admin, _folder: folder })
+    }
+
+    /// Runs a command line, in which `~` is a space within an argument.
+    async fn run(&self, credential: &str, line: &str) -> anyhow::Result<CommandOutput> {
+        let words: Vec<String> = line.split(' ').map(|word| word.replace('~', " ")).collect();
+        run_by(&self.cluster, credential, &words.iter().map(String::as_str).collect::<Vec<_>>()).await
+    }
+
+    async fn must(&self, credential: &str, line: &str) -> anyhow::Result<String> {
+        let output = self.run(credential, line).await?;
+        ensure!(output.status == Some(0), "`{line}`: {output:?}");
+        Ok(output.stdout)
+    }
+
+    async fn administer(&self, line: &str) -> anyhow::Result<String> {
+        self.must(&self.admin, line).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_names_its_agent_or_its_user_or_is_refused() -> anyhow::Result<()> {
+    let [ann, coder, refused] = ["user:ann", "agent:coder", "UNAUTHENTICATED"];
+    for (column, setting) in [BY_ACTOR, BY_CLIENT, ""].into_iter().enumerate() {
+        let api = Api::start(1, setting).await?;
+        for (mut claims, expected) in [
+            (json!({"may_act": {"sub": "coder"}}), [ann, ann, ann]),
+            (json!({"azp": "web"}), [ann, ann, ann]),
+            (json!({"azp": "coder"}), [ann, coder, ann]),
+            (json!({"azp": ["web"]}), [ann, refused, ann]),
+            (json!({"azp": "web", "act": {"sub": "coder"}}), [coder, refused, ann]),
+            (json!({"act": {"sub": "coder", "act": {"sub": "earlier"}}}), [coder, refused, ann]),
+            (json!({"act": {"act": {"sub": "earlier"}}}), [refused, refused, ann]),
+            (json!({"act": {"sub": ""}}), [refused, refused, ann]),
+            (json!({"act": {"sub": 7}}), [refused, refused, ann]),
+            (json!({"act": "coder"}), [refused, refused, ann]),
+            (json!({"act": null}), [refused, refused, ann]),
+        ] {
+            claims["sub"] = json!("ann");
+            let found =
+                match api.cluster.node(1).client_of(&token(&claims))?.who_am_i(v1::WhoAmIRequest::default()).await {
+                    Ok(answer) => answer.actor.unwrap_or_default().caller,
+                    Err(error) => error.reason().to_owned(),
+                };
+            assert_eq!(found, expected[column], "{claims} with `{setting}`");
+        }
+        let warns = async || {
+            Ok(api.cluster.node(1).log().matches("a token with `act`").count() == usize::from(setting.is_empty()))
+        };
+        wait::until_true("one warning, only without the setting", WAIT_TIMEOUT, warns).await?;
+        api.cluster.finish()?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_has_nothing_of_its_user() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    let root = api.cluster.client(1);
+    let agent = delegated("ann", "coder");
+    let ann = token(&json!({"sub": "ann", "acr": "mfa"}));
+    root.create_grant(right("user:ann", "reviewer", "default")).await?;
+    root.create_grant(right("group:of-ann#member", "reader", "default")).await?;
+    let found = api.cluster.node(1).client_of(&agent)?.who_am_i(v1::WhoAmIRequest::default()).await?;
+    assert!(found.rights.is_empty() && found.groups.is_empty(), "{found:?}");
+    for owner in ["user:ann", "agent:coder"] {
+        let id = key_of(root, owner).await?.api_key.unwrap_or_default().id;
+        api.run(&agent, &format!("key rotate {id}")).await?.assert_refused(&["may not"]);
+    }
+
+    let terms = "--role viewer --scope doc:a --who agent:coder --who user:ann --max 10m";
+    api.administer(&format!("entitlement create mfa {terms} --approve 1~of~user:root --require 'acr'~in~claims"))
+        .await?;
+    api.run(&agent, "request create mfa --reason test").await?.assert_refused(&["mfa"]);
+    api.must(&ann, "request create mfa --reason test").await?;
+    api.administer(&format!("entitlement create task {terms} --approve 1~of~user:ann")).await?;
+    api.must(&agent, "request create task --id first --reason test").await?;
+    root.create_grant(right("agent:coder", "reviewer", "default")).await?;
+    api.run(&agent, "review approve first").await?.assert_refused(&["delegated to an agent"]);
+    api.run(&agent, "--as user:ann review approve first").await?.assert_refused(&["delegated to an agent"]);
+    api.must(&ann, "review approve first").await?;
+    api.administer("revoke first").await?;
+    api.administer("lock add user:ann --reason test").await?;
+    api.run(&agent, "request create task --reason test").await?.assert_refused(&["`user:ann`", "suspended"]);
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_names_the_user_until_it_is_erased() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    let agent = delegated("ann", "coder");
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
+    let line = "role create other --permission doc#view --metadata";
+    for credential in [&agent, &api.admin] {
+        let forged = format!(r#"{line} {{"portcullis_agent_user":"user:bob"}}"#);
+        api.run(credential, &forged).await?.assert_refused(&["is reserved"]);
+    }
+    api.must(&agent, &format!(r#"{line} {{"ticket":"T-77"}}"#)).await?;
+    let log = api.administer("audit tail --records -o json").await?;
+    assert!(["agent:coder", "portcullis_agent_user", "T-77"].iter().all(|part| log.contains(part)), "{log}");
+    assert_eq!(log.matches("user:ann").count(), 1, "{log}");
+    api.administer("audit erase user:ann --reason test").await?;
+    let log = api.administer("audit tail --records -o json").await?;
+    assert!(log.contains("agent:coder") && !log.contains("user:ann"), "{log}");
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restriction_on_either_party_ends_calls_and_streams_at_every_node() -> anyhow::Result<()> {
+    let api = Api::start(3, BY_ACTOR).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
+    let check = || question("user:x", "view", "doc:a");
+    for (user, line, reason) in [
+        ("a", "--tenant system lock add user:a --reason test", "PERMISSION_DENIED"),
+        ("b", "--tenant system lock add group:of-b#member --reason test", "PERMISSION_DENIED"),
+        ("c", "lock add user:c --reason test", "PERMISSION_DENIED"),
+        ("d", "lock add group:of-d#member --reason test", "PERMISSION_DENIED"),
+        ("e", "deactivation add user:e --reason test", "PERMISSION_DENIED"),
+        ("f", "not-before set user:f", "UNAUTHENTICATED"),
+        ("g", "--tenant system lock add agent:coder --reason test", "PERMISSION_DENIED"),
+    ] {
+        let mut clients = Vec::new();
+        for node in 1..=3 {
+            let client = api.cluster.node(node).client_of(&delegated(user, "coder"))?;
+            // The connection caches this authorization.
+            client.check(check()).await?;
+            clients.push(client);
+        }
+        let mut events = clients[2].watch(v1::WatchRequest::default());
+        events.message().await?;
+        api.administer(line).await?;
+        for client in &clients {
+            assert_eq!(client.check(check()).await.unwrap_err().reason(), reason, "{line}");
+            assert_eq!(client.create_role(role("other", ["doc#view"])).await.unwrap_err().reason(), reason, "{line}");
+        }
+        api.cluster.client(1).create_grant(grant(user, "user:later", "viewer", &format!("doc:{user}"))).await?;
+        while let Ok(event) = tokio::time::timeout(WAIT_TIMEOUT, events.message()).await? {
+            assert!(!format!("{event:?}").contains("user:later"), "{line}: {event:?}");
+        }
+    }
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_restricts_the_user_of_a_forwarded_call() -> anyhow::Result<()> {
+    let mut api = Api::start(1, BY_ACTOR).await?;
+    api.cluster.add_node_without_root(2, "eu-west").await?;
+    api.administer("shard create eu --regions eu-west --voters 1 --timeout 25s").await?;
+    api.administer("tenant create acme --shard eu").await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "acme")).await?;
+    for (user, restriction) in
+        [("ann", "shard block eu"), ("bob", "--tenant acme lock add"), ("eve", "--tenant system lock add")]
+    {
+        let agent = delegated(user, "coder");
+        let name = format!("user:{user}");
+        let lines = ["--tenant acme role list", &format!("--tenant system grant service:{user} reader tenant:acme")];
+        for line in lines {
+            api.must(&agent, line).await?;
+        }
+        api.administer(&format!("{restriction} {name} --reason test")).await?;
+        for line in lines {
+            api.run(&agent, line).await?.assert_refused(&[&name]);
+        }
+    }
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_requires_the_use_of_an_unrestricted_agent() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = Cluster::start_with(3, &["--gateway-users-file", &trusted(folder.path(), BY_ACTOR)?]).await?;
+    let client = cluster.client(1);
+    client.write_routes(rule("view", "doc:{id}")).await?;
+    client.create_role(role("member", ["doc#view", "agent#use"])).await?;
+    client.create_grant(grant("doc", "group:of-ann#member", "member", "doc:a")).await?;
+    let expect = async |agent: &str, path: &str, expected: &str| {
+        let bearer = format!("Bearer {}", delegated("ann", agent));
+        let headers = [("authorization", bearer.as_str())];
+        for node in [3, 2] {
+            assert_starts(&ext_authz(&cluster, node, forwarded(path, &headers, &[])).await?, expected);
+        }
+        assert_starts(&ask(&cluster, "GET", path, &headers).await?, expected);
+        anyhow::Ok(())
+    };
+    for (agent, line, expected) in [
+        ("a", "revoke a", "403"),
+        ("b", "lock add agent:b --reason test", "403"),
+        ("c", "--tenant system lock add agent:c --reason test", "403"),
+        ("d", "deactivation add agent:d --reason test", "403"),
+        ("e", "not-before set agent:e", "401"),
+        ("f", "lock add user:ann --reason test", "403"),
+    ] {
+        expect(agent, "/docs/a", "403 ACCESS_DENIED").await?;
+        client.create_grant(grant(agent, "user:ann", "member", &format!("agent:{agent}"))).await?;
+        expect(agent, "/docs/a", "200 user:ann").await?;
+        expect(agent, "/docs/b", "403 ACCESS_DENIED").await?;
+        assert_eq!(run(&cluster, line).await?.status, Some(0), "{line}");
+        expect(agent, "/docs/a", expected).await?;
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn authzen_reads_a_slash_in_an_action_as_an_underscore() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    cluster.client(1).create_role(role("caller", ["tool#tools_call"])).await?;
+    cluster.client(1).create_grant(grant("g", "user:ann", "caller", "tool:a")).await?;
+    let url = format!("http://{}/access/v1/evaluation", cluster.node(1).http_address);
+    for (action, expected) in [("tools/call", true), ("tools/list", false), ("/", false)] {
+        let mut query = json!({"subject": {"type": "user", "id": "ann"}, "resource": {"type": "tool", "id": "a"}});
+        query["action"] = json!({"name": action});
+        let answer: Value = serde_json::from_str(&post(&url, &query).await?.body)?;
+        assert_eq!(answer["decision"], expected, "{action}");
+    }
+    cluster.finish()
+}
