@@ -255,6 +255,60 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{ labels: '{alertname="PortcullisDecisionsDropped"}', value: 1 }]
+  - name: PortcullisDetectionLagging
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_detection_lag_seconds{job="portcullis",instance="a"}'
+        values: 90x10 1x50
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="PortcullisDetectionLagging"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+  - name: PortcullisDetectionDropped
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_detection_dropped_total{job="portcullis",instance="a",reason="expired"}'
+        values: 0 0 5x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="PortcullisDetectionDropped"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+  - name: detection drops a change before the first scrape
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_detection_dropped_total{job="portcullis",instance="a",reason="expired"}'
+        values: 5x60
+      - series: 'process_start_time_seconds{job="portcullis",instance="a"}'
+        values: 0x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="PortcullisDetectionDropped"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+  - name: PortcullisWebhookGaveUp
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_webhook_deliveries_total{job="portcullis",instance="a",result="given-up"}'
+        values: 0 0 1x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="PortcullisWebhookGaveUp"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
   - name: all targets of one cluster vanish, and return with other addresses
     interval: 1m
     input_series:

@@ -217,6 +217,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has dropped decisions from its decision log."
           runbook: "docs/runbook.md#portcullisdecisionsdropped"
+      - alert: PortcullisDetectionLagging
+        expr: portcullis_detection_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The detection rules of {{ $labels.instance }} are more than a minute behind."
+          runbook: "docs/runbook.md#portcullisdetectionlagging"
+      # The second part covers a loss between a node's start and its first scrape.
+      - alert: PortcullisDetectionDropped
+        expr: |
+          increase(portcullis_detection_dropped_total[10m]) > 0
+            or (portcullis_detection_dropped_total > 0 and on (namespace, job, instance) time() - process_start_time_seconds < 600)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} may have missed security alerts ({{ $labels.reason }})."
+          runbook: "docs/runbook.md#portcullisdetectiondropped"
+      - alert: PortcullisWebhookGaveUp
+        expr: increase(portcullis_webhook_deliveries_total{result="given-up"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has given up delivering a webhook event."
+          runbook: "docs/runbook.md#portculliswebhookgaveup"
   # The sync processes of one database share a job, whose name starts with `portcullis-sync`.
   - name: portcullis-sync
     rules:

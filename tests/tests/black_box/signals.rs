@@ -89,3 +89,81 @@ async fn invalid_rules_keep_a_node_from_starting() -> anyhow::Result<()> {
     assert!(text.contains("denial-burst=50/1m,probing=off,mass-revocation=100/10m"), "{text}");
     Ok(())
 }
+
+/// Runs a command, split at spaces, on node 1.
+async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
+    let words: Vec<&str> = line.split(' ').collect();
+    let output = shell::run_in(&[("PORTCULLIS_ENDPOINT", &cluster.node(1).client_address)], &words).await?;
+    assert_eq!(output.status, Some(0), "{line}: {output:?}");
+    Ok(output.stdout)
+}
+
+async fn until_metric(cluster: &Cluster, line: &str) -> anyhow::Result<()> {
+    let is_shown = async || Ok(cluster.node(1).http("/metrics").await?.1.lines().any(|shown| shown == line));
+    wait::until_true(line, WAIT_TIMEOUT, is_shown).await
+}
+
+async fn until_raised(cluster: &Cluster, rule: &str, count: u64) -> anyhow::Result<()> {
+    until_metric(cluster, &format!(r#"portcullis_alerts_total{{group="1",rule="{rule}"}} {count}"#)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_denials_is_reported_and_spares_other_tenants() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(1, &["--signals", "denial-burst=1/1m"]).await?;
+    run(&cluster, "tenant create quiet").await?;
+    let quiet = cluster.client(1).for_tenant("quiet");
+    make_viewer(cluster.client(1)).await?;
+    make_viewer(&quiet).await?;
+    let items = (0..25).filter_map(|nth| views(&format!("u{nth}"), "plan").item).collect();
+    cluster.client(1).batch_check(v1::BatchCheckRequest { items, ..<_>::default() }).await?;
+    until_raised(&cluster, "denial-burst", 20).await?;
+    quiet.check(views("eve", "plan")).await?;
+    until_raised(&cluster, "denial-burst", 21).await?;
+    let (_, metrics) = cluster.node(1).http("/metrics").await?;
+    assert!(metrics.lines().any(|line| line.contains(r#"reason="rate_limit""#) && !line.ends_with(" 0")), "{metrics}");
+    let is_logged = async || Ok(cluster.node(1).log().contains("detection dropped events"));
+    wait::until_true("the log line", WAIT_TIMEOUT, is_logged).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_raises_missed_alerts_and_continues_the_counts() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_with(1, &["--signals", "off"]).await?;
+    let client = cluster.client(1);
+    make_viewer(client).await?;
+    client.create_grant(requests::grant("own", "user:admin", VIEWER, "document:plan")).await?;
+    client.revoke_grants(requests::revoke("own")).await?;
+    // Only the replay reaches back this far.
+    for nth in 0..300 {
+        client
+            .create_grant(requests::grant(&format!("g{nth}"), &format!("user:u{nth}"), VIEWER, "document:plan"))
+            .await?;
+    }
+    cluster.kill(1)?;
+    cluster.set_flags(1, &["--signals", "mass-revocation=2/1h", "--history-retention-s", "1"]);
+    cluster.restart(1).await?;
+    run(&cluster, "revoke g0").await?;
+    until_raised(&cluster, "self-expansion", 1).await?;
+    until_raised(&cluster, "mass-revocation", 1).await?;
+    until_metric(&cluster, r#"portcullis_detection_lag_seconds{group="1"} 0"#).await?;
+    until_metric(&cluster, r#"portcullis_detection_dropped_total{group="1",reason="expired"} 0"#).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_arrow_that_a_later_schema_adds_is_followed() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let file = tempfile::NamedTempFile::new()?;
+    for (count, member) in [(1, "direct"), (2, "direct + part->member")] {
+        let team = format!("relation direct: user relation part: team permission member = {member}");
+        std::fs::write(&file, format!("definition user {{}} definition document {{}} definition team {{ {team} }}"))?;
+        run(&cluster, &format!("schema write {}", file.path().display())).await?;
+        run(&cluster, &format!("grant team:t{count}#member {VIEWER} document:plan")).await?;
+        run(&cluster, &format!("relationship create team:t{count}#direct@user:other")).await?;
+        let joining = if count == 1 { "team:t1#direct@user:joiner" } else { "team:t2#part@team:t1" };
+        run(&cluster, &format!("--as user:joiner relationship create {joining}")).await?;
+        until_raised(&cluster, "self-expansion", count).await?;
+    }
+    cluster.finish()
+}

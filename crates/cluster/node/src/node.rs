@@ -91,6 +91,8 @@ pub struct Node {
     pub(crate) is_serving: AtomicBool,
     /// The revision of the newest backup as far as this node has led, or the highest without a schedule.
     pub(crate) backed_up: std::sync::atomic::AtomicU64,
+    /// The revision up to which the detection rules no longer need the history, or the highest without rules.
+    pub(crate) judged: std::sync::atomic::AtomicU64,
     /// Whether it was told to stop, so that the end of its tasks is no failure.
     pub(crate) is_stopping: AtomicBool,
 }

@@ -211,6 +211,7 @@ impl Node {
                 is_superseded: AtomicBool::new(false),
                 is_serving: AtomicBool::new(false),
                 backed_up: AtomicU64::new(u64::MAX),
+                judged: AtomicU64::new(u64::MAX),
                 is_stopping: AtomicBool::new(false),
             });
             if node.is_root() {

@@ -5,11 +5,18 @@
 //! only once.
 
 mod activity;
+mod backlog;
+mod loss;
+mod outbox;
+mod replay;
 mod scan;
+mod triage;
+mod turn;
 
 use std::sync::Arc;
 
 use portcullis_detection::Rules;
+use portcullis_model::Revision;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 use portcullis_service::Denials;
@@ -35,14 +42,15 @@ impl Detection {
         self.0.as_ref().map(|shared| Self::new(shared.rules.clone())).unwrap_or_default()
     }
 
-    /// Returns the queue to which checks add their denials, if there are rules.
+    /// Returns the queue to which checks add their denials, if a rule uses them.
     pub(crate) fn denials(&self) -> Option<Arc<Denials>> {
-        self.0.as_ref().map(|shared| Arc::clone(&shared.denials))
+        self.0.as_ref().filter(|shared| shared.rules.denials_max() > 0).map(|shared| Arc::clone(&shared.denials))
     }
 
     /// Starts the scanning task, which runs until the node is dropped.
     pub(crate) fn run_scanner(&self, node: &Arc<Node>, credentials: Option<Credentials>) {
         if let Some(shared) = &self.0 {
+            node.events().hold_history(shared.rules.judges_changes().then_some(Revision(0)));
             let scanner = scan::run_scanner(Arc::downgrade(node), Arc::clone(shared), credentials);
             node.spawn_essential("signals", Box::pin(scanner));
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
-use portcullis_model::AlertRule;
+use portcullis_model::{AlertRule, GroupId};
 use portcullis_node::ROOT_GROUP;
 use portcullis_webhook::Settled;
 
@@ -27,14 +27,24 @@ pub(crate) fn webhook_delivered(settled: Settled, took: Duration) {
         Settled::GivenUp => "given-up",
     };
     counter!("portcullis_webhook_deliveries_total", "group" => group(), "result" => result).increment(1);
+    // Prometheus sees no increase in the first sample of a series.
+    counter!("portcullis_webhook_deliveries_total", "group" => group(), "result" => "given-up").increment(0);
     histogram!("portcullis_webhook_delivery_seconds", "group" => group()).record(took);
 }
 
 /// Sets the age of the oldest undelivered webhook event. It is 0 on a node that is not the leader.
-pub(crate) fn webhooks_behind(shard: portcullis_model::GroupId, ms: u64) {
+pub(crate) fn webhooks_behind(shard: GroupId, ms: u64) {
     gauge!("portcullis_webhook_lag_seconds", "group" => shard.to_string()).set(Duration::from_millis(ms).as_secs_f64());
 }
 
 pub(crate) fn alert_raised(rule: AlertRule) {
     counter!("portcullis_alerts_total", "group" => group(), "rule" => rule.name()).increment(1);
+}
+
+pub(crate) fn detection_behind(shard: GroupId, lag: Duration) {
+    gauge!("portcullis_detection_lag_seconds", "group" => shard.to_string()).set(lag.as_secs_f64());
+}
+
+pub(crate) fn detection_dropped(shard: GroupId, reason: &'static str, count: u64) {
+    counter!("portcullis_detection_dropped_total", "group" => shard.to_string(), "reason" => reason).increment(count);
 }

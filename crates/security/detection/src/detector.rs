@@ -6,14 +6,16 @@ use portcullis_model::{Alert, Subject, TenantId};
 
 use crate::event::{Activity, Denial};
 use crate::limit::{Count, Limit};
-use crate::lru::LruMap;
+use crate::lru::{LruMap, TenantLruMap};
 use crate::rule::{
     BreakGlass, DenialBurst, Dormant, ElevationHours, MassRevocation, Probing, SUBJECTS_MAX, SelfExpansion, Who,
 };
 use crate::rules::Rules;
 
-/// The rate limit for alerts about denials. Anyone can cause denials, and each alert is a write.
+/// Each tenant's rate limit for alerts about denials. Anyone can cause denials, and each alert is a write.
 const ABOUT_DENIALS: Limit = Limit::new(20, Duration::from_mins(1));
+/// The number of tenants whose rate is tracked.
+const TENANTS_MAX: usize = 10_000;
 
 /// Holds the state of the enabled rules and returns their alerts.
 #[derive(Debug)]
@@ -25,8 +27,9 @@ pub struct Detector {
     break_glass: Option<BreakGlass>,
     elevation_hours: Option<ElevationHours>,
     dormant: Option<Dormant>,
-    about_denials: Count,
-    suppressed: LruMap<Who, Vec<Alert>>,
+    about_denials: LruMap<TenantId, Count>,
+    newly_suppressed: u64,
+    suppressed: TenantLruMap<Vec<Alert>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +48,9 @@ impl Detector {
             break_glass: rules.break_glass.then_some(BreakGlass),
             elevation_hours: rules.elevation_hours.clone().map(ElevationHours),
             dormant: rules.dormant.map(Dormant::new),
-            about_denials: Count::default(),
-            suppressed: LruMap::new(SUBJECTS_MAX),
+            about_denials: LruMap::new(TENANTS_MAX),
+            newly_suppressed: 0,
+            suppressed: TenantLruMap::new(SUBJECTS_MAX),
         }
     }
 
@@ -57,21 +61,30 @@ impl Detector {
         let probe = self.probing.as_mut().and_then(|rule| rule.see(denial));
         let who = (denial.tenant.clone(), denial.subject.clone());
         let mut due = self.suppressed.remove(&who).unwrap_or_default();
+        let earlier = due.len();
         for alert in [burst, probe].into_iter().flatten() {
             if due.iter().all(|other| other.rule != alert.rule) && is_new(&alert) {
                 due.push(alert);
             }
         }
-        let (raised, suppressed): (Vec<_>, Vec<_>) =
-            due.into_iter().partition(|_| self.about_denials.has_room(ABOUT_DENIALS, denial.at));
+        let (raised, suppressed): (Vec<_>, Vec<_>) = due
+            .into_iter()
+            .partition(|_| self.about_denials.of(denial.tenant.clone()).has_room(ABOUT_DENIALS, denial.at));
+        self.newly_suppressed += (suppressed.len() - earlier.saturating_sub(raised.len())) as u64;
         if !suppressed.is_empty() {
             *self.suppressed.of(who) = suppressed;
         }
         raised.into_iter().map(|alert| Raised { tenant: denial.tenant.clone(), alert }).collect()
     }
 
+    /// Returns how many alerts the rate limit has suppressed since the last call.
+    pub fn take_suppressed(&mut self) -> u64 {
+        std::mem::take(&mut self.newly_suppressed)
+    }
+
     /// Forgets the counts of deleted tenants, so that they do not add to those of later ones with their names.
     pub fn forget(&mut self, is_deleted: &dyn Fn(&TenantId) -> bool) {
+        self.about_denials.forget(is_deleted);
         self.forget_counts(&|(tenant, _)| is_deleted(tenant));
     }
 
@@ -155,5 +168,16 @@ mod tests {
     fn a_disabled_rule_raises_no_alerts() {
         let mut detector = Detector::new(&"off".parse().unwrap());
         assert!((0..1_000).all(|at| detector.denied(&denial(at, 0), &|_| true).is_empty()));
+    }
+
+    #[test]
+    fn a_flood_of_subjects_takes_neither_the_counts_nor_the_rate_of_another_tenant() {
+        let mut detector = Detector::new(&"denial-burst=2/1m".parse().unwrap());
+        let quiet = Denial { tenant: "quiet".parse().unwrap(), ..denial(0, 0) };
+        assert!(detector.denied(&quiet, &|_| true).is_empty());
+        let flood = (0..4 * SUBJECTS_MAX).flat_map(|nth| detector.denied(&denial(0, nth / 2), &|_| true));
+        assert_eq!(flood.count(), 20);
+        assert_eq!(detector.take_suppressed(), 2 * SUBJECTS_MAX as u64 - 20);
+        assert_eq!(detector.denied(&quiet, &|_| true).len(), 1);
     }
 }

@@ -1,7 +1,71 @@
 //! State for the most recently seen keys.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
+
+use portcullis_model::TenantId;
+
+use crate::rule::Who;
+
+/// A bounded map that evicts from the tenant with the most subjects, so that a flood of names hides nothing in other tenants.
+#[derive(Debug)]
+pub(crate) struct TenantLruMap<T> {
+    max: usize,
+    len: usize,
+    tenants: BTreeMap<TenantId, LruMap<Who, T>>,
+    by_len: BTreeSet<(usize, TenantId)>,
+}
+
+impl<T: Default> TenantLruMap<T> {
+    pub(crate) fn new(max: usize) -> Self {
+        Self { max, len: 0, tenants: BTreeMap::new(), by_len: BTreeSet::new() }
+    }
+
+    pub(crate) fn forget(&mut self, is_gone: &dyn Fn(&Who) -> bool) {
+        for (_, tenant) in self.by_len.clone() {
+            self.shrink(&tenant, |subjects| subjects.forget(is_gone));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, who: &Who) -> Option<T> {
+        self.shrink(&who.0, |subjects| subjects.remove(who))?
+    }
+
+    /// Like [`LruMap::of`].
+    pub(crate) fn of(&mut self, who: Who) -> &mut T {
+        let tenant = &who.0;
+        if self.tenants.get(tenant).is_none_or(|subjects| !subjects.known.contains_key(&who)) {
+            if self.len >= self.max
+                && let Some((_, largest)) = self.by_len.last().cloned()
+            {
+                self.shrink(&largest, LruMap::evict);
+            }
+            let len = self.tenants.get(tenant).map_or(0, |subjects| subjects.known.len());
+            self.resize(tenant, len, len + 1);
+        }
+        self.tenants.entry(tenant.clone()).or_insert_with(|| LruMap::new(usize::MAX)).of(who)
+    }
+
+    fn shrink<R>(&mut self, tenant: &TenantId, remove: impl FnOnce(&mut LruMap<Who, T>) -> R) -> Option<R> {
+        let subjects = self.tenants.get_mut(tenant)?;
+        let before = subjects.known.len();
+        let removed = remove(subjects);
+        let after = subjects.known.len();
+        subjects.known.shrink_to(4 * after);
+        self.resize(tenant, before, after);
+        Some(removed)
+    }
+
+    fn resize(&mut self, tenant: &TenantId, before: usize, after: usize) {
+        self.len = self.len + after - before;
+        self.by_len.remove(&(before, tenant.clone()));
+        if after == 0 {
+            self.tenants.remove(tenant);
+        } else {
+            self.by_len.insert((after, tenant.clone()));
+        }
+    }
+}
 
 /// A bounded map that evicts the least recently used key.
 #[derive(Debug)]
@@ -34,15 +98,19 @@ impl<K: Clone + Eq + Hash, T: Default> LruMap<K, T> {
         self.tick += 1;
         if let Some((before, _)) = self.known.get(&who) {
             self.by_last_use.remove(before);
-        } else if self.known.len() >= self.max
-            && let Some((_, oldest)) = self.by_last_use.pop_first()
-        {
-            self.known.remove(&oldest);
+        } else if self.known.len() >= self.max {
+            self.evict();
         }
         self.by_last_use.insert(self.tick, who.clone());
         let known = self.known.entry(who).or_default();
         known.0 = self.tick;
         &mut known.1
+    }
+
+    fn evict(&mut self) {
+        if let Some((_, oldest)) = self.by_last_use.pop_first() {
+            self.known.remove(&oldest);
+        }
     }
 }
 

@@ -68,6 +68,24 @@ impl Rules {
         counts.max().unwrap_or_default()
     }
 
+    /// Returns whether any rule uses changes.
+    pub fn judges_changes(&self) -> bool {
+        let Self {
+            denial_burst: _,
+            probing: _,
+            mass_revocation,
+            self_expansion,
+            break_glass,
+            elevation_hours,
+            dormant,
+        } = self;
+        *self_expansion || *break_glass || mass_revocation.is_some() || elevation_hours.is_some() || dormant.is_some()
+    }
+
+    pub fn judges_expansions(&self) -> bool {
+        self.self_expansion
+    }
+
     fn set(&mut self, rule: AlertRule, value: &str) -> Result<(), RuleError> {
         let value = (value != OFF).then_some(value);
         let limit = || value.map(|value| value.parse().map_err(|error| RuleError::Limit(rule, error))).transpose();

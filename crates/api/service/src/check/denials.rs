@@ -11,8 +11,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use foldhash::fast::RandomState;
 use portcullis_model::{Object, Revision, Subject, TenantId};
 
-/// Maximum number of denials queued between two scans.
-const QUEUE_MAX: usize = 4_096;
+/// Maximum number of denials queued between two scans. A tenant takes no more room than it leaves to the others.
+const QUEUE_MAX: usize = 8_192;
 /// Number of slots of each kind of counter (128 KiB). Keys may share a slot.
 const SLOTS: usize = 16_384;
 
@@ -26,6 +26,9 @@ pub struct Denials {
     total_by_subject: Counters,
     objects_by_subject: Counters,
     total_by_pair: Counters,
+    queued_by_tenant: Counters,
+    queued: AtomicU64,
+    dropped: AtomicU64,
     scan: AtomicU32,
     queue: SyncSender<Denied>,
     waiting: Mutex<Receiver<Denied>>,
@@ -45,6 +48,9 @@ impl Denials {
             total_by_subject: counters(),
             objects_by_subject: counters(),
             total_by_pair: counters(),
+            queued_by_tenant: counters(),
+            queued: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
             scan: AtomicU32::new(0),
             queue,
             waiting: Mutex::new(waiting),
@@ -52,6 +58,12 @@ impl Denials {
     }
 
     pub(super) fn note(&self, tenant: &TenantId, revision: Revision, subject: &Subject, resource: &Object) {
+        let share = self.slot(&self.queued_by_tenant, tenant);
+        // This comes first, so that one tenant cannot fill the slots of all subjects.
+        if self.count(share) + self.count(&self.queued) >= QUEUE_MAX as u64 {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
         let who = self.hasher.hash_one((tenant, subject));
         let objects = self.slot(&self.objects_by_subject, who);
         // The limit comes first, so that one subject cannot fill the slots of all pairs.
@@ -59,8 +71,11 @@ impl Denials {
             && self.increment(self.slot(&self.total_by_pair, (who, resource)), 1)
             && self.increment(objects, self.max);
         if self.increment(self.slot(&self.total_by_subject, who), self.max) || is_new_object {
-            // A full queue means a flood, so dropping one denial is acceptable.
-            let _ = self.queue.try_send((tenant.clone(), revision, subject.clone(), resource.clone()));
+            self.increment(share, u64::MAX);
+            self.increment(&self.queued, u64::MAX);
+            if self.queue.try_send((tenant.clone(), revision, subject.clone(), resource.clone())).is_err() {
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 
@@ -84,6 +99,11 @@ impl Denials {
 
     fn zero(&self) -> u64 {
         u64::from(self.scan.load(Ordering::Relaxed)) << 32
+    }
+
+    /// Returns how many denials have found no room since the last call.
+    pub fn take_dropped(&self) -> u64 {
+        self.dropped.swap(0, Ordering::Relaxed)
     }
 
     pub fn take(&self) -> Vec<Denied> {
@@ -119,12 +139,17 @@ mod tests {
     }
 
     #[test]
-    fn denials_are_dropped_when_the_queue_is_full() {
+    fn a_flood_is_counted_and_leaves_room_for_other_tenants() {
         let denials = Denials::new(u64::MAX);
         let (tenant, subject) = (TenantId::default_tenant(), "user:eve".parse().unwrap());
-        for _ in 0..2 * QUEUE_MAX {
+        for _ in 0..QUEUE_MAX {
             denials.note(&tenant, Revision(1), &subject, &"document:plan".parse().unwrap());
         }
-        assert_eq!((denials.take().len(), denials.take().len()), (QUEUE_MAX, 0));
+        let slot = |tenant: &TenantId| std::ptr::from_ref(denials.slot(&denials.queued_by_tenant, tenant));
+        let mut others = (0..9).map(|nth| format!("quiet{nth}").parse::<TenantId>().unwrap());
+        let quiet = others.find(|other| slot(other) != slot(&tenant)).unwrap();
+        denials.note(&quiet, Revision(1), &subject, &"document:plan".parse().unwrap());
+        assert_eq!(denials.take_dropped(), QUEUE_MAX as u64 / 2);
+        assert_eq!((denials.take().len(), denials.take().len()), (QUEUE_MAX / 2 + 1, 0));
     }
 }

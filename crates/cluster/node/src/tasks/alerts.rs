@@ -1,12 +1,14 @@
 //! Node support for detection rules: finding callers that expanded their own access, and raising deduplicated alerts.
 //! The server runs the rules themselves.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::RaiseAlert;
-use portcullis_machine::{Change, IdempotencyRecordKey, Operation, Refusal, Unreadable, since};
-use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Revision, Subject, TenantId, Verified};
+use portcullis_machine::{Change, IdempotencyRecordKey, Operation, Refusal, since};
+use portcullis_model::{Actor, Alert, IdempotencyKey, Object, RelationName, Revision, Subject, TenantId, Verified};
+use portcullis_storage::state::ReadLimits;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -18,6 +20,7 @@ use crate::write::write_request::{ALERT_DIGEST, WriteRequest};
 
 /// The caller of all alert writes. It is the same on every node, so that idempotency keys deduplicate across nodes.
 const CALLER: &str = "cluster:signals";
+const READ_LIMITS: ReadLimits = ReadLimits { records: 256, bytes: 256 * 1_024 };
 
 impl Events<'_> {
     /// Returns whether this node runs the rules over changes: it leads, and the cluster version supports alerts.
@@ -25,11 +28,47 @@ impl Events<'_> {
         self.node.leader() == Some(self.node.id()) && self.can_alert()
     }
 
-    /// Returns, for each change, the object through which its caller expanded its own access, if any.
-    pub async fn expansions(self, changes: Vec<Arc<Change>>) -> Result<Vec<Option<Object>>, ViewError> {
+    /// Returns when a tenant's schema was written, and the relations that its arrows follow.
+    pub fn followed_relations(self, tenant: &TenantId) -> Result<(Revision, BTreeSet<RelationName>), ViewError> {
+        Ok(self.node.reader.followed_relations(tenant)?)
+    }
+
+    /// Returns the object through which the caller of a change expanded its own access, if any. Blocks on disk I/O.
+    pub fn expansion(self, change: &Change) -> Result<Option<Object>, ViewError> {
+        self.node.reader.expansion(change).map_err(|error| {
+            let floor = self.node.history_floor();
+            if change.revision <= floor {
+                ViewError::NotRetained { requested: Revision(change.revision.0.saturating_sub(1)), floor }
+            } else {
+                ViewError::failed(&error)
+            }
+        })
+    }
+
+    /// Returns the next changes up to a published revision, and how far they are complete. Blocks on disk I/O.
+    pub fn stored_changes(self, after: Revision, upto: Revision) -> Result<(Vec<Change>, Revision), ViewError> {
+        let read = self.node.reader.changes(after, upto, READ_LIMITS).map_err(|error| ViewError::failed(&error))?;
+        Ok((read.records.into_iter().map(|record| record.change).collect(), read.reached))
+    }
+
+    /// Returns the last revision that is `ms` older than the change after `revision`, or 0 if the history has none.
+    pub async fn revision_before(self, revision: Revision, ms: u64) -> Result<Revision, ViewError> {
+        if revision <= self.node.history_floor() {
+            return Ok(Revision(0));
+        }
         let reader = self.node.reader.clone();
-        let read = move || changes.iter().map(|change| reader.expansion(change)).collect::<Result<_, _>>();
-        blocking(move || Ok(read())).await?.map_err(|error: Unreadable| ViewError::failed(&error))
+        blocking(move || {
+            let visible = reader.view().revision;
+            let next = reader.changes(revision, visible, ReadLimits { records: 1, bytes: 0 })?;
+            let Some(next) = next.records.first() else { return Ok(Revision(0)) };
+            Ok(reader.locate_time(next.change.at.minus_ms(ms), visible)?.last.min(revision))
+        })
+        .await
+    }
+
+    /// Keeps this node from compacting the history after a revision, which the rules have yet to judge.
+    pub fn hold_history(self, after: Option<Revision>) {
+        self.node.judged.store(after.map_or(u64::MAX, |after| after.0), Ordering::Relaxed);
     }
 
     /// Raises an alert in the tenant that was created at `created`, and returns whether it is new. Duplicates are suppressed for a

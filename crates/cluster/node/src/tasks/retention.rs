@@ -1,5 +1,6 @@
 //! History compaction: the leader proposes a new start of history, based on the change records.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -96,7 +97,8 @@ fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     match node.reader.compactable(begins.max(seen), by) {
         // A move reads the history from the revision that began it. That is published before any later record can be compacted.
         Ok(_) if node.shards().supplies_a_move() => None,
-        Ok(compactable) => compactable,
+        // The detection rules need the state before a change, and the next leader takes compacted changes as judged.
+        Ok(compactable) => compactable.filter(|range| range.upto.0 <= node.judged.load(Ordering::Relaxed)),
         Err(error) => {
             tracing::error!(%error, "the change records cannot be read");
             None

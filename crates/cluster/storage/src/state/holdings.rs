@@ -1,13 +1,15 @@
 //! The state at an earlier revision, as the rules of the state machine read it.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 
 use portcullis_machine::membership::GraphSource;
 use portcullis_machine::{Change, Holdings, Read, Unreadable};
 use portcullis_model::{
-    Grant, GrantFilter, Object, Qualifier, Relationship, Revision, Role, TenantId, Tuple, TupleFilter,
+    Grant, GrantFilter, Object, Qualifier, RelationName, Relationship, Revision, Role, Subject, TenantId, Tuple,
+    TupleFilter,
 };
-use portcullis_schema::Schema;
+use portcullis_schema::{Definition, Expression, Schema};
 
 use super::historical::{HistoricalReader, HistoryError};
 use super::reader::Reader;
@@ -22,15 +24,25 @@ struct Past {
 }
 
 impl Reader {
-    /// Returns the object through which the author of a published change expanded their own access, if any. A change whose state
-    /// is no longer in the history cannot be judged.
+    /// Returns the object through which the author of a published change expanded their own access, if any.
     pub fn expansion(&self, change: &Change) -> Read<Option<Object>> {
         let previous = Revision(change.revision.0.saturating_sub(1));
         let [before, after] = [previous, change.revision].map(|revision| self.holdings_at(revision));
-        match portcullis_machine::expansion(&before, &after, change) {
-            Err(_) if previous < self.history_floor()? => Ok(None),
-            judged => judged,
+        portcullis_machine::expansion(&before, &after, change)
+    }
+
+    /// Returns when a tenant's published schema was written, or 0 if it has none, and the relations that its arrows follow.
+    pub fn followed_relations(&self, tenant: &TenantId) -> Result<(Revision, BTreeSet<RelationName>), HistoryError> {
+        let mut followed = BTreeSet::new();
+        let Some(stored) = self.past(self.view().revision).schema(tenant)? else { return Ok((Revision(0), followed)) };
+        let schema = compiled(&stored);
+        let permissions = schema.definitions().flat_map(Definition::permissions);
+        for (leaf, _) in permissions.flat_map(|permission| permission.expression.leaves()) {
+            if let Expression::Arrow(arrow) = leaf {
+                followed.extend(arrow.steps.iter().map(|step| step.relation.clone()));
+            }
         }
+        Ok((stored.written, followed))
     }
 
     /// Returns the state at a revision, for the rules of the state machine.
@@ -85,5 +97,9 @@ impl Holdings for Past {
 
     fn grants_of(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>> {
         Ok(self.reader.grants(tenant, filter, true, None, max).map_err(unreadable)?.items)
+    }
+
+    fn holders_of(&self, tenant: &TenantId, prefixes: &BTreeSet<String>, max: usize) -> Read<BTreeSet<Subject>> {
+        self.reader.grant_subjects(tenant, prefixes, max).map_err(unreadable)
     }
 }

@@ -3,27 +3,31 @@
 use portcullis_detection::{Activity, ActivityKind};
 use portcullis_machine::elevation::Put;
 use portcullis_machine::{Change, Effect};
-use portcullis_model::{GrantState, Object, Subject, Verified};
+use portcullis_model::{GrantState, Subject, Verified};
 
 /// Returns the activity events of a change. Changes that the cluster makes itself have none.
-pub(super) fn activities(change: &Change, expansion: Option<Object>) -> Vec<Activity> {
-    // Imported records describe what happened in another cluster.
-    if change.actor.verified == Verified::Internal
-        || matches!(change.command, portcullis_machine::Command::ImportRecords(_))
-    {
+pub(super) fn activities(change: &Change) -> Vec<Activity> {
+    if !is_by_caller(change) {
         return Vec::new();
     }
     let revoked = change.effects.iter().filter(|effect| is_revocation(effect)).count() as u64;
     let revoked = (revoked > 0).then_some(ActivityKind::Revoked(revoked));
     let elevated = change.effects.iter().filter_map(|effect| elevated(change, effect));
-    let mut whats: Vec<ActivityKind> =
-        revoked.into_iter().chain(expansion.map(ActivityKind::Expanded)).chain(elevated).collect();
+    let mut whats: Vec<ActivityKind> = revoked.into_iter().chain(elevated).collect();
     if whats.is_empty() {
         whats.push(ActivityKind::Other);
     }
-    let activity =
-        |what| Activity { at: change.at, tenant: change.tenant.clone(), by: change.actor.person().clone(), what };
-    whats.into_iter().map(activity).collect()
+    whats.into_iter().map(|what| activity(change, what)).collect()
+}
+
+pub(super) fn activity(change: &Change, what: ActivityKind) -> Activity {
+    Activity { at: change.at, tenant: change.tenant.clone(), by: change.actor.person().clone(), what }
+}
+
+pub(super) fn is_by_caller(change: &Change) -> bool {
+    // Imported records describe what happened in another cluster.
+    change.actor.verified != Verified::Internal
+        && !matches!(change.command, portcullis_machine::Command::ImportRecords(_))
 }
 
 fn is_revocation(effect: &Effect) -> bool {
@@ -64,7 +68,7 @@ mod tests {
 
         fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
             let applied = self.0.apply(revision, envelope)?;
-            for Activity { by, what, .. } in activities(&applied.change, None) {
+            for Activity { by, what, .. } in activities(&applied.change) {
                 let what = match what {
                     ActivityKind::Revoked(grants) => format!("revoked {grants}"),
                     ActivityKind::Elevated { grant, whose, is_emergency, .. } => {

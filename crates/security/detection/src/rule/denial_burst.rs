@@ -3,18 +3,18 @@ use portcullis_model::{Alert, AlertRule};
 use super::{SUBJECTS_MAX, Who, often};
 use crate::event::Denial;
 use crate::limit::{Count, Limit};
-use crate::lru::LruMap;
+use crate::lru::TenantLruMap;
 
 /// Detects repeated denials of one subject on any resources, which suggest a misconfigured program or an attack.
 #[derive(Debug)]
 pub(crate) struct DenialBurst {
     limit: Limit,
-    denied: LruMap<Who, Count>,
+    denied: TenantLruMap<Count>,
 }
 
 impl DenialBurst {
     pub(crate) fn new(limit: Limit) -> Self {
-        Self { limit, denied: LruMap::new(SUBJECTS_MAX) }
+        Self { limit, denied: TenantLruMap::new(SUBJECTS_MAX) }
     }
 
     pub(crate) fn forget(&mut self, is_gone: &dyn Fn(&Who) -> bool) {

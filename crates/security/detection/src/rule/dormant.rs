@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use portcullis_model::{Alert, AlertRule, Subject, Timestamp};
 
-use crate::event::Activity;
+use crate::event::{Activity, ActivityKind};
 use crate::lru::LruMap;
 use crate::rule::once;
 
@@ -27,6 +27,10 @@ impl Dormant {
     }
 
     pub(crate) fn see(&mut self, activity: &Activity) -> Option<Alert> {
+        // An expansion is found late, after its change and later ones have been seen.
+        if matches!(activity.what, ActivityKind::Expanded(_)) {
+            return None;
+        }
         let before = self.last_activity.of(activity.by.clone()).replace(activity.at)?;
         (activity.at >= before.plus_ms(self.after_ms)).then(|| once(AlertRule::Dormant, &activity.by, None))
     }
@@ -35,7 +39,6 @@ impl Dormant {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::ActivityKind;
     use crate::rule::seen::activity;
 
     #[test]

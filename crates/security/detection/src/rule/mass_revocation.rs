@@ -3,19 +3,19 @@ use portcullis_model::{Alert, AlertRule};
 use super::{SUBJECTS_MAX, Who, often};
 use crate::event::{Activity, ActivityKind};
 use crate::limit::{Count, Limit};
-use crate::lru::LruMap;
+use crate::lru::TenantLruMap;
 
 /// Detects one subject revoking many grants, which suggests a mistake or an attempt to lock others out. Expired grants
 /// are not counted.
 #[derive(Debug)]
 pub(crate) struct MassRevocation {
     limit: Limit,
-    revoked: LruMap<Who, Count>,
+    revoked: TenantLruMap<Count>,
 }
 
 impl MassRevocation {
     pub(crate) fn new(limit: Limit) -> Self {
-        Self { limit, revoked: LruMap::new(SUBJECTS_MAX) }
+        Self { limit, revoked: TenantLruMap::new(SUBJECTS_MAX) }
     }
 
     pub(crate) fn forget(&mut self, is_gone: &dyn Fn(&Who) -> bool) {

@@ -5,7 +5,7 @@ use portcullis_model::{Alert, AlertRule, Object, Timestamp};
 use super::{SUBJECTS_MAX, Who, often};
 use crate::event::Denial;
 use crate::limit::Limit;
-use crate::lru::LruMap;
+use crate::lru::TenantLruMap;
 
 /// Detects denials of one subject on many distinct objects, even at a low rate, which suggest a search for accessible
 /// ones.
@@ -13,12 +13,12 @@ use crate::lru::LruMap;
 pub(crate) struct Probing {
     limit: Limit,
     /// The distinct objects, ordered by their latest denial.
-    denied: LruMap<Who, VecDeque<(Timestamp, Object)>>,
+    denied: TenantLruMap<VecDeque<(Timestamp, Object)>>,
 }
 
 impl Probing {
     pub(crate) fn new(limit: Limit) -> Self {
-        Self { limit, denied: LruMap::new(SUBJECTS_MAX) }
+        Self { limit, denied: TenantLruMap::new(SUBJECTS_MAX) }
     }
 
     pub(crate) fn forget(&mut self, is_gone: &dyn Fn(&Who) -> bool) {
