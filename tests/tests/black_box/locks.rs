@@ -79,6 +79,49 @@ async fn no_node_allows_after_a_lock() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+/// Locks `count` further usersets of each of three kinds, and returns each node's visits for an allowed check.
+async fn visits_beside_locks(cluster: &Cluster, prefix: &str, count: usize) -> anyhow::Result<Vec<u64>> {
+    for relation in ["member", "lead", "all"] {
+        let lock = |n| requests::lock(&format!("{prefix}{n}-{relation}"), &format!("group:{prefix}{n}#{relation}"));
+        try_join_all((0..count).map(|n| cluster.client(1).create_lock(lock(n)))).await?;
+    }
+    cluster.agreed_hash().await?;
+    let mut visits = Vec::new();
+    for node in 1..=3 {
+        let answer = cluster.client(node).check(views("alice", "plan")).await?;
+        assert_eq!(answer.decision(), Allow);
+        visits.push(answer.visited);
+    }
+    Ok(visits)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_skips_unrelated_locks_and_obeys_the_others() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with_spilling_node(3).await?;
+    let client = cluster.client(1);
+    let schema = "definition user {} definition folder {}
+        definition document { relation parent: folder relation viewer: user permission view = viewer }
+        definition group { relation member: user | group#member relation lead: user:* permission all = member + lead }";
+    client.write_schema(v1::WriteSchemaRequest { schema: schema.to_owned(), ..Default::default() }).await?;
+    prepare(client).await?;
+    client.write_relationships(touch(&["group:staff#member@group:eng#member", "group:open#lead@user:*"])).await?;
+    let few = visits_beside_locks(&cluster, "a", 20).await?;
+    let many = visits_beside_locks(&cluster, "b", 80).await?;
+    assert!(few.iter().zip(&many).all(|(few, many)| many * 10 <= few * 13), "{few:?} visits became {many:?}");
+    let question = views("alice", "plan");
+    for target in ["group:staff#member", "group:staff#all", "group:open#lead", "group:open#all"] {
+        for id in ["first", "second"] {
+            client.create_lock(requests::lock(id, target)).await?;
+        }
+        for id in ["first", "second"] {
+            assert_denied(&cluster, &question).await;
+            client.delete_lock(requests::unlock(id)).await?;
+        }
+        assert_allowed(&cluster, &question).await;
+    }
+    cluster.finish()
+}
+
 fn now() -> anyhow::Result<Timestamp> {
     Ok(Timestamp(i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?))
 }

@@ -94,6 +94,8 @@ pub(crate) struct Meter<'a> {
     attempted: u64,
     /// The visits of an evaluation that was given up, which are not part of `visited` either.
     abandoned: Option<u64>,
+    /// The visits that ruled out locks. The number of locks bounds them, so they count against no limit.
+    pub(crate) exempt: u64,
     /// The number of expressions on the current path.
     pub(crate) frames: u32,
     /// The number of expressions entered. A schema can make it exponential without any tuple being visited.
@@ -109,6 +111,7 @@ impl<'a> Meter<'a> {
             max: budget.visited,
             attempted: 0,
             abandoned: None,
+            exempt: 0,
             frames: 0,
             expressions: 0,
         }
@@ -131,7 +134,7 @@ impl<'a> Meter<'a> {
 
     /// Returns the number of visits, including those of attempts.
     pub(crate) fn total(&self) -> u64 {
-        self.visited + self.attempted + self.abandoned.unwrap_or(0)
+        self.visited + self.attempted + self.abandoned.unwrap_or(0) + self.exempt
     }
 
     /// Gives back the budget that was used since there were `visited` visits, for another way to evaluate.

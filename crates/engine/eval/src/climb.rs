@@ -95,8 +95,8 @@ impl<'a, S: Snapshot> Climb<'a, S> {
             walk.leave(state, NodeKey { relation: plan.states[state].relation, object }, depth, meter)?;
         }
         self.is_exact = walk.is_exact;
-        // The stable sort merges the runs that adjacency lists give. The key has the order of `NodeKey`, without branches.
-        walk.found.sort_by_key(|node| u64::from(node.relation.0) << 32 | u64::from(node.object.0));
+        // The stable sort merges the runs that adjacency lists give.
+        walk.found.sort_by_key(|node| node.sort_key());
         walk.found.dedup();
         Ok(walk.found)
     }

@@ -33,6 +33,7 @@ mod granted;
 mod joined;
 mod key;
 mod key_binding;
+mod locked_usersets;
 mod lookup;
 mod members;
 mod memo;
@@ -64,6 +65,7 @@ pub use explain::{Explanation, explain, explain_all};
 pub use joined::{grant_locked, groups_in_use, is_member, locked, subject_locked};
 pub use key::{RelationKey, TypeKey};
 pub use key_binding::{KeyBinding, key_binding};
+pub use locked_usersets::LockedUsersets;
 pub use lookup::{
     DependencySet, Hint, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict,
     check_anyone, check_resources, check_subjects, member_candidates, missing_on_the_way, resource_candidates,

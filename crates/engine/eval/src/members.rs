@@ -14,6 +14,7 @@
 //!
 //! If this evaluation goes too deep, [`Members::decide`] repeats it as a breadth-first [`search`].
 
+mod locks;
 mod search;
 mod wide;
 

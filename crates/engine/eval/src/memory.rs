@@ -14,6 +14,7 @@ use portcullis_schema::Schema;
 
 use crate::bounds::Bounds;
 use crate::key::{RelationKey, TypeKey};
+use crate::locked_usersets::LockedUsersets;
 use crate::program::{Keys, Program};
 use crate::snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, QualifierKey, RoleKey, Scored, Snapshot,
@@ -46,6 +47,7 @@ pub struct Memory {
     grants: Vec<GrantRow>,
     grant_ids: Vec<GrantId>,
     locks: Vec<(LockRow, Arc<Lock>)>,
+    locked_usersets: LockedUsersets,
     deactivations: BTreeMap<Object, Bounds>,
     risks: BTreeMap<Object, Scored>,
     role_ids: Vec<RoleId>,
@@ -113,6 +115,7 @@ impl Default for Memory {
             grants: Vec::new(),
             grant_ids: Vec::new(),
             locks: Vec::new(),
+            locked_usersets: LockedUsersets::default(),
             deactivations: BTreeMap::new(),
             risks: BTreeMap::new(),
             role_ids: Vec::new(),
@@ -147,6 +150,7 @@ impl Memory {
             Fact::Lock(lock) => {
                 let target = self.node(lock.target.as_subject());
                 let row = LockRow { target, handle: LockHandle(number(self.locks.len())), certainty };
+                self.locked_usersets.insert(self.types_of[target.object.0 as usize], target);
                 self.locks.push((row, Arc::new((**lock).clone())));
             }
             Fact::Risk(risk) => {
@@ -334,6 +338,10 @@ impl Snapshot for Memory {
 
     fn locks(&self, [first, last]: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         self.locks.iter().map(|(row, _)| *row).filter(move |row| (first..=last).contains(&row.target))
+    }
+
+    fn locked_usersets(&self) -> impl Iterator<Item = &[NodeKey]> {
+        self.locked_usersets.lists()
     }
 
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {

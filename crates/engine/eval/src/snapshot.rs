@@ -57,6 +57,12 @@ impl NodeKey {
     pub fn object(object: ObjectKey) -> Self {
         Self { relation: RelationKey::NONE, object }
     }
+
+    /// Returns a number that has the order of the nodes, and is compared without branches.
+    #[inline]
+    pub fn sort_key(self) -> u64 {
+        u64::from(self.relation.0) << 32 | u64::from(self.object.0)
+    }
 }
 
 /// Identifies the qualifier (caveat and expiry) of a relationship within a snapshot.
@@ -186,6 +192,10 @@ pub trait Snapshot {
     fn is_disallowed(&self, _userset: NodeKey, _subject: NodeKey) -> bool {
         false
     }
+    /// Returns whether an adapter may have derived a relationship that this view's schema does not allow.
+    fn may_have_disallowed(&self) -> bool {
+        false
+    }
     /// Returns the caveat and expiry of a relationship.
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier;
     /// Returns whether the tenant may have any grants.
@@ -215,6 +225,8 @@ pub trait Snapshot {
     fn scored(&self) -> impl Iterator<Item = &Object>;
     /// Returns the locks on the nodes in an inclusive key range, in arbitrary order.
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow>;
+    /// Returns the usersets that may have a lock, in sorted lists that each have one type and relation. Lists may overlap.
+    fn locked_usersets(&self) -> impl Iterator<Item = &[NodeKey]>;
     /// Returns whether a role has a permission, directly or by inheritance.
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds;
     /// Returns whether a role has every permission of a type.

@@ -50,6 +50,16 @@ impl Reached {
         }
     }
 
+    /// Adds the nodes of a sorted list that were reached to `found`. It iterates over the smaller side.
+    pub(crate) fn intersect(&self, sorted: &[NodeKey], meter: &mut Meter<'_>, found: &mut Vec<NodeKey>) {
+        meter.exempt += self.nodes.len().min(sorted.len()) as u64;
+        if self.nodes.len() <= sorted.len() {
+            found.extend(self.nodes.iter().filter(|node| is_among(**node, sorted)));
+        } else {
+            found.extend(sorted.iter().filter(|node| self.position(**node).is_some()));
+        }
+    }
+
     fn value_at(&self, position: usize) -> Value {
         match position.checked_sub(self.certain) {
             None => Value::YES,
@@ -185,6 +195,14 @@ impl Reached {
         *is_partial = false;
         uncertain.clear();
     }
+}
+
+/// Returns whether a sorted list has a node.
+#[inline]
+pub(crate) fn is_among(node: NodeKey, sorted: &[NodeKey]) -> bool {
+    // The first test rules out an object among usersets without a search.
+    sorted.first().is_some_and(|first| *first <= node)
+        && sorted.binary_search_by_key(&node.sort_key(), |other| other.sort_key()).is_ok()
 }
 
 /// Returns the groups that directly contain a subject, in a tenant without a schema.

@@ -2,30 +2,34 @@
 
 use std::sync::Arc;
 
-use portcullis_eval::{Bounds, LockHandle, LockRow, NodeKey, ObjectKey};
+use portcullis_eval::{Bounds, LockHandle, LockRow, LockedUsersets, NodeKey, ObjectKey, TypeKey};
 use portcullis_model::{Lock, LockId};
 
-/// The locks of a tenant, sorted by target node. A handle is an index into the list.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Locks(Arc<[(NodeKey, Arc<Lock>)]>);
+pub(super) struct Locks {
+    /// Sorted by target node. A handle is an index into the list.
+    all: Arc<[(NodeKey, Arc<Lock>)]>,
+    /// INVARIANT: it has every userset of `all`, because checks may ignore a lock that it lacks.
+    usersets: Arc<LockedUsersets>,
+}
 
 impl Locks {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.all.len()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Lock>> {
-        self.0.iter().map(|(_, lock)| lock)
+        self.all.iter().map(|(_, lock)| lock)
     }
 
     pub(super) fn get(&self, handle: LockHandle) -> Option<&Arc<Lock>> {
-        self.0.get(handle.0 as usize).map(|(_, lock)| lock)
+        self.all.get(handle.0 as usize).map(|(_, lock)| lock)
     }
 
     /// Returns the locks with a target in `first..=last`.
     pub(super) fn between(&self, [first, last]: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
-        let begin = self.0.partition_point(|(target, _)| *target < first);
-        let found = self.0[begin..].iter().take_while(move |(target, _)| *target <= last);
+        let begin = self.all.partition_point(|(target, _)| target.sort_key() < first.sort_key());
+        let found = self.all[begin..].iter().take_while(move |(target, _)| *target <= last);
         found.zip(begin..).map(|((target, _), position)| LockRow {
             target: *target,
             handle: LockHandle(u32::try_from(position).expect("INVARIANT: there is a limit to locks")),
@@ -33,21 +37,27 @@ impl Locks {
         })
     }
 
+    pub(super) fn usersets(&self) -> impl Iterator<Item = &[NodeKey]> {
+        self.usersets.lists()
+    }
+
     /// Whether an object, or one of its usersets, is the target of a lock.
     pub(super) fn targets(&self, object: ObjectKey) -> bool {
-        self.0.iter().any(|(target, _)| target.object == object)
+        self.all.iter().any(|(target, _)| target.object == object)
     }
 
     /// Adds a lock with an ID that no other has.
-    pub(super) fn put(&mut self, target: NodeKey, lock: Lock) {
-        let (before, after) = self.0.split_at(self.0.partition_point(|(known, _)| *known <= target));
-        self.0 = before.iter().cloned().chain([(target, Arc::new(lock))]).chain(after.iter().cloned()).collect();
+    pub(super) fn put(&mut self, object_type: TypeKey, target: NodeKey, lock: Lock) {
+        Arc::make_mut(&mut self.usersets).insert(object_type, target);
+        let (before, after) = self.all.split_at(self.all.partition_point(|(known, _)| *known <= target));
+        self.all = before.iter().cloned().chain([(target, Arc::new(lock))]).chain(after.iter().cloned()).collect();
     }
 
     /// Removes a lock, and returns its target if it existed.
     pub(super) fn delete(&mut self, id: &LockId) -> Option<NodeKey> {
-        let target = self.0.iter().find(|(_, lock)| lock.id == *id)?.0;
-        self.0 = self.0.iter().filter(|(_, lock)| lock.id != *id).cloned().collect();
+        let target = self.all.iter().find(|(_, lock)| lock.id == *id)?.0;
+        self.all = self.all.iter().filter(|(_, lock)| lock.id != *id).cloned().collect();
+        Arc::make_mut(&mut self.usersets).remove(target);
         Some(target)
     }
 }

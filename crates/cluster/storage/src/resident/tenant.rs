@@ -211,7 +211,8 @@ impl TenantIndex {
     pub(super) fn put_lock(&mut self, lock: &Lock) {
         self.delete_lock(&lock.id);
         let target = self.intern(lock.target.as_subject());
-        self.locks.put(target, lock.clone());
+        let object_type = self.type_of(target.object);
+        self.locks.put(object_type, target, lock.clone());
     }
 
     pub(super) fn delete_lock(&mut self, lock: &LockId) {
@@ -559,6 +560,10 @@ impl Snapshot for TenantIndex {
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         self.locks.between(ends)
+    }
+
+    fn locked_usersets(&self) -> impl Iterator<Item = &[NodeKey]> {
+        self.locks.usersets()
     }
 
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {

@@ -254,10 +254,17 @@ fn judge(
         }
         (Stored::Spilled(spilled), overlay) => {
             let reading = spilled.read(overlay);
-            let outcome = match overlay {
-                None => check(&reading, query, clock, &budget),
-                Some(overlay) => check(&reading.with_overlay(overlay), query, clock, &budget),
+            let check_within = |budget: &Budget<'_>| match overlay {
+                None => check(&reading, query, clock, budget),
+                Some(overlay) => check(&reading.with_overlay(overlay), query, clock, budget),
             };
+            let outcome = check_within(&budget);
+            if let Ok(outcome) = &outcome
+                && eval::Snapshot::has_locks(&reading)
+            {
+                let joined = check_within(&Budget { wide: 0, ..budget }).unwrap();
+                assert_eq!(joined.bounds, outcome.bounds, "ruling out locks changed the bounds of {query:?}");
+            }
             assert!(reading.failure().is_none(), "the rows cannot be read");
             outcome
         }

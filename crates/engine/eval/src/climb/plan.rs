@@ -23,6 +23,8 @@ pub(crate) enum Goal<'p> {
     Usersets(ItemKey),
     /// The subjects of the relation at the given step of an arrow, for which the rest of the arrow may hold.
     Arrow(ItemKey, &'p Arrow, usize),
+    /// The usersets of one relation or permission.
+    Item(ItemKey),
     /// The subjects that may have grants.
     Grantees,
     /// The objects on which the subject may have a permission: by the schema if there is an item, and by grants if there
@@ -137,6 +139,7 @@ impl<'p> Plan<'p> {
     fn aim(&mut self, goal: Goal<'p>) {
         let usersets = match goal {
             Goal::Usersets(item) => self.program().leads_to(item).iter().map(|to| self.item_state(*to)).collect(),
+            Goal::Item(item) => vec![self.item_state(item)],
             Goal::Grantees => self.grantees(),
             Goal::Arrow(item, arrow, index) => {
                 for &(object_type, end) in self.program().subjects(item) {

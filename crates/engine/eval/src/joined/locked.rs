@@ -17,7 +17,7 @@ use crate::program::{Kind, Leads};
 use crate::scratch::Scratch;
 use crate::snapshot::{LockRow, NodeKey, Snapshot};
 use crate::value::Value;
-use crate::walk::Targets;
+use crate::walk::{Reached, Targets};
 
 /// Returns whether a lock covers the subject or the resource, which denies the subject all access to the resource.
 pub fn locked<'a, S: Snapshot>(
@@ -141,11 +141,14 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
 
     /// Returns an evaluator of the same question in another view.
     pub(crate) fn over<'s>(&'s self, snapshot: &'s S) -> Evaluator<'s, 's, S> {
-        let budget = match &self.side {
+        Evaluator::new(snapshot, self.subject, self.resource, self.eval_context, self.budget())
+    }
+
+    fn budget(&self) -> &Budget<'_> {
+        match &self.side {
             Side::Plain(meter) => meter.budget,
             Side::BySchema(members) => members.meter.budget,
-        };
-        Evaluator::new(snapshot, self.subject, self.resource, self.eval_context, budget)
+        }
     }
 
     fn subject_locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
@@ -155,7 +158,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         } else if !locked.is_yes() {
             locked = locked.or(self.subject_locked_here(scratch)?);
             // Only memberships differ between views.
-            if self.snapshot.locks(NodeKey::USERSETS).next().is_some() {
+            if self.snapshot.locked_usersets().next().is_some() {
                 locked = self.or_in_other_views(locked, |other| other.subject_locked_here(scratch))?;
             }
             self.locked_subject = Some(locked.clone());
@@ -200,8 +203,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 return Ok(());
             }
         }
-        let mut on_usersets = snapshot.locks(NodeKey::USERSETS).peekable();
-        if on_usersets.peek().is_none() {
+        let count: usize = snapshot.locked_usersets().map(<[NodeKey]>::len).sum();
+        if count == 0 {
             return Ok(());
         }
         if let Side::Plain(meter) = &mut self.side {
@@ -211,7 +214,40 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 subjects.finish_groups(snapshot, order, self.checked, Targets::Locks(NodeKey::USERSETS), meter)?;
             }
         }
-        for row in on_usersets {
+        // An explanation evaluates every lock, because the paths that it shows depend on what was evaluated.
+        if count <= self.budget().wide || order == Order::ByName {
+            return self.visit_covering(snapshot.locks(NodeKey::USERSETS), subjects, visit);
+        }
+        let candidates = self.candidate_locks(subjects)?;
+        self.visit_covering(candidates.into_iter(), subjects, visit)
+    }
+
+    /// Returns the locks on usersets that may cover the subject. Without a schema, `subjects` must have its groups.
+    fn candidate_locks(&mut self, subjects: &Reached) -> Result<Vec<LockRow>, Error> {
+        let snapshot = self.snapshot;
+        let mut found = Vec::new();
+        for targets in snapshot.locked_usersets() {
+            match &mut self.side {
+                Side::Plain(meter) => subjects.intersect(targets, meter, &mut found),
+                Side::BySchema(members) => members.lock_candidates(targets, &mut found)?,
+            }
+        }
+        found.sort_unstable();
+        found.dedup();
+        let mut rows: Vec<LockRow> = found.into_iter().flat_map(|target| snapshot.locks([target, target])).collect();
+        // In the order of a full scan, the same lock ends the evaluation.
+        rows.sort_unstable_by_key(|row| row.handle);
+        Ok(rows)
+    }
+
+    /// Like `subject_locks`, for some of the locks on usersets.
+    fn visit_covering(
+        &mut self,
+        rows: impl Iterator<Item = LockRow>,
+        subjects: &Reached,
+        mut visit: impl FnMut(LockRow, Value) -> bool,
+    ) -> Result<(), Error> {
+        for row in rows {
             let is_in = match &mut self.side {
                 Side::Plain(meter) => {
                     meter.visit()?;

@@ -112,6 +112,72 @@ fn a_check_costs_the_same_at_ten_times_the_size() {
     }
 }
 
+const LOCKABLE: &str = "definition group { relation member: user | group#member }
+    definition team {
+        relation parent: team relation lead: user relation staff: user | group#member
+        permission member = lead + staff + parent->member permission both = lead & staff permission led = staff - lead
+    }
+    definition shop { relation parent: shop }";
+
+fn visits(memory: &Memory, subject: &str, expected: bool, budget: &Budget<'_>) -> u64 {
+    let (permission, resource) = shop();
+    let query = Query { subject: &subject.parse().unwrap(), permission: &permission, resource: &resource };
+    let outcome = check(memory, query, NOW, budget).unwrap();
+    assert_eq!(outcome.bounds.decided(), Some(expected), "{subject}");
+    outcome.visited
+}
+
+/// In each case, a lock covers `user:u7` and none covers `user:free`.
+#[test]
+fn unrelated_locks_add_no_visits() {
+    let kinds = [
+        "lock group:gN#member, group:gN#member@user:uN",
+        "lock user:uN, lock shop:xN",
+        "lock team:tN#lead, team:tN#lead@user:uN",
+        "lock team:tN#member, team:tN#parent@team:pN, team:pN#lead@user:uN",
+        "lock team:tN#both, team:tN#lead@user:uN, team:tN#staff@user:uN",
+        "lock team:sN#led, team:sN#staff@group:gN#member, group:gN#member@user:uN",
+        "lock team:one#member, lock group:gN#member, group:gN#member@user:uN",
+    ];
+    let all = kinds.join(",");
+    let with_schema = kinds.into_iter().chain([all.as_str()]).map(|locks| (LOCKABLE, locks));
+    let (shop, user) = (shop(), "user".parse().unwrap());
+    let budget = Budget { visited: 100, ..Budget::new(&in_time) };
+    for (schema, locks) in with_schema.chain([("", kinds[0]), ("", kinds[1])]) {
+        let rows = format!(
+            "grant group:all#member shop:top, shop:s#parent@shop:top, group:all#member@user:free,
+            group:all#member@user:u7, team:open#staff@group:all#member, {locks}"
+        );
+        let [few, most] = [20, 2_000].map(|size| {
+            let memory = tenant(schema, &rows, size);
+            let ids = subject_candidates(&memory, users(&shop, &user), NOW, &budget).unwrap().ids.to_vec();
+            let verdicts = check_subjects(&memory, users(&shop, &user), &ids, NOW, &budget).unwrap();
+            assert_eq!(verdicts, [Verdict::Yes, Verdict::No], "{locks}");
+            visits(&memory, "user:free", true, &budget)
+        });
+        assert!(few == most && most < 100, "{few} and {most} visits with {locks}");
+    }
+}
+
+#[test]
+fn a_subject_in_many_usersets_pays_only_for_the_few_locks() {
+    for (schema, userset) in [("", "group:N#member"), (LOCKABLE, "group:N#member"), (LOCKABLE, "team:N#lead")] {
+        for count in [1, 20] {
+            let locks: Vec<_> =
+                (0..count).map(|n| format!("lock {}", userset.replace('N', &format!("l{n}")))).collect();
+            let (locks, locked) = (locks.join(","), userset.replace('N', "l0"));
+            let rows = format!("grant user:* shop:s, {userset}@user:yes, {userset}@user:no, {locked}@user:no, {locks}");
+            // Without a schema, the groups are walked once for grants and once for locks.
+            let budget = Budget { visited: if schema.is_empty() { 2_400 } else { 1_200 }, ..Budget::new(&in_time) };
+            let [small, large] = [1_500, 6_000].map(|size| {
+                let memory = tenant(schema, &rows, size);
+                [visits(&memory, "user:yes", true, &budget), visits(&memory, "user:no", false, &budget)]
+            });
+            assert_eq!(small, large, "{count} locks on {userset}");
+        }
+    }
+}
+
 /// No list of this tree is wide.
 #[test]
 fn a_deep_tree_is_joined_from_the_subject() {

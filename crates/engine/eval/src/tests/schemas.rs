@@ -2,6 +2,7 @@
 
 mod depth;
 mod granted;
+mod locks;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

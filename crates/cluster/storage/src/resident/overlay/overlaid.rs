@@ -299,6 +299,12 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
             && contextual.down.get(&(self.stored(userset), subject)).is_some_and(|edge| edge.certainty == Bounds::MAYBE)
     }
 
+    fn may_have_disallowed(&self) -> bool {
+        let contextual = &self.overlay.contextual;
+        // A derived relationship counts under every model of a store, whichever of them allow it.
+        contextual.has_disallowed || contextual.is_derived && !contextual.down.is_empty() && self.index().has_model()
+    }
+
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier {
         let contextual = self.overlay.contextual.qualifiers.get((u32::MAX - qualifier.0.get()) as usize);
         contextual.unwrap_or_else(|| self.rows.qualifier(qualifier))
@@ -373,6 +379,11 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
         let [first, last] = ends;
         let added = self.overlay.added.locks.iter().copied();
         known.chain(added.filter(move |row| (first..=last).contains(&row.target)))
+    }
+
+    fn locked_usersets(&self) -> impl Iterator<Item = &[NodeKey]> {
+        let added = self.overlay.added.locks.iter().filter(|row| row.target.relation != RelationKey::NONE);
+        self.rows.locked_usersets().chain(added.map(|row| std::slice::from_ref(&row.target)))
     }
 
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {

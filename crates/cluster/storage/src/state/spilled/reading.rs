@@ -348,6 +348,10 @@ impl Snapshot for Reading<'_> {
         self.of.index.locks(ends)
     }
 
+    fn locked_usersets(&self) -> impl Iterator<Item = &[NodeKey]> {
+        self.of.index.locked_usersets()
+    }
+
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {
         self.of.index.holds(role, object_type, permission)
     }
