@@ -25,7 +25,7 @@ pub struct Passed(BTreeMap<Point, Count>);
 
 impl Passed {
     /// Returns a failpoint's counters, creating them if needed.
-    pub(crate) fn count(&mut self, point: Point) -> &mut Count {
+    pub fn count(&mut self, point: Point) -> &mut Count {
         self.0.entry(point).or_default()
     }
 

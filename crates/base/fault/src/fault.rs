@@ -212,6 +212,8 @@ faults! {
     AuthorizationPostdated,
     /// A pending not-before time is ignored until it is applied.
     PendingNotBeforeIgnored,
+    /// A follower commits up to a visible index, although the leader that declared it has not matched its log.
+    CommitUnmatched,
     /// `sync` writes without its fencing token.
     SyncNoFence,
     /// `sync` writes a large change in the order of its keys.

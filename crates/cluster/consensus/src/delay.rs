@@ -19,7 +19,7 @@ use crate::leases::{Pending, ReadWatermark};
 pub(crate) const SLOW: Duration = Duration::from_millis(10);
 /// So does a backlog of quick entries, after this time.
 const BACKLOG: Duration = Duration::from_millis(80);
-/// How often a follower looks for the commit of a visible entry, which arrives in another message.
+/// How often a follower looks for the commit of a visible entry, which openraft reports later.
 const COMMIT_POLL: Duration = Duration::from_millis(1);
 
 /// The last entry that `apply` has begun and not yet published, and when it began.

@@ -7,6 +7,7 @@
 //!
 //! Entries are applied only once they are visible, so the state never contains anything that must not be served.
 
+mod commit;
 mod direct;
 pub(crate) mod drive;
 mod exchange;
@@ -71,6 +72,8 @@ pub(crate) struct Leases {
     shown: PublishedReadState,
     /// The highest index that this node knows to be visible.
     visible: watch::Sender<u64>,
+    /// The last entry that a declaration proved committed before openraft reported it.
+    inferred_commit: watch::Sender<Option<Position>>,
     stopped: watch::Sender<bool>,
     /// Whether no entry has been committed yet in the last term that this node led, or in a later one.
     awaits_commit: watch::Sender<bool>,
@@ -94,6 +97,8 @@ struct Core {
     leader: Option<Leader>,
     /// The newest entry that this node knows to be committed.
     committed: Position,
+    /// The epoch and the index of the newest `Visible` message. The entry at that index may be of an earlier epoch.
+    declaration: (Epoch, u64),
     /// Commit indexes that are not yet applied, with the time of each commit.
     commits: VecDeque<(u64, Reading)>,
     /// The last term that this node led.
@@ -186,6 +191,7 @@ impl Leases {
             holder,
             leader: None,
             committed: Position::default(),
+            declaration: (Epoch(0), 0),
             commits: VecDeque::new(),
             led: 0,
             voter: Voter::default().with_mutants(faults),
@@ -220,6 +226,7 @@ impl Leases {
             applying: Applying::default(),
             core: Mutex::new(core),
             visible,
+            inferred_commit: watch::Sender::new(None),
             stopped,
             awaits_commit: watch::Sender::new(false),
             members: ArcSwap::default(),
@@ -330,6 +337,7 @@ impl Leases {
         }
         core.forwarded.registered(registered);
         self.send_to_watchers(&mut core, &LeaseMessage::Registered(registered), leader);
+        self.infer_commit(&core);
         let newest = core.holder.registration().entry.epoch;
         if newest > core.dropped {
             self.drop_older(&mut core, newest, leader);

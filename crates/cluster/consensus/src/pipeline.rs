@@ -9,17 +9,18 @@ use std::sync::Arc;
 use futures::future::{self, BoxFuture};
 use futures::stream::{self, BoxStream, Fuse, FuturesOrdered};
 use futures::{FutureExt, Stream, StreamExt};
-use openraft::RPCTypes;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
+use openraft::{EntryPayload, RPCTypes};
 use portcullis_fault::Point;
+use portcullis_machine::since;
 use portcullis_storage::codec;
 
 use crate::convert;
 use crate::link::Link;
 use crate::log_store::{LogStore, READ_BYTES_MAX};
 use crate::peer::{Append, AppendAnswer, Request, Response};
-use crate::types::{Types, Vote};
+use crate::types::{Entry, LogId, Types, Vote};
 
 /// Bounds on the requests in flight. Between them, one is allowed for each millisecond of the round trip: enough that a write need
 /// not wait on a long link, and few enough on a short one that concurrent writes share a request. After a
@@ -46,6 +47,8 @@ struct Pipeline {
     in_flight: FuturesOrdered<BoxFuture<'static, (usize, Reply)>>,
     in_flight_bytes: usize,
     depth: usize,
+    /// The last entry sent, if the follower can infer its commit from a `Visible` message.
+    inferable: Option<LogId>,
 }
 
 /// Sends the requests. The replies end with the requests, or after the first that is not a success.
@@ -65,7 +68,14 @@ pub(crate) fn send(
         }
     });
     let requests = requests.boxed().fuse();
-    let pipeline = Pipeline { link, requests, in_flight: FuturesOrdered::new(), in_flight_bytes: 0, depth: DEPTH_MIN };
+    let pipeline = Pipeline {
+        link,
+        requests,
+        in_flight: FuturesOrdered::new(),
+        in_flight_bytes: 0,
+        depth: DEPTH_MIN,
+        inferable: None,
+    };
     let replies = stream::unfold(Some(pipeline), async |pipeline| {
         let mut pipeline = pipeline?;
         let reply = pipeline.next_reply().await?;
@@ -86,6 +96,10 @@ impl Pipeline {
                     return Some(reply);
                 }
                 Some(request) = self.requests.next(), if has_room => {
+                    // It gets no reply, so it cannot count as an acknowledgement. openraft matches replies to requests by log ID.
+                    if request.as_ref().is_ok_and(|request| self.is_redundant(request)) {
+                        continue;
+                    }
                     let (bytes, reply) = request.map_or_else(|error| (0, ready(Err(error))), |request| self.start(&request));
                     self.in_flight_bytes += bytes;
                     self.in_flight.push_back(reply.map(move |reply| (bytes, reply)).boxed());
@@ -93,6 +107,13 @@ impl Pipeline {
                 else => return None,
             }
         }
+    }
+
+    /// Whether a request only carries a commit that the follower will infer. A probe, which needs a reply, never follows entries.
+    fn is_redundant(&self, request: &AppendRequest) -> bool {
+        request.entries.is_empty()
+            && self.inferable.is_some_and(|last| request.prev_log_id == Some(last))
+            && self.link.leases.declares_to(self.link.to)
     }
 
     /// Sends a request. Returns its size and its reply.
@@ -114,6 +135,7 @@ impl Pipeline {
                 return (0, ready(Ok(Ok(last))));
             }
         }
+        self.inferable = last.filter(|_| request.entries.last().is_some_and(all_nodes_infer_commit));
         let is_first = self.in_flight.is_empty();
         let message = codec::encode(&Request::Append(convert::wire_append(request)));
         let bytes = message.len();
@@ -143,6 +165,12 @@ impl Pipeline {
         };
         (bytes, reply.boxed())
     }
+}
+
+/// Whether an entry is a command whose cluster version shows that no node needs an append for its commit.
+fn all_nodes_infer_commit(entry: &Entry) -> bool {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    codec::decode_first(&proposal.command).is_ok_and(|version: u32| version >= since::COMMIT_ON_VISIBLE)
 }
 
 /// Finds, once in a term and in one round trip, a recent entry that the follower has.

@@ -211,6 +211,8 @@ pub mod since {
     pub const DEFERRED_COMPACTION: u32 = 12;
     /// A shard stores a hash of the root's history with its position.
     pub const HISTORY_HASH: u32 = 12;
+    /// Every node infers commits from declarations of visibility, so the leader sends no append for them.
+    pub const COMMIT_ON_VISIBLE: u32 = 12;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -1,6 +1,7 @@
 //! Simulation tests with scripted faults, and tests that a seed replays a run.
 
 mod clocks;
+mod commits;
 mod liveness;
 mod messages;
 mod power;

@@ -189,6 +189,7 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::OvertakesStamps
         | Fault::AuthorizationPostdated
         | Fault::PendingNotBeforeIgnored
+        | Fault::CommitUnmatched
         | Fault::SyncNoFence
         | Fault::SyncUnordered
         | Fault::GrantEndsByLocalClock => return None,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use openraft::ServerState;
 use portcullis_model::NodeId;
 
-use super::{Leases, Members};
+use super::{Leases, Members, commit};
 use crate::confirm::Confirmer;
 use crate::leadership::Leadership;
 use crate::types::Peer;
@@ -25,6 +25,7 @@ const ALIVE_EVERY: Duration = Duration::from_secs(1);
 /// Starts the background tasks. They end with the group.
 pub(crate) fn start(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_timeout: Duration) {
     let leadership = confirmer.leadership.clone();
+    tokio::spawn(commit::forward(leases.inferred_commit.subscribe(), leadership.clone(), Arc::downgrade(confirmer)));
     tokio::spawn(follow_leadership(Arc::downgrade(leases), leadership, Arc::downgrade(confirmer), round_timeout));
     tokio::spawn(renew(Arc::downgrade(leases)));
     tokio::spawn(prove(Arc::downgrade(leases), Arc::downgrade(confirmer), round_timeout));

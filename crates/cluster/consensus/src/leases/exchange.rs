@@ -172,6 +172,8 @@ impl Leases {
             LeaseMessage::Visible { epoch, visible } => {
                 self.points.pass(Point::LeaseVisibleReceived);
                 core.holder.declared(visible);
+                core.declaration = core.declaration.max((epoch, visible));
+                self.infer_commit(core);
                 // This message follows every declaration, so only the first report is sent from here. Replies to
                 // renewals repeat it if it is lost.
                 if epoch > core.dropped {
