@@ -2,6 +2,7 @@
 //! the list would cost too much.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Above this many items a set is a tree: copying a flat list of a thousand items costs about as much as a tree's path.
@@ -18,7 +19,7 @@ pub(crate) enum Set<T: Ord> {
     Tree(imbl::OrdSet<T>),
 }
 
-impl<T: Clone + Ord> Set<T> {
+impl<T: Copy + Ord> Set<T> {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Empty => 0,
@@ -74,22 +75,25 @@ impl<T: Clone + Ord> Set<T> {
             }
             Self::One(only) => {
                 let both = match item.cmp(only) {
-                    Ordering::Less => [item, only.clone()],
+                    Ordering::Less => [item, *only],
                     Ordering::Equal => return false,
-                    Ordering::Greater => [only.clone(), item],
+                    Ordering::Greater => [*only, item],
                 };
                 *self = Self::Flat(Arc::from(both));
                 true
             }
             Self::Flat(items) => {
-                let Err(at) = items.binary_search(&item) else { return false };
+                // A new object has the largest key, and a binary search would miss the cache at each step.
+                let is_last = items.last().is_some_and(|last| *last < item);
+                let Err(at) = (if is_last { Err(items.len()) } else { items.binary_search(&item) }) else {
+                    return false;
+                };
                 if items.len() == FLAT_MAX {
-                    let mut tree: imbl::OrdSet<T> = items.iter().cloned().collect();
+                    let mut tree: imbl::OrdSet<T> = items.iter().copied().collect();
                     tree.insert(item);
                     *self = Self::Tree(tree);
                 } else {
-                    let (before, after) = items.split_at(at);
-                    *items = before.iter().cloned().chain([item]).chain(after.iter().cloned()).collect();
+                    *items = spliced(items, at..at, &[item]);
                 }
                 true
             }
@@ -113,8 +117,8 @@ impl<T: Clone + Ord> Set<T> {
                 let before = &items[..at];
                 let after = &items[at + 1..];
                 match (before, after) {
-                    ([only], []) | ([], [only]) => *self = Self::One(only.clone()),
-                    _ => *items = before.iter().chain(after).cloned().collect(),
+                    ([only], []) | ([], [only]) => *self = Self::One(*only),
+                    _ => *items = spliced(items, at..at + 1, &[]),
                 }
                 true
             }
@@ -122,6 +126,12 @@ impl<T: Clone + Ord> Set<T> {
             Self::Tree(items) => items.remove(item).is_some(),
         }
     }
+}
+
+/// Returns a copy of `items` in which `with` replaces a range.
+fn spliced<T: Copy>(items: &[T], range: Range<usize>, with: &[T]) -> Arc<[T]> {
+    // These are bulk copies. Collecting a chained iterator would save one of them, but copies item by item.
+    [&items[..range.start], with, &items[range.end..]].concat().into()
 }
 
 /// The items of a set, in order. The iterators of trees are boxed: they are large, and every check moves this type.

@@ -11,7 +11,7 @@ impl Key for NodeKey {}
 impl Key for ObjectKey {}
 
 /// Adds an item to a node's set; returns whether it is new.
-pub(super) fn insert<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: T) -> bool {
+pub(super) fn insert<K: Key, T: Copy + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: T) -> bool {
     if let Some(set) = sets.get_mut(&node) {
         return set.insert(item);
     }
@@ -22,7 +22,7 @@ pub(super) fn insert<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K,
 }
 
 /// Removes an item from a node's set, and removes the set if it becomes empty.
-pub(super) fn remove<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: &T) -> bool {
+pub(super) fn remove<K: Key, T: Copy + Ord>(sets: &mut Map<K, Set<T>>, node: K, item: &T) -> bool {
     let Some(set) = sets.get_mut(&node) else { return false };
     let removed = set.remove(item);
     if set.len() == 0 {
@@ -31,10 +31,10 @@ pub(super) fn remove<K: Key, T: Clone + Ord>(sets: &mut Map<K, Set<T>>, node: K,
     removed
 }
 
-pub(super) fn items<K: Key, T: Clone + Ord>(sets: &Map<K, Set<T>>, node: K) -> set::Iter<'_, T> {
+pub(super) fn items<K: Key, T: Copy + Ord>(sets: &Map<K, Set<T>>, node: K) -> set::Iter<'_, T> {
     sets.get(&node).map_or_else(set::Iter::empty, Set::iter)
 }
 
-pub(super) fn count<K: Key, T: Clone + Ord>(sets: &Map<K, Set<T>>, node: K) -> usize {
+pub(super) fn count<K: Key, T: Copy + Ord>(sets: &Map<K, Set<T>>, node: K) -> usize {
     sets.get(&node).map_or(0, Set::len)
 }
