@@ -10,7 +10,6 @@ use portcullis_machine::{
 };
 use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId, Verified};
 use portcullis_storage::codec;
-use sha2::{Digest, Sha256};
 
 use crate::write::fair_queue::{Cost, Priority};
 
@@ -187,7 +186,7 @@ impl WriteRequest {
         };
         let action = WithMetadata(self.metadata.as_ref(), unclaimed.as_ref().unwrap_or(&self.proposal));
         let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, action));
-        Sha256::digest(request).into()
+        portcullis_audit::tree::sha256(&[&request])
     }
 }
 
