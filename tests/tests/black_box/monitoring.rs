@@ -162,7 +162,7 @@ fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::
         let is_name = text.bytes().all(|byte| byte == b'_' || byte.is_ascii_lowercase());
         // The bare prefix begins the names of the broker's database roles, and the other name belongs to schemas.
         is_name
-            && !["portcullis_", "portcullis_parent"].contains(text)
+            && !["portcullis_", "portcullis_parent", "portcullis_agent_user"].contains(text)
             && (text.starts_with("portcullis_") || text.starts_with("process_"))
     };
     let described: BTreeSet<&str> = help.lines().filter_map(|line| line.split(' ').next()).collect();

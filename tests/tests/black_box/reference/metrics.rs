@@ -62,8 +62,9 @@ fn render(scraped: &str, code: &str, help: &str) -> anyhow::Result<String> {
         help.lines().rev().chain(served).filter_map(|line| line.split_once(' ')).collect();
     let is_name = |word: &&str| {
         word.strip_prefix("portcullis_").is_some_and(|rest| {
-            // `portcullis_parent` is a name in schemas.
-            !["", "parent"].contains(&rest) && rest.bytes().all(|byte| matches!(byte, b'_' | b'a'..=b'z' | b'0'..=b'9'))
+            // `portcullis_parent` is a name in schemas, and `portcullis_agent_user` in metadata.
+            !["", "parent", "agent_user"].contains(&rest)
+                && rest.bytes().all(|byte| matches!(byte, b'_' | b'a'..=b'z' | b'0'..=b'9'))
         })
     };
     let shown = scraped.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
