@@ -386,6 +386,31 @@ async fn joining_a_group_through_an_arrow_is_self_expansion() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn self_expansion_is_found_in_a_large_write_after_its_grant_has_ended() -> anyhow::Result<()> {
+    let mut fixture = Fixture::start(1, &["--signals", "off"]).await?;
+    let schema = "definition user {} definition document {} definition team { relation member: user } \
+                  definition unit { relation team: team permission staff = team->member }";
+    fs::write(fixture.folder.path().join("schema"), schema)?;
+    let others = (0..40).map(|n| format!("team:ops#member@user:u{n}")).collect::<Vec<_>>().join(" ");
+    fixture
+        .run(&[
+            "schema write @/schema",
+            "grant team:other#member viewer document:plan",
+            "grant unit:hr#staff viewer document:plan --id hr",
+            "grant unit:it#staff viewer document:vault --id it",
+            "relationship create unit:it#team@team:ops",
+            &format!("--as user:joiner relationship create {others} team:ops#member@user:joiner"),
+            "revoke hr it",
+        ])
+        .await?;
+    fixture.cluster.kill(1)?;
+    fixture.cluster.set_flags(1, &[]);
+    fixture.cluster.restart(1).await?;
+    fixture.until_printed("audit tail --command RaiseAlert", "self-expansion about user:joiner with team:ops").await?;
+    fixture.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn repeated_denials_hide_no_probing_and_counts_end_with_an_erasure() -> anyhow::Result<()> {
     let fixture = Fixture::start(1, &[]).await?;
     let deny = async |subject: &str, documents: Vec<u32>| {

@@ -14,7 +14,7 @@ use super::constraints::{GRANT_BY_GROUP, TERMS};
 use super::grants::{GRANT, GRANT_BY_ROLE, GRANT_BY_SCOPE, GRANT_BY_SUBJECT};
 use crate::state::cursor::{Seekable, after_all};
 use crate::state::id_list::{BatchedUnion, IdList};
-use crate::state::keys::{Key, Keys};
+use crate::state::keys::{Key, Keys, texts};
 use crate::state::reads::{StoreError, decode};
 use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Index, Table, key_type, tables};
@@ -27,6 +27,8 @@ tables! {
 
 /// The number of roles up to which all live grants are listed with a cursor for each role.
 const MERGED_ROLES_MAX: usize = 256;
+/// Starts the keys of [`GrantList::Subject`].
+const SUBJECT_LIST: &str = "subject";
 
 #[derive(Clone, Copy, Debug)]
 pub struct GrantSelection<'a> {
@@ -48,7 +50,7 @@ pub(crate) enum GrantList<'a> {
 }
 
 key_type!(GrantList<'static>, GrantList<'a>, |key, list| match list {
-    GrantList::Subject(subject) => key.text("subject").subject(subject),
+    GrantList::Subject(subject) => key.text(SUBJECT_LIST).subject(subject),
     GrantList::Scope(scope) => key.text("scope").object(scope),
     GrantList::Role(role) => key.text("role").text(role.as_str()),
     GrantList::Label(label) => Group::append(key, label),
@@ -80,6 +82,36 @@ impl<R: Source> TableReader<R> {
             return self.rows.page(&GRANT, tenant, after, max);
         }
         self.rows.seekable(|rows| GrantSelection { live_only, ..selection }.page(rows, tenant, after, max))
+    }
+
+    /// Returns up to `max` subjects that start with one of the prefixes, and have a grant at any revision. Reads no grant.
+    pub(in crate::state) fn grant_subjects(
+        &self,
+        tenant: &TenantId,
+        prefixes: &BTreeSet<String>,
+        max: usize,
+    ) -> Result<BTreeSet<Subject>, R::Error> {
+        let end = prefixes.iter().map(|prefix| after_all(prefix.as_bytes())).max();
+        self.rows.seekable(|rows| {
+            let keys = rows.key_space();
+            let mut subjects = BTreeSet::new();
+            for index in [GRANT_BY_SUBJECT.prefix(keys, tenant), ENDED_GRANT.prefix(keys, tenant).text(SUBJECT_LIST)] {
+                let mut cursor = rows.cursor(&index, end.as_deref());
+                let mut target = Vec::new();
+                for prefix in prefixes.iter().map(String::as_bytes) {
+                    target = std::cmp::max(target, prefix.to_vec());
+                    while let Some(suffix) = cursor.advance(&target)?.filter(|suffix| suffix.starts_with(prefix)) {
+                        let text = texts(suffix, 0).first().copied().unwrap_or_default();
+                        subjects.insert(text.parse::<Subject>().map_err(|_| StoreError::malformed(suffix))?);
+                        if subjects.len() >= max {
+                            return Ok(subjects);
+                        }
+                        target = after_all(format!("{text}\0").as_bytes());
+                    }
+                }
+            }
+            Ok(subjects)
+        })
     }
 }
 
