@@ -32,7 +32,9 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
         .arg("--docs")
         .arg(cargo.root().join("docs/reference"))
         .args(args);
-    let is_wanted = |group| args.contains(&group) || args.first().is_none_or(|first| first.starts_with('-'));
+    let has_peers = !args.iter().any(|arg| matches!(arg.split('=').next(), Some("--against" | "--baseline")));
+    let is_wanted =
+        |group| has_peers && (args.contains(&group) || args.first().is_none_or(|first| first.starts_with('-')));
     if is_wanted("writes") {
         bench.arg("--etcd").arg(etcd().context("cannot build etcd; it needs Go and access to the Go module proxy")?);
     }

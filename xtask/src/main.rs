@@ -67,9 +67,11 @@ usage: cargo xtask COMMAND
   lint [--mirror]   check the format, lints and types of every language, and run `layering`, `deny` and `tidy`
   interop [NAME]    test against other programs in pinned versions
   list              print the steps of `test`, and the suites of `interop` with what each needs
-  bench [GROUP...] [--baseline BINARY] [--move-size N] [--scale-down N]
+  bench [GROUP...] [--move-size N] [--scale-down N]
                     compare the release binary with its references: checks, alternatives, protocols, writes, watches,
-                    containers, lookups, footprint, large, shards, moves, aged, join, stalls, sync
+                    mix, roles, containers, lookups, footprint, large, shards, moves, aged, join, stalls, sync
+  bench --against BINARY [checks|lookups|writes|footprint]
+                    compare the release binary with another build, and print the ratios
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults
   model [--deep] [SLICE [RULE]]

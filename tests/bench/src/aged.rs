@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let mut earlier = Vec::new();
     for _ in 0..MEMORY_SAMPLES {
         earlier.push(format!("{:.0}", running[0].observed().memory_mib("VmRSS")?));
-        churn.send(cycles).await?;
+        churn.send(CALLERS, cycles).await?;
     }
     let memory = Row::amount("Resident memory after ageing", (running[0].observed().memory_mib("VmRSS")?, "MiB"));
     drop(running);

@@ -28,22 +28,25 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let openfga = args.openfga.as_deref().context("`alternatives` needs `--openfga`")?;
     let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
     let dataset = Arc::new(cluster.load("docs", DOCS_SIZE)?);
-    let (schema, relationships) = export(&dataset.tenant).await?;
+    let (schema, relationships) = export(&cluster, &dataset.tenant).await?;
     let ours = checks::single(connections(|| cluster.client(FOLLOWER, &dataset.tenant))?, &dataset);
 
     let server = Server::spicedb(spicedb).await?;
     let theirs = load_spicedb(&server, &schema, &relationships, &dataset).await?;
-    let first = Row::rates("`Check`, against SpiceDB", compare(&ours, &theirs, CALLERS).await?, SPICEDB);
+    let first = Row::rates("`Check`, plain tenant, against SpiceDB", compare(&ours, &theirs, CALLERS).await?, SPICEDB);
     drop((theirs, server));
 
     let server = Server::openfga(openfga).await?;
     let theirs = load_openfga(&server, &relationships, &dataset).await?;
-    Ok(vec![first, Row::rates("`Check`, against OpenFGA", compare(&ours, &theirs, CALLERS).await?, OPENFGA)])
+    Ok(vec![
+        first,
+        Row::rates("`Check`, plain tenant, against OpenFGA", compare(&ours, &theirs, CALLERS).await?, OPENFGA),
+    ])
 }
 
 /// Returns the schema and the relationships of a tenant.
-async fn export(tenant: &str) -> Result<(String, Vec<authzed::Relationship>)> {
-    let node = channel(&Cluster::endpoint(FOLLOWER))?;
+pub(crate) async fn export(cluster: &Cluster, tenant: &str) -> Result<(String, Vec<authzed::Relationship>)> {
+    let node = channel(&cluster.endpoint(1))?;
     let request = in_tenant(authzed::ReadSchemaRequest {}, tenant)?;
     let schema = SchemaServiceClient::new(node.clone()).read_schema(request).await?.into_inner().schema_text;
     let request = authzed::ExportBulkRelationshipsRequest { consistency: Some(fully_consistent()), ..<_>::default() };
@@ -153,7 +156,7 @@ fn model() -> Result<fga::WriteAuthorizationModelRequest> {
     Ok(openfga::from_json(&model.to_string())?)
 }
 
-fn tuple(relationship: &authzed::Relationship) -> fga::TupleKey {
+pub(crate) fn tuple(relationship: &authzed::Relationship) -> fga::TupleKey {
     let name = |object: Option<authzed::ObjectReference>| {
         object.map(|object| format!("{}:{}", object.object_type, object.object_id)).unwrap_or_default()
     };

@@ -14,23 +14,29 @@ use crate::cluster::{Cluster, Dataset, parts};
 use crate::compare::compare;
 use crate::drive::{CALLERS, Load, channel, connections};
 use crate::process::Process;
-use crate::report::Row;
-use crate::{gateway, json};
+use crate::production::Source;
+use crate::report::{Report, Row};
+use crate::{Args, gateway, json};
 
 /// The number of relationships in the dataset `docs`.
 pub(crate) const DOCS_SIZE: u32 = 153_000;
+/// In a smaller one, every user may view nearly everything.
+pub(crate) const DOCS_SIZE_MIN: usize = 5_000;
 pub(crate) const BATCH: usize = 1_000;
 pub(crate) const FOLLOWER: u16 = 2;
 const EMPTY: &str = "an empty gRPC service";
 
-/// Measures the calls of the client library.
-pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
+/// Measures the calls of the client library, in the production tenant.
+pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
+    let binary = &args.portcullis;
+    let schedule = args.schedule();
+    let source = Source::generate(binary, args.docs_size()?).await?;
     let cluster = Cluster::start(binary, 3, false, &[]).await?;
-    let dataset = Arc::new(cluster.load("docs", DOCS_SIZE)?);
+    let dataset = source.load(&cluster).await?;
     let (_empty, empty) = empty(binary, &dataset).await?;
     let clients = connections(|| cluster.client(FOLLOWER, &dataset.tenant))?;
-    let mut rows =
-        vec![Row::rates("`Check`", compare(&single(clients.clone(), &dataset), &empty, CALLERS).await?, EMPTY)];
+    let rounds = schedule.compare(&single(clients.clone(), &dataset), &empty, CALLERS).await?;
+    report.add(Row::rates("`Check`", rounds, EMPTY));
 
     let shared = Arc::clone(&dataset);
     let streamed = Load::new(clients.iter().map(Client::check_stream).collect(), move |stream, nth| {
@@ -39,17 +45,21 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
             dataset.nth(nth).verify(stream.check(dataset.nth(nth).request()).await?.decision() == v1::Decision::Allow)
         }
     });
-    rows.push(Row::rates("`StreamCheck`", compare(&streamed, &empty, CALLERS).await?, EMPTY));
+    report.add(Row::rates("`StreamCheck`", schedule.compare(&streamed, &empty, CALLERS).await?, EMPTY));
 
-    let batched = compare(&batches(clients, &dataset), &empty, CALLERS).await?;
-    rows.push(Row::rates("Checks in batches of 1,000", batched.of_items(BATCH, 1), EMPTY));
+    let batched = schedule.compare(&batches(clients, &dataset), &empty, CALLERS).await?;
+    report.add(Row::rates("Checks in batches of 1,000", batched.of_items(BATCH, 1), EMPTY));
 
     drop(cluster);
     let cluster = Cluster::start(binary, 3, true, &[]).await?;
-    cluster.load("docs", DOCS_SIZE)?;
+    source.load(&cluster).await?;
     let secured = single(connections(|| cluster.client(FOLLOWER, &dataset.tenant))?, &dataset);
-    rows.push(Row::rates("`Check` with TLS and an API key", compare(&secured, &empty, CALLERS).await?, EMPTY));
-    Ok(rows)
+    report.add(Row::rates(
+        "`Check` with TLS and an API key",
+        schedule.compare(&secured, &empty, CALLERS).await?,
+        EMPTY,
+    ));
+    Ok(())
 }
 
 /// Measures the other protocols, each with generated stubs or a plain HTTP client.
@@ -63,14 +73,14 @@ pub(crate) async fn protocols(binary: &Path) -> Result<Vec<Row>> {
         let request = v1::CheckRequest { tenant: shared.tenant.clone(), ..shared.nth(nth).request() };
         async move { Ok(AuthorizationClient::new(channel).check(request).await.map(drop)?) }
     });
-    let channels = connections(|| channel(&Cluster::endpoint(FOLLOWER)))?;
+    let channels = connections(|| channel(&cluster.endpoint(FOLLOWER)))?;
     let spicedb = check_permissions(channels.clone(), &dataset, in_tenant);
     let envoy = gateway::load(&cluster, channels, &dataset, &issuer)?;
     let mut rows = vec![
         Row::rates("SpiceDB's `CheckPermission`", compare(&spicedb, &empty, CALLERS).await?, EMPTY),
         Row::rates("Envoy's `ext_authz`", compare(&envoy, &empty, CALLERS).await?, EMPTY),
     ];
-    rows.extend(json::run(&Cluster::http_endpoint(FOLLOWER), &dataset).await?);
+    rows.extend(json::run(&cluster.http_endpoint(FOLLOWER), &dataset).await?);
     Ok(rows)
 }
 

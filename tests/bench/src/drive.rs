@@ -51,14 +51,19 @@ impl Load {
     }
 
     /// Sends a number of calls as fast as the callers can.
-    pub(crate) async fn send(&self, calls: usize) -> Result<()> {
+    pub(crate) async fn send(&self, callers: usize, calls: usize) -> Result<Sample> {
+        let start = Instant::now();
         let send = async |caller| {
-            for _ in (caller..calls).step_by(CALLERS) {
+            let mut latencies = Vec::new();
+            for _ in (caller..calls).step_by(callers) {
+                let begun = Instant::now();
                 self.send_one(caller).await?;
+                latencies.push(begun.elapsed());
             }
-            Ok(())
+            anyhow::Ok(latencies)
         };
-        try_join_all((0..CALLERS).map(send)).await.map(drop)
+        let mut latencies = try_join_all((0..callers).map(send)).await?.concat();
+        Ok(Sample { rate: calls as f64 / start.elapsed().as_secs_f64(), median: percentile(&mut latencies, 50) })
     }
 
     /// Sends calls on a fixed schedule, and returns the rate that it reached.
@@ -67,8 +72,13 @@ impl Load {
         let schedule =
             tokio::sync::Mutex::new(tokio::time::interval(Duration::from_secs(1) / u32::try_from(calls_per_s)?));
         let send = async |caller| {
-            while !has_ended.get() {
-                schedule.lock().await.tick().await;
+            loop {
+                let mut ticks = schedule.lock().await;
+                if has_ended.get() {
+                    break;
+                }
+                ticks.tick().await;
+                drop(ticks);
                 self.send_one(caller).await?;
                 done.set(done.get() + 1);
             }

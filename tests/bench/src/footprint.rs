@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::Args;
+use crate::against::OTHER;
 use crate::node::Node;
 use crate::report::Row;
 
@@ -26,10 +27,8 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
         Row::amount("Peak memory while loading 1.7 million relationships", (ours.peak_mib, "MiB")),
     ];
     let name = "Start with 1.7 million relationships";
-    rows.push(match &args.baseline {
-        Some(baseline) => {
-            Row::times(name, (ours.start, measure(baseline, &args.portcullis).await?.start), "the baseline")
-        }
+    rows.push(match &args.against {
+        Some(other) => Row::times(name, (ours.start, measure(other, &args.portcullis).await?.start), OTHER),
         None => Row::amount(name, (ours.start.as_secs_f64(), "s")),
     });
     Ok(rows)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use portcullis_client::Client;
 
-use crate::drive::connections;
+use crate::drive::{CALLERS, connections};
 use crate::node::Node;
 use crate::report::Row;
 use crate::{Args, process, shards, writes};
@@ -29,7 +29,7 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     leader.create_role(&dataset)?;
     let (load, revoker) = (writes::load(connections(|| leader.client(&dataset))?), leader.client(&dataset)?);
     // The dataset has few entries. Until they are purged, a node needs no snapshot.
-    load.send(3 * snapshot_every).await?;
+    load.send(CALLERS, 3 * snapshot_every).await?;
 
     let node = Node::new(binary, &format!("--node-id 2 --join {}", leader.endpoint))?;
     let (begun, running, has_ended) = (Instant::now(), node.start(&[])?, Cell::new(false));

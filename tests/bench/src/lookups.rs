@@ -14,7 +14,7 @@ use crate::checks::{fully_consistent, object, subject};
 use crate::cluster::Cluster;
 use crate::compare::{LONG_ROUNDS, repeat};
 use crate::drive::{Sample, channel};
-use crate::report::Row;
+use crate::report::{Report, Row};
 use crate::servers::{SPICEDB, Server, authorized, write_schema};
 
 const SCHEMA: &str = "definition user {}
@@ -25,31 +25,35 @@ definition document {
   relation parent: folder
   permission view = parent->viewer
 }";
-const FOLDERS: usize = 200;
+pub(crate) const NATIVE: &str = "Results of a lookup of 100,000 resources";
+pub(crate) const COMPATIBLE: &str = "The same lookup through SpiceDB's API";
+pub(crate) const FOLDERS: usize = 200;
 const DOCUMENTS_PER_FOLDER: usize = 500;
 
-pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
+pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
+    let folders = args.scaled(FOLDERS);
     let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
     let spicedb = args.spicedb.as_deref().context("`lookups` needs `--spicedb`")?;
     let spicedb = Server::spicedb(spicedb).await?;
-    let (ours, theirs) = (channel(&Cluster::endpoint(2))?, channel(&spicedb.address)?);
-    load(&ours).await?;
-    load(&theirs).await?;
+    let (ours, theirs) = (channel(&cluster.endpoint(2))?, channel(&spicedb.address)?);
+    load(&ours, folders).await?;
+    load(&theirs, folders).await?;
     spicedb.analyze()?;
     let (client, mut user) = (cluster.client(2, "default")?, 0);
-    let native = repeat(LONG_ROUNDS, async || {
+    let native = repeat(args.rounds(LONG_ROUNDS), async || {
         user += 1;
-        Ok((look_up_natively(&client, user).await?, look_up(&theirs, user).await?))
+        Ok((look_up_natively(&client, user, folders).await?, look_up(&theirs, user, folders).await?))
     });
-    let native = Row::rates("Results of a lookup of 100,000 resources", native.await?, SPICEDB);
-    let compatible = repeat(LONG_ROUNDS, async || {
+    report.add(Row::rates(NATIVE, native.await?, SPICEDB));
+    let compatible = repeat(args.rounds(LONG_ROUNDS), async || {
         user += 1;
-        Ok((look_up(&ours, user).await?, look_up(&theirs, user).await?))
+        Ok((look_up(&ours, user, folders).await?, look_up(&theirs, user, folders).await?))
     });
-    Ok(vec![native, Row::rates("The same lookup through SpiceDB's API", compatible.await?, SPICEDB)])
+    report.add(Row::rates(COMPATIBLE, compatible.await?, SPICEDB));
+    Ok(())
 }
 
-async fn load(channel: &Channel) -> Result<()> {
+pub(crate) async fn load(channel: &Channel, folders: usize) -> Result<()> {
     write_schema(channel, SCHEMA).await?;
     let touch = |resource: &str, relation: &str, to: &str| authzed::RelationshipUpdate {
         operation: authzed::relationship_update::Operation::Touch.into(),
@@ -60,7 +64,7 @@ async fn load(channel: &Channel) -> Result<()> {
             ..<_>::default()
         }),
     };
-    for nth in 0..FOLDERS {
+    for nth in 0..folders {
         let folder = format!("folder:f{nth}");
         let documents = (0..DOCUMENTS_PER_FOLDER).map(|at| touch(&format!("document:d{nth}-{at}"), "parent", &folder));
         // Each round asks for another user, so that no result is cached.
@@ -72,7 +76,7 @@ async fn load(channel: &Channel) -> Result<()> {
     Ok(())
 }
 
-async fn look_up(channel: &Channel, user: usize) -> Result<Sample> {
+pub(crate) async fn look_up(channel: &Channel, user: usize, folders: usize) -> Result<Sample> {
     let request = authzed::LookupResourcesRequest {
         consistency: Some(fully_consistent()),
         resource_object_type: "document".to_owned(),
@@ -86,10 +90,10 @@ async fn look_up(channel: &Channel, user: usize) -> Result<Sample> {
     while results.message().await?.is_some() {
         count += 1;
     }
-    sample(count, started)
+    sample(count, folders, started)
 }
 
-async fn look_up_natively(client: &Client, user: usize) -> Result<Sample> {
+pub(crate) async fn look_up_natively(client: &Client, user: usize, folders: usize) -> Result<Sample> {
     let request = v1::LookupResourcesRequest {
         subject: format!("user:u{user}"),
         permission: "view".to_owned(),
@@ -101,10 +105,10 @@ async fn look_up_natively(client: &Client, user: usize) -> Result<Sample> {
     while let Some(message) = results.message().await? {
         count += message.resources.len();
     }
-    sample(count, started)
+    sample(count, folders, started)
 }
 
-fn sample(count: usize, started: Instant) -> Result<Sample> {
-    ensure!(count == FOLDERS * DOCUMENTS_PER_FOLDER, "the lookup returned {count} resources");
+fn sample(count: usize, folders: usize, started: Instant) -> Result<Sample> {
+    ensure!(count == folders * DOCUMENTS_PER_FOLDER, "the lookup returned {count} resources");
     Ok(Sample { rate: count as f64 / started.elapsed().as_secs_f64(), median: started.elapsed() })
 }

@@ -4,6 +4,7 @@
 
 #![expect(clippy::cast_precision_loss, reason = "counts and sizes are far below 2^53")]
 
+mod against;
 mod aged;
 mod alternatives;
 mod checks;
@@ -16,10 +17,13 @@ mod gateway;
 mod join;
 mod json;
 mod lookups;
+mod mix;
 mod moves;
 mod node;
 mod process;
+mod production;
 mod report;
+mod roles;
 mod servers;
 mod shards;
 mod stalls;
@@ -30,8 +34,14 @@ mod writes;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
+
+use crate::compare::Schedule;
+use crate::report::Report;
+
+/// The groups that `--against` runs by default.
+const COMPARED: &[Group] = &[Group::Checks, Group::Lookups, Group::Writes];
 
 /// The programs to measure, and what to measure.
 #[derive(Parser)]
@@ -48,13 +58,14 @@ struct Args {
     /// The OpenFGA server, for `alternatives` and `writes`.
     #[arg(long)]
     openfga: Option<PathBuf>,
-    /// A release build of an earlier version, whose start `footprint` compares.
-    #[arg(long)]
-    baseline: Option<PathBuf>,
+    /// Another build, which is then the reference of `checks`, `lookups`, `writes` or `footprint`. The results are only printed.
+    #[arg(long, alias = "baseline", value_name = "BINARY")]
+    against: Option<PathBuf>,
     /// The number of relationships in the tenant of `moves`.
     #[arg(long, default_value_t = 1_000_000)]
     move_size: u32,
-    /// Divides the sizes and rates of `aged`, `join`, `stalls`, `sync` and `writes`, for a trial. The results are then only printed.
+    /// Divides the sizes of `aged`, `join`, `stalls` and `sync`, and the sizes and rounds of `checks`, `lookups`, `mix`, `roles` and
+    /// `writes`, for a trial. The results are then only printed.
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     scale_down: NonZeroUsize,
     /// The folder with `benchmarks.md`. Without it, the results are only printed.
@@ -64,13 +75,15 @@ struct Args {
     groups: Vec<Group>,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Group {
     Checks,
     Containers,
     Alternatives,
     Protocols,
     Writes,
+    Mix,
+    Roles,
     Watches,
     Lookups,
     Footprint,
@@ -87,6 +100,32 @@ impl Args {
     fn scaled(&self, full: usize) -> usize {
         full.div_ceil(self.scale_down.get())
     }
+
+    /// Scales a number of rounds. An error needs at least two.
+    fn rounds(&self, full: usize) -> usize {
+        self.scaled(full).max(2)
+    }
+
+    fn schedule(&self) -> Schedule {
+        let Schedule { rounds, warm_up } = Schedule::FULL;
+        Schedule { rounds: self.rounds(rounds), warm_up: warm_up.div_f64(self.scale_down.get() as f64) }
+    }
+
+    fn docs_size(&self) -> Result<u32> {
+        Ok(self.scaled(checks::DOCS_SIZE as usize).max(checks::DOCS_SIZE_MIN).try_into()?)
+    }
+
+    fn groups(&self) -> Result<&[Group]> {
+        if self.groups.is_empty() {
+            return Ok(if self.against.is_some() { COMPARED } else { Group::value_variants() });
+        }
+        let is_compared = |group: &Group| COMPARED.contains(group) || *group == Group::Footprint;
+        ensure!(
+            self.against.is_none() || self.groups.iter().all(is_compared),
+            "`--against` compares only `checks`, `lookups`, `writes` and `footprint`; run other groups without it"
+        );
+        Ok(&self.groups)
+    }
 }
 
 #[tokio::main]
@@ -95,33 +134,41 @@ async fn main() -> Result<()> {
         return json::serve_empty().await;
     }
     let args = Args::parse();
-    let groups = if args.groups.is_empty() { Group::value_variants() } else { &args.groups };
-    for group in groups {
-        let rows = match group {
-            Group::Checks => checks::run(&args.portcullis).await?,
-            Group::Containers => containers::run(&args.portcullis).await?,
-            Group::Alternatives => alternatives::run(&args).await?,
-            Group::Protocols => checks::protocols(&args.portcullis).await?,
-            Group::Writes => writes::run(&args).await?,
-            Group::Watches => watches::run(&args.portcullis).await?,
-            Group::Lookups => lookups::run(&args).await?,
-            Group::Footprint => footprint::run(&args).await?,
-            Group::Large => checks::large(&args.portcullis).await?,
-            Group::Shards => shards::run(&args.portcullis).await?,
-            Group::Moves => moves::run(&args).await?,
-            Group::Aged => aged::run(&args).await?,
-            Group::Join => join::run(&args).await?,
-            Group::Sync => Box::pin(sync::run(&args)).await?,
-            Group::Stalls => Box::pin(stalls::run(&args)).await?,
-        };
-        for row in &rows {
-            println!("{row}");
-        }
+    for group in args.groups()? {
+        let mut report = Report::default();
+        Box::pin(measure(*group, &args, &mut report)).await?;
         if let Some(docs) = &args.docs
             && args.scale_down == NonZeroUsize::MIN
+            && args.against.is_none()
         {
-            report::write(docs, &rows)?;
+            report.write(docs)?;
         }
+    }
+    Ok(())
+}
+
+async fn measure(group: Group, args: &Args, report: &mut Report) -> Result<()> {
+    match (group, &args.against) {
+        (Group::Checks, Some(other)) => Box::pin(against::checks(args, other, report)).await?,
+        (Group::Checks, None) => Box::pin(checks::run(args, report)).await?,
+        (Group::Lookups, Some(other)) => Box::pin(against::lookups(args, other, report)).await?,
+        (Group::Lookups, None) => Box::pin(lookups::run(args, report)).await?,
+        (Group::Writes, Some(other)) => Box::pin(against::writes(args, other, report)).await?,
+        (Group::Writes, None) => Box::pin(writes::run(args, report)).await?,
+        (Group::Mix, _) => Box::pin(mix::run(args, report)).await?,
+        (Group::Roles, _) => Box::pin(roles::run(args, report)).await?,
+        (Group::Containers, _) => report.add_all(containers::run(&args.portcullis).await?),
+        (Group::Alternatives, _) => report.add_all(alternatives::run(args).await?),
+        (Group::Protocols, _) => report.add_all(checks::protocols(&args.portcullis).await?),
+        (Group::Watches, _) => report.add_all(watches::run(&args.portcullis).await?),
+        (Group::Footprint, _) => report.add_all(footprint::run(args).await?),
+        (Group::Large, _) => report.add_all(checks::large(&args.portcullis).await?),
+        (Group::Shards, _) => report.add_all(shards::run(&args.portcullis).await?),
+        (Group::Moves, _) => report.add_all(moves::run(args).await?),
+        (Group::Aged, _) => report.add_all(aged::run(args).await?),
+        (Group::Join, _) => report.add_all(join::run(args).await?),
+        (Group::Sync, _) => report.add_all(Box::pin(sync::run(args)).await?),
+        (Group::Stalls, _) => report.add_all(Box::pin(stalls::run(args)).await?),
     }
     Ok(())
 }

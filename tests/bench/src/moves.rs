@@ -32,7 +32,7 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     let tenant = &dataset.tenant;
     cluster.run(&format!("--tenant {tenant} role create viewer --permission document#view"))?;
     // `Cluster::client` has a longer deadline than the default.
-    let connect = |node| Client::new(Options { tenant: tenant.clone(), ..Options::new([Cluster::endpoint(node)]) });
+    let connect = |node| Client::new(Options { tenant: tenant.clone(), ..Options::new([cluster.endpoint(node)]) });
     let clients = NODES.into_iter().map(connect).collect::<Result<Vec<_>, _>>()?;
 
     let before = under_load(&clients, &dataset, tokio::time::sleep(BEFORE).map(Ok)).await?;

@@ -43,14 +43,24 @@ impl Process {
         Observed(self.0.id())
     }
 
+    pub(crate) fn children(&self) -> Result<Vec<Observed>> {
+        let mut children = Vec::new();
+        for thread in std::fs::read_dir(format!("/proc/{}/task", self.0.id()))? {
+            // A thread may end meanwhile.
+            for child in std::fs::read_to_string(thread?.path().join("children")).unwrap_or_default().split_whitespace()
+            {
+                children.push(Observed(child.parse()?));
+            }
+        }
+        ensure!(!children.is_empty(), "the kernel reports no child process");
+        Ok(children)
+    }
+
     /// Returns the child that has an argument with this ending.
     pub(crate) fn child_with(&self, ending: &str) -> Result<Observed> {
-        for thread in std::fs::read_dir(format!("/proc/{}/task", self.0.id()))? {
-            for child in std::fs::read_to_string(thread?.path().join("children"))?.split_whitespace() {
-                let child = Observed(child.parse()?);
-                if child.read("cmdline")?.split('\0').any(|argument| argument.ends_with(ending)) {
-                    return Ok(child);
-                }
+        for child in self.children()? {
+            if child.read("cmdline")?.split('\0').any(|argument| argument.ends_with(ending)) {
+                return Ok(child);
             }
         }
         bail!("no child process has the argument `{ending}`")
@@ -68,14 +78,15 @@ impl Observed {
         Ok(self.field("io", "write_bytes")? / 1_024.0)
     }
 
-    /// Returns the CPU time of its present threads.
+    /// Returns its CPU time, including that of threads that have ended.
+    #[cfg(target_os = "linux")]
     pub(crate) fn cpu_time(self) -> Result<Duration> {
-        let mut nanoseconds = 0;
-        for thread in std::fs::read_dir(format!("/proc/{}/task", self.0))? {
-            let counters = std::fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
-            nanoseconds += counters.split(' ').next().and_then(|first| first.parse().ok()).unwrap_or(0);
-        }
-        Ok(Duration::from_nanos(nanoseconds))
+        Ok(nix::time::clock_getcpuclockid(Pid::from_raw(self.0.cast_signed()))?.now()?.into())
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn cpu_time(self) -> Result<Duration> {
+        bail!("measuring the CPU time of process {} needs Linux", self.0)
     }
 
     pub(crate) fn signal(self, signal: Signal) -> Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use crate::cluster::Cost;
 use crate::compare::{Estimate, Rounds};
 
 const HEADER: &str = "| Measurement | Portcullis | Reference | Ratio |\n|---|---|---|---|\n";
@@ -13,8 +14,33 @@ const DIGITS: usize = 3;
 /// For ratios whose error is unknown.
 const RATIO_DIGITS: usize = 2;
 
+/// The rows of one group.
+#[derive(Default)]
+pub(crate) struct Report(Vec<Row>);
+
 /// One line of the table.
 pub(crate) struct Row([String; 4]);
+
+impl Report {
+    /// Prints the row at once, so that a later failure does not lose it.
+    pub(crate) fn add(&mut self, row: Row) {
+        println!("{row}");
+        self.0.push(row);
+    }
+
+    pub(crate) fn add_all(&mut self, rows: Vec<Row>) {
+        for row in rows {
+            self.add(row);
+        }
+    }
+
+    /// Replaces or adds rows of the table.
+    pub(crate) fn write(&self, docs: &Path) -> Result<()> {
+        let path = docs.join("benchmarks.md");
+        let page = merge(&std::fs::read_to_string(&path)?, &self.0).context("benchmarks.md has no comparison table")?;
+        Ok(std::fs::write(path, page)?)
+    }
+}
 
 impl Row {
     /// A ratio of rates, of which more is better.
@@ -27,9 +53,19 @@ impl Row {
 
     /// A ratio of median latencies, of which less is better.
     pub(crate) fn latencies(name: &str, rounds: Rounds, reference: &str) -> Self {
-        let seconds = rounds.estimate(|sample| sample.median.as_secs_f64());
+        Self::seconds(name, &rounds.estimate(|sample| sample.median.as_secs_f64()), reference)
+    }
+
+    /// A ratio of CPU times for each call, of which less is better.
+    pub(crate) fn cpu_times(name: &str, rounds: &[(Cost, Cost)], reference: &str) -> Self {
+        let seconds = |cost: &Cost| cost.cpu_per_call.as_secs_f64();
+        let rounds: Vec<_> = rounds.iter().map(|(ours, theirs)| (seconds(ours), seconds(theirs))).collect();
+        Self::seconds(name, &Estimate::of_costs(&rounds), reference)
+    }
+
+    fn seconds(name: &str, seconds: &Estimate, reference: &str) -> Self {
         let mut row = Self::times(name, [seconds.ours, seconds.theirs].map(Duration::from_secs_f64).into(), reference);
-        row.0[3] = ratio(&seconds);
+        row.0[3] = ratio(seconds);
         row
     }
 
@@ -70,13 +106,6 @@ fn ratio(estimate: &Estimate) -> String {
 fn rounded(value: f64, digits: usize) -> f64 {
     let decimals = digits - 1;
     format!("{value:.decimals$e}").parse().unwrap_or(value)
-}
-
-/// Replaces or adds rows of the table.
-pub(crate) fn write(docs: &Path, rows: &[Row]) -> Result<()> {
-    let path = docs.join("benchmarks.md");
-    let page = merge(&std::fs::read_to_string(&path)?, rows).context("benchmarks.md has no comparison table")?;
-    Ok(std::fs::write(path, page)?)
 }
 
 fn merge(page: &str, new: &[Row]) -> Option<String> {

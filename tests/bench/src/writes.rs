@@ -1,4 +1,6 @@
 //! Writes at the leader of three nodes, against the leader of three etcd nodes and against OpenFGA.
+//!
+//! Those have no roles or locks, so they are compared with the plain tenant, and that with the production tenant.
 
 use std::path::Path;
 
@@ -8,12 +10,11 @@ use portcullis_client::Client;
 use portcullis_client::v1::relationship_update::Operation::Touch;
 use tonic::transport::Channel;
 
-use crate::checks::DOCS_SIZE;
 use crate::cluster::{self, Cluster};
-use crate::compare::compare;
 use crate::drive::{CALLERS, Load, channel, connections};
 use crate::process::{self, Process};
-use crate::report::Row;
+use crate::production::Source;
+use crate::report::{Report, Row};
 use crate::servers::{OPENFGA, Server};
 use crate::{Args, alternatives};
 
@@ -60,42 +61,56 @@ struct Header {
     member_id: u64,
 }
 
-pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
+pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let openfga = args.openfga.as_deref().context("`writes` needs `--openfga`")?;
+    let etcd = args.etcd.as_deref().context("`writes` needs `--etcd`")?;
+    let schedule = args.schedule();
     let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
-    let tenant = cluster.load("docs", args.scaled(DOCS_SIZE as usize).try_into()?)?.tenant;
+    let tenant = cluster.load("docs", args.docs_size()?)?.tenant;
     let ours = load(connections(|| cluster.client(1, &tenant))?);
+    report.add(in_production(args, &ours).await?);
+
     let folder = tempfile::tempdir()?;
-    let (_etcd, leader) = start_etcd(args.etcd.as_deref().context("`writes` needs `--etcd`")?, folder.path()).await?;
+    let (_etcd, leader) = start_etcd(etcd, folder.path()).await?;
     let theirs = Load::new(connections(|| channel(&leader))?, |channel, nth| {
         call::<_, ()>(channel, "/etcdserverpb.KV/Put", Put { key: relationship(nth), value: String::new() })
     });
-    let rates = compare(&ours, &theirs, CALLERS).await?;
-    let crowded = compare(&ours, &theirs, MANY_CALLERS).await?;
-    let alone = compare(&ours, &theirs, 1).await?;
+    report.add(Row::rates("Single writes, plain tenant", schedule.compare(&ours, &theirs, CALLERS).await?, ETCD));
+    let crowded = schedule.compare(&ours, &theirs, MANY_CALLERS).await?;
+    report.add(Row::rates("Single writes, plain tenant, 256 callers", crowded, ETCD));
+    report.add(Row::latencies("A lone write, plain tenant, median", schedule.compare(&ours, &theirs, 1).await?, ETCD));
     let server = Server::openfga(openfga).await?;
-    let unreplicated = compare(&ours, &alternatives::openfga_writes(&server).await?, CALLERS).await?;
+    let unreplicated = schedule.compare(&ours, &alternatives::openfga_writes(&server).await?, CALLERS).await?;
+    report.add(Row::rates("Single writes, plain tenant, against OpenFGA", unreplicated, OPENFGA));
     drop(server);
 
-    let ours = Load::new(connections(|| cluster.client(1, &tenant))?, |client, nth| async move {
-        cluster::write(&client, Touch, batch(nth).collect()).await
-    });
+    let ours = batches(connections(|| cluster.client(1, &tenant))?);
     let theirs = Load::new(connections(|| channel(&leader))?, |channel, nth| {
         let success = batch(nth).map(|key| Operation { put: Put { key, value: String::new() } }).collect();
         call::<_, ()>(channel, "/etcdserverpb.KV/Txn", Transaction { success })
     });
-    Ok(vec![
-        Row::rates("Single writes", rates, ETCD),
-        Row::rates("Single writes, 256 callers", crowded, ETCD),
-        Row::latencies("A lone write, median", alone, ETCD),
-        Row::rates("Single writes, against OpenFGA", unreplicated, OPENFGA),
-        Row::rates("Writes of 100 relationships", compare(&ours, &theirs, CALLERS).await?, ETCD),
-    ])
+    let rounds = schedule.compare(&ours, &theirs, CALLERS).await?;
+    report.add(Row::rates("Writes of 100 relationships, plain tenant", rounds, ETCD));
+    Ok(())
+}
+
+/// The production tenant has a cluster of its own, because tenants that write to the same one limit each other's concurrency.
+async fn in_production(args: &Args, plain: &Load) -> Result<Row> {
+    let source = Source::generate(&args.portcullis, args.docs_size()?).await?;
+    let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
+    let dataset = source.load(&cluster).await?;
+    let ours = load(connections(|| cluster.client(1, &dataset.tenant))?);
+    Ok(Row::rates("Single writes", args.schedule().compare(&ours, plain, CALLERS).await?, "the plain tenant"))
 }
 
 /// Returns calls that each create one relationship.
 pub(crate) fn load(clients: Vec<Client>) -> Load {
     Load::new(clients, |client, nth| async move { cluster::write(&client, Touch, vec![relationship(nth)]).await })
+}
+
+/// Returns calls that each create 100 relationships.
+pub(crate) fn batches(clients: Vec<Client>) -> Load {
+    Load::new(clients, |client, nth| async move { cluster::write(&client, Touch, batch(nth).collect()).await })
 }
 
 fn relationship(nth: usize) -> String {
