@@ -5,8 +5,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 
 use portcullis_client::v1;
+use portcullis_model::Timestamp;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, binary, wait};
 use serde_json::{Value, json};
@@ -14,6 +16,7 @@ use tokio::process::Command;
 
 use crate::callers::key_of;
 use crate::credentials::write;
+use crate::secrets::metrics;
 use crate::shell::run_by;
 
 #[derive(Default)]
@@ -126,5 +129,82 @@ async fn grants_are_mirrored_and_their_state_is_truthful() -> anyhow::Result<()>
     broker.kill().await?;
     run(&root, "target delete prod --force").await?.done();
     assert!(!run(&root, "grants get b").await?.done().contains("target"));
+    cluster.finish()
+}
+
+const SCHEMA: &str = "use expiration
+    caveat risky(subject_risk int) { subject_risk > 50 }
+    definition user {} definition org {}
+    definition group { relation member: user | user with risky | user with expiration }
+    definition app { relation parent: org relation owner: org relation editor: user permission edit = editor }";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_causes_lists_only_when_its_coverage_may_have_changed() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let folder = tempfile::tempdir()?;
+    let api = Arc::<Mutex<Api>>::default();
+    let target = mock(&api, &write(folder.path(), "token", "secret")?)?;
+    let config = write(folder.path(), "broker.toml", &format!("reconcile-every = '1h'\n{target}"))?;
+    let root = key_of(cluster.client(1), "user:root").await?.key;
+    let run = async |line: &str| run_by(&cluster, &root, &line.split(' ').collect::<Vec<_>>()).await;
+    let calls = async |method: &str| {
+        let page = metrics(&cluster, 1, &root).await?;
+        let rows = page.lines().filter(|row| row.starts_with("portcullis_rpc_requests_total") && row.contains(method));
+        anyhow::Ok(rows.filter_map(|row| row.rsplit(' ').next()?.parse::<u64>().ok()).sum::<u64>())
+    };
+    let until_bound = async |what: &str, is_bound: bool| {
+        let count = 1 + usize::from(is_bound);
+        wait::until_true(what, WAIT_TIMEOUT, async || Ok(api.lock().unwrap().bindings.len() == count)).await
+    };
+    let lists_after_heartbeats = async || {
+        let awaited = calls("ListLocks").await? + 3;
+        wait::until_true("heartbeats", WAIT_TIMEOUT, async || Ok(calls("ListLocks").await? >= awaited)).await?;
+        calls("ListGrants").await
+    };
+    for line in [
+        &format!("schema write {}", write(folder.path(), "first.zed", SCHEMA)?),
+        "role create ops --permission app#edit",
+        "grant user:ann ops app:shop",
+        "risk set user:ann 10",
+        "relationship create app:shop#owner@org:closed",
+        "lock add --reason=r group:out#member",
+        "lock add --reason=r org:closed --id=closed",
+    ] {
+        run(line).await?.done();
+    }
+    let mut command = Command::new(binary::portcullis()?);
+    command.args(["broker", "--config", &config, "--endpoint", &cluster.node(1).client_address]);
+    command.arg("--ca-file").arg(cluster.authorities(1)).env("PORTCULLIS_API_KEY", &root);
+    let mut broker = command.stderr(Stdio::null()).kill_on_drop(true).spawn()?;
+    until_bound("the first list", true).await?;
+    run("relationship create group:out#member@user:ann[risky]").await?.done();
+    lists_after_heartbeats().await?;
+    until_bound("a membership whose caveat is false", true).await?;
+
+    let contained = SCHEMA.replace("permission edit", "permission portcullis_parent = owner permission edit");
+    for (line, is_bound) in [
+        ("risk set user:ann 90", false),
+        ("relationship delete group:out#member@user:ann", true),
+        ("relationship create app:shop#parent@org:closed", false),
+        ("relationship delete app:shop#parent@org:closed", true),
+        (&format!("schema write {}", write(folder.path(), "second.zed", &contained)?), false),
+        ("lock remove closed --reason=r", true),
+        ("relationship create group:out#member@user:ann", false),
+    ] {
+        run(line).await?.done();
+        until_bound(line, is_bound).await?;
+    }
+    let soon = Timestamp(UNIX_EPOCH.elapsed()?.as_millis().try_into()?).plus_ms(5_000);
+    run(&format!("relationship touch group:out#member@user:ann[expiration:{soon}]")).await?.done();
+    until_bound("the membership expires", true).await?;
+
+    // A busy machine can delay a watch, which rightly causes a list.
+    wait::until_true("heartbeats without a list", WAIT_TIMEOUT, async || {
+        let before = calls("ListGrants").await?;
+        run("grant user:bob ops app:other").await?.done();
+        Ok(before > 0 && lists_after_heartbeats().await? == before)
+    })
+    .await?;
+    broker.kill().await?;
     cluster.finish()
 }

@@ -1,13 +1,15 @@
 //! Follows the cluster, and publishes the selected grants that are in effect.
 //!
 //! A lock or a deactivation suspends grants without an event for them, and so does joining a locked group. The grants are
-//! therefore listed again after every lock event, and at every heartbeat while the tenant has locks.
+//! therefore listed again after every lock event, and, while the tenant has locks, at the first heartbeat after a change
+//! that may alter what they cover. Removals are published while a list is in progress.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use portcullis_client::{Client, Error, v1};
-use portcullis_model::Token;
+use portcullis_client::{Client, Error, Watch, v1};
+use portcullis_model::{Token, limit};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -19,6 +21,10 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The age of the last watch message after which the watch is not relied on.
 const WATCH_SILENCE_MAX: Duration = Duration::from_secs(2);
 const MESSAGES_QUEUED_MAX: usize = 256;
+/// The number of watch messages that are applied during one read. Further ones wait for its end.
+const MESSAGES_REPLAYED_MAX: usize = 4_096;
+/// How long to wait for proof that the locks cover the same grants, before listing them.
+const COVERAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The number of ended grants whose order is remembered.
 const ENDED_MAX: usize = 100;
 
@@ -57,6 +63,12 @@ impl Desired {
     }
 }
 
+/// A watch message. `None` means that the watch starts again, and may have missed changes.
+type Message = Option<v1::WatchResponse>;
+
+/// The grants in effect by id, and the revision of their first page.
+type Listing = (BTreeMap<String, ActiveGrant>, Option<Token>);
+
 pub(crate) struct Follower {
     client: Client,
     /// Roles and scopes.
@@ -67,6 +79,8 @@ pub(crate) struct Follower {
     listed: Option<(Instant, Option<Token>)>,
     /// When the watch last delivered a message.
     watched: Option<Instant>,
+    /// See [`has_same_coverage`].
+    coverage: Option<Watch>,
     is_cut_off: bool,
     /// Since when the cluster has answered that the broker lacks its rights.
     denied_since: Option<Instant>,
@@ -79,7 +93,17 @@ impl Follower {
         timing: Timing,
         desired: watch::Sender<Desired>,
     ) -> Self {
-        Self { client, selectors, timing, desired, listed: None, watched: None, is_cut_off: false, denied_since: None }
+        Self {
+            client,
+            selectors,
+            timing,
+            desired,
+            listed: None,
+            watched: None,
+            coverage: None,
+            is_cut_off: false,
+            denied_since: None,
+        }
     }
 
     /// Runs until it is dropped.
@@ -94,12 +118,14 @@ impl Follower {
             let is_heartbeat = tokio::select! {
                 _ = heartbeat.tick() => true,
                 1.. = receiver.recv_many(&mut messages, MESSAGES_QUEUED_MAX) => false,
+                // A change during the last read requires another list.
+                () = std::future::ready(()), if self.listed.is_none() && !self.is_cut_off => false,
             };
             for message in messages.drain(..) {
-                self.apply(message);
+                self.receive(message);
             }
             if is_heartbeat || self.listed.is_none() {
-                let result = self.confirm().await;
+                let result = self.confirm(&mut receiver).await;
                 match (&result, self.is_cut_off) {
                     (Err(error), false) => tracing::error!(%error, "cannot read the grants from the cluster"),
                     (Ok(()), true) => tracing::info!("the cluster answers again"),
@@ -126,65 +152,106 @@ impl Follower {
         }
     }
 
-    /// Applies a watch message. `None` means that the watch starts again, and may have missed changes.
-    fn apply(&mut self, message: Option<v1::WatchResponse>) {
+    /// Publishes the effect of a message, and returns the message as it was applied.
+    fn receive(&mut self, message: Message) -> Message {
+        let was_watching = self.watched.is_some();
+        self.watched = message.is_some().then(Instant::now);
+        // The first message is a checkpoint. Changes between a list and the start of a watch are in neither.
+        let message = message.filter(|_| was_watching);
+        // A commit is published whole, so that its removals are one batch.
+        self.desired.clone().send_if_modified(|desired| self.apply(message.as_ref(), desired));
+        message
+    }
+
+    /// Returns whether the message modified `desired`.
+    fn apply(&mut self, message: Option<&v1::WatchResponse>, desired: &mut Desired) -> bool {
         let Some(message) = message else {
             self.listed = None;
-            self.watched = None;
-            return;
+            return false;
         };
-        // Changes between a list and the start of a watch are in neither.
-        if self.watched.replace(Instant::now()).is_none() {
-            self.listed = None;
-        }
         match (self.listed.and_then(|(_, listed)| listed), message.position.as_ref().and_then(token)) {
             // The tenant has moved, and the revisions of two shards cannot be compared.
             (Some(listed), Some(watched)) if watched.group != listed.group => self.listed = None,
-            (Some(listed), Some(watched)) if watched.revision <= listed.revision => return,
+            (Some(listed), Some(watched)) if watched.revision <= listed.revision => return false,
             _ => {}
         }
-        // A commit is published whole, so that its removals are one batch.
-        self.desired.send_if_modified(|desired| {
-            let mut is_modified = false;
-            for change in message.changes {
-                let Some(v1::change::Change::Grant(grant)) = change.change else {
-                    // The next list would show this too, but it takes time.
-                    if let Some(v1::change::Change::Lock(lock)) = &change.change {
-                        is_modified |= desired.end_locked(&lock.target);
-                    }
-                    self.listed = None;
-                    continue;
-                };
-                let is_selected = self.selectors.contains(&(grant.role.clone(), grant.scope.clone()));
-                if !is_selected {
-                    continue;
+        let mut is_modified = false;
+        for change in &message.changes {
+            let Some(v1::change::Change::Grant(grant)) = &change.change else {
+                // The next list would show this too, but it takes time.
+                if let Some(v1::change::Change::Lock(lock)) = &change.change {
+                    is_modified |= desired.end_locked(&lock.target);
                 }
-                let Some(grants) = desired.grants.as_mut() else { continue };
-                match (ActiveGrant::of(&grant), grants.get_mut(&grant.id)) {
-                    (None, _) => {
-                        let ended = Vec::from_iter(grants.remove(&grant.id).map(|active| active.id));
-                        is_modified |= desired.note_ended(ended);
-                    }
-                    (Some(active), Some(known)) => (*known, is_modified) = (active, true),
-                    // An event can show a suspended grant as active, so only a list adds grants.
-                    (Some(_), None) => self.listed = None,
-                }
+                self.listed = None;
+                continue;
+            };
+            let is_selected = self.selectors.contains(&(grant.role.clone(), grant.scope.clone()));
+            if !is_selected {
+                continue;
             }
-            is_modified
-        });
+            let Some(grants) = desired.grants.as_mut() else { continue };
+            match (ActiveGrant::of(grant), grants.get_mut(&grant.id)) {
+                (None, _) => {
+                    let ended = Vec::from_iter(grants.remove(&grant.id).map(|active| active.id));
+                    is_modified |= desired.note_ended(ended);
+                }
+                (Some(active), Some(known)) => (*known, is_modified) = (active, true),
+                // An event can show a suspended grant as active, so only a list adds grants.
+                (Some(_), None) => self.listed = None,
+            }
+        }
+        is_modified
     }
 
     /// Makes sure that the published grants are current.
-    async fn confirm(&mut self) -> Result<(), Error> {
+    async fn confirm(&mut self, messages: &mut mpsc::Receiver<Message>) -> Result<(), Error> {
         let began = Instant::now();
         let is_recent = self.listed.is_some_and(|(at, _)| at.elapsed() < self.timing.reconcile_every);
         let is_watching = self.watched.is_some_and(|at| at.elapsed() < WATCH_SILENCE_MAX);
-        let locks = v1::ListLocksRequest { page_size: 1, ..v1::ListLocksRequest::default() };
+        let current = self.listed.filter(|_| is_recent && is_watching);
+        let client = self.client.clone();
+        let selectors = self.selectors.clone();
+        let mut coverage = self.coverage.take();
+        let read = async {
+            if let Some((_, listed)) = current
+                && has_same_coverage(&client, listed, &mut coverage).await?
+            {
+                return Ok(None);
+            }
+            coverage = None;
+            list(&client, selectors).await.map(Some)
+        };
+        self.publish(began, read, messages).await?;
+        self.coverage = coverage;
+        Ok(())
+    }
+
+    /// Publishes the result of `read`, which is `None` if no list was needed, and the messages that arrive before it.
+    async fn publish(
+        &mut self,
+        began: Instant,
+        read: impl Future<Output = Result<Option<Listing>, Error>>,
+        messages: &mut mpsc::Receiver<Message>,
+    ) -> Result<(), Error> {
+        let mut read = pin!(read);
+        let mut received = Vec::new();
+        let listing = loop {
+            tokio::select! {
+                listing = &mut read => break listing?,
+                Some(message) = messages.recv(), if received.len() < MESSAGES_REPLAYED_MAX => {
+                    received.push(self.receive(message));
+                }
+            }
+        };
         let mut listed = None;
-        if !is_recent || !is_watching || !self.client.list_locks(locks).await?.locks.is_empty() {
-            let (grants, token) = self.list().await?;
-            listed = Some(grants);
+        if let Some((grants, token)) = listing {
             self.listed = Some((began, token));
+            // The list may be older than these messages, and must not bring back what they removed.
+            let mut replayed = Desired { grants: Some(grants), ..Desired::unknown() };
+            for message in &received {
+                self.apply(message.as_ref(), &mut replayed);
+            }
+            listed = replayed.grants;
         }
         self.desired.send_if_modified(|desired| {
             let was_silent = desired.confirmed.elapsed() >= self.timing.max_silence;
@@ -197,35 +264,65 @@ impl Follower {
         });
         Ok(())
     }
+}
 
-    async fn list(&self) -> Result<(BTreeMap<String, ActiveGrant>, Option<Token>), Error> {
-        let mut grants = BTreeMap::new();
-        let mut first = None;
-        for (role, scope) in self.selectors.iter().cloned() {
-            let filter = Some(v1::GrantFilter { role, scope, ..v1::GrantFilter::default() });
-            let mut request = v1::ListGrantsRequest { filter, active_only: true, ..v1::ListGrantsRequest::default() };
-            loop {
-                let page = match self.client.list_grants(request.clone()).await {
-                    Err(error) if error.reason() == "TENANT_NOT_FOUND" => {
-                        tracing::warn!(%error, "the tenant has no grants");
-                        return Ok((BTreeMap::new(), None));
-                    }
-                    page => page?,
-                };
-                first = first.or(page.position.as_ref().and_then(token));
-                grants.extend(page.grants.iter().filter_map(ActiveGrant::of).map(|active| (active.id.clone(), active)));
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
+/// Returns whether the tenant has no locks, or they certainly cover what they did at `listed`. An expiry counts as a deletion.
+///
+/// `changes` is a separate watch, so that a bulk load of relationships delays no revocation. It must be dropped after `false`.
+async fn has_same_coverage(client: &Client, listed: Option<Token>, changes: &mut Option<Watch>) -> Result<bool, Error> {
+    use v1::ChangeKind::{Lock, Relationship, RiskScore, Schema};
+    let page = client.list_locks(v1::ListLocksRequest { page_size: 1, ..v1::ListLocksRequest::default() }).await?;
+    if page.locks.is_empty() {
+        return Ok(true);
+    }
+    let Some((listed, now)) = listed.zip(page.position.as_ref().and_then(token)) else { return Ok(false) };
+    let changes = changes.get_or_insert_with(|| {
+        client.watch(v1::WatchRequest {
+            since: listed.to_string(),
+            kinds: [Lock, Relationship, RiskScore, Schema].map(i32::from).to_vec(),
+            checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS_MIN).try_into().ok(),
+            ..v1::WatchRequest::default()
+        })
+    });
+    let is_quiet = async {
+        while let Ok(v1::WatchResponse { is_checkpoint: true, position, .. }) = changes.message().await {
+            if position.as_ref().and_then(token).is_some_and(|at| at.group == now.group && at.revision >= now.revision)
+            {
+                return true;
             }
         }
-        if self.selectors.is_empty() {
-            // A target without rules still needs to know whether the cluster answers.
-            self.client.list_targets(v1::ListTargetsRequest::default()).await?;
+        false
+    };
+    Ok(listed.group == now.group && tokio::time::timeout(COVERAGE_WAIT_MAX, is_quiet).await.unwrap_or(false))
+}
+
+async fn list(client: &Client, selectors: BTreeSet<(String, String)>) -> Result<Listing, Error> {
+    let mut grants = BTreeMap::new();
+    let mut first = None;
+    for (role, scope) in selectors.iter().cloned() {
+        let filter = Some(v1::GrantFilter { role, scope, ..v1::GrantFilter::default() });
+        let mut request = v1::ListGrantsRequest { filter, active_only: true, ..v1::ListGrantsRequest::default() };
+        loop {
+            let page = match client.list_grants(request.clone()).await {
+                Err(error) if error.reason() == "TENANT_NOT_FOUND" => {
+                    tracing::warn!(%error, "the tenant has no grants");
+                    return Ok((BTreeMap::new(), None));
+                }
+                page => page?,
+            };
+            first = first.or(page.position.as_ref().and_then(token));
+            grants.extend(page.grants.iter().filter_map(ActiveGrant::of).map(|active| (active.id.clone(), active)));
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
         }
-        Ok((grants, first))
     }
+    if selectors.is_empty() {
+        // A target without rules still needs to know whether the cluster answers.
+        client.list_targets(v1::ListTargetsRequest::default()).await?;
+    }
+    Ok((grants, first))
 }
 
 fn token(position: &v1::Position) -> Option<Token> {
@@ -233,7 +330,7 @@ fn token(position: &v1::Position) -> Option<Token> {
 }
 
 /// Forwards watch messages. After a failure, it sends `None` and starts at the cluster's current revision.
-async fn watch_changes(client: Client, messages: mpsc::Sender<Option<v1::WatchResponse>>) {
+async fn watch_changes(client: Client, messages: mpsc::Sender<Message>) {
     let kinds = [v1::ChangeKind::Grant, v1::ChangeKind::Lock, v1::ChangeKind::Role].map(i32::from).to_vec();
     loop {
         let mut watch = client.watch(v1::WatchRequest { kinds: kinds.clone(), ..v1::WatchRequest::default() });
@@ -269,8 +366,29 @@ mod tests {
             (follower.listed, follower.watched) = (Some((Instant::now(), Some(token(1, 50)))), Some(Instant::now()));
             let position =
                 Some(v1::Position { revision: watched.revision.0, token: watched.to_string(), ..<_>::default() });
-            follower.apply(Some(v1::WatchResponse { position, changes: vec![<_>::default()], ..<_>::default() }));
+            follower.receive(Some(v1::WatchResponse { position, changes: vec![<_>::default()], ..<_>::default() }));
             assert_eq!(follower.listed.is_none(), lists_again, "{watched}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_revocation_overtakes_a_list_which_does_not_undo_it() {
+        let timing = Timing { max_silence: Duration::from_mins(1), reconcile_every: Duration::from_mins(1) };
+        let revoked = v1::Grant { id: "g".to_owned(), state: v1::grant::State::Revoked.into(), ..<_>::default() };
+        let grants = BTreeMap::from([(revoked.id.clone(), ActiveGrant::in_any_state(&revoked))]);
+        let (desired, mut published) = watch::channel(Desired { grants: Some(grants.clone()), ..Desired::unknown() });
+        let client = Client::new(Options::new(["127.0.0.1:1"])).unwrap();
+        let mut follower = Follower::new(client, BTreeSet::from([<_>::default()]), timing, desired);
+        follower.watched = Some(Instant::now());
+        let (sender, mut messages) = mpsc::channel(1);
+        let changes = vec![v1::Change { change: Some(v1::change::Change::Grant(Box::new(revoked))) }];
+        sender.send(Some(v1::WatchResponse { changes, ..<_>::default() })).await.unwrap();
+        let stale_list = async {
+            let removal = tokio::time::timeout(Duration::from_mins(1), published.changed()).await;
+            assert!(removal.is_ok(), "the revocation waits for the list");
+            Ok(Some((grants, None)))
+        };
+        follower.publish(Instant::now(), stale_list, &mut messages).await.unwrap();
+        assert_eq!(published.borrow().grants, Some(BTreeMap::new()));
     }
 }
