@@ -37,12 +37,12 @@ pub(crate) struct Meter {
 
 impl Open {
     pub(crate) fn note(&self, decided: &Decided<'_>) {
-        let Decided { tenant, grant, locked, .. } = *decided;
+        let Decided { tenant, generation, grant, may_expire, locked, .. } = *decided;
         let permission = (&decided.resource.object_type, decided.permission);
         let selected = locked || self.policy.wants(permission, decided.answer, rand::random);
-        // Only the writer thread can determine whether a grant is elevated, so enqueue unless it has cached the grant
-        // as standing.
-        if !selected && grant.is_none_or(|grant| self.standing.has(tenant, grant)) {
+        // Only the writer thread can determine whether an expiring grant is elevated, so enqueue unless it has cached
+        // the grant as standing.
+        if !selected && grant.is_none_or(|grant| !may_expire || self.standing.has(tenant, generation, grant)) {
             return;
         }
         if self.queue.try_send(Box::new(QueuedDecision::new(decided, now(), selected))).is_err() {

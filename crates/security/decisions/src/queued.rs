@@ -13,6 +13,8 @@ use crate::entry::{Access, Answer, Recorded};
 #[derive(Clone, Copy, Debug)]
 pub struct Decided<'a> {
     pub tenant: &'a TenantId,
+    /// A revision at which the tenant existed, which tells it from others of the same name.
+    pub generation: Revision,
     pub subject: &'a Subject,
     pub permission: &'a PermissionName,
     pub resource: &'a Object,
@@ -24,6 +26,8 @@ pub struct Decided<'a> {
     pub missing: Option<&'a BTreeSet<Arc<str>>>,
     /// The grant that allowed access, if the schema alone did not.
     pub grant: Option<&'a GrantId>,
+    /// Whether the grant may have an expiry. Every elevated grant has one.
+    pub may_expire: bool,
     /// Whether a lock denied access that would otherwise be allowed.
     pub locked: bool,
     /// Whether access was denied only because a pending write affected the result and the caller chose not to wait.
@@ -40,6 +44,8 @@ pub struct Decided<'a> {
 pub(crate) struct QueuedDecision {
     pub(crate) time: Timestamp,
     pub(crate) tenant: TenantId,
+    /// `None` if the grant has no expiry, and so needs no lookup.
+    pub(crate) generation: Option<Revision>,
     pub(crate) grant: Option<GrantId>,
     /// Whether the decision is recorded regardless of the kind of grant.
     pub(crate) selected: bool,
@@ -62,6 +68,7 @@ impl QueuedDecision {
         Self {
             time,
             tenant: decided.tenant.clone(),
+            generation: decided.may_expire.then_some(decided.generation),
             grant: decided.grant.cloned(),
             selected,
             subject: decided.subject.clone(),

@@ -1,15 +1,16 @@
-//! A cache of grants known to be standing, that is, not obtained through an access request.
+//! A cache of expiring grants known to be standing, that is, not obtained through an access request.
 //!
 //! Decisions under elevated grants are always recorded, and only the state shows which grants are elevated. The writer
 //! thread looks that up and caches standing grants here, so that a check under one costs a hash and a memory read.
 //!
-//! The cache is direct-mapped: each slot holds one grant, and an evicted grant is looked up again.
+//! The cache is direct-mapped: each slot holds one grant, and an evicted grant is looked up again. A recreated tenant
+//! can reuse IDs for different grants, so its generation is part of the key.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::fast::RandomState;
-use portcullis_model::{GrantId, TenantId};
+use portcullis_model::{GrantId, Revision, TenantId};
 
 /// The number of slots, which take 128 KiB in total.
 const SLOTS: usize = 16_384;
@@ -25,19 +26,14 @@ impl StandingGrantCache {
         Self { hasher: RandomState::default(), slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    pub(crate) fn has(&self, tenant: &TenantId, grant: &GrantId) -> bool {
-        let hash = self.hasher.hash_one((tenant, grant));
+    pub(crate) fn has(&self, tenant: &TenantId, generation: Revision, grant: &GrantId) -> bool {
+        let hash = self.hasher.hash_one((tenant, generation, grant));
         self.slot(hash).load(Ordering::Relaxed) == hash
     }
 
-    pub(crate) fn learn(&self, tenant: &TenantId, grant: &GrantId) {
-        let hash = self.hasher.hash_one((tenant, grant));
+    pub(crate) fn learn(&self, tenant: &TenantId, generation: Revision, grant: &GrantId) {
+        let hash = self.hasher.hash_one((tenant, generation, grant));
         self.slot(hash).store(hash, Ordering::Relaxed);
-    }
-
-    /// Clears the cache. A tenant that is deleted and recreated can reuse IDs for different grants.
-    pub(crate) fn forget(&self) {
-        self.slots.iter().for_each(|slot| slot.store(0, Ordering::Relaxed));
     }
 
     fn slot(&self, hash: u64) -> &AtomicU64 {
@@ -51,16 +47,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_stay_cached_until_the_cache_is_cleared() {
+    fn grants_stay_cached_until_the_tenant_is_recreated() {
         let (standing, tenant) = (StandingGrantCache::new(), TenantId::default_tenant());
         let grants: Vec<GrantId> = (0..100).map(|index| format!("g{index}").parse().unwrap()).collect();
-        assert!(grants.iter().all(|grant| !standing.has(&tenant, grant)));
+        assert!(grants.iter().all(|grant| !standing.has(&tenant, Revision(1), grant)));
         for grant in &grants {
-            standing.learn(&tenant, grant);
-            assert!(standing.has(&tenant, grant));
-            assert!(!standing.has(&TenantId::system(), grant), "the same ID in another tenant is a different grant");
+            standing.learn(&tenant, Revision(1), grant);
+            assert!(standing.has(&tenant, Revision(1), grant));
+            assert!(
+                !standing.has(&TenantId::system(), Revision(1), grant),
+                "the same ID in another tenant is a different grant"
+            );
         }
-        standing.forget();
-        assert!(grants.iter().all(|grant| !standing.has(&tenant, grant)));
+        assert!(grants.iter().all(|grant| !standing.has(&tenant, Revision(2), grant)));
     }
 }

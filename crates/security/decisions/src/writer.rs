@@ -165,12 +165,13 @@ impl Writer {
 
     fn take(&mut self, noted: QueuedDecision) {
         let access = noted.grant.as_ref().and_then(|grant| {
-            if self.open.standing.has(&noted.tenant, grant) {
+            let Some(generation) = noted.generation else { return Some(Access::Standing) };
+            if self.open.standing.has(&noted.tenant, generation, grant) {
                 return Some(Access::Standing);
             }
             let access = (self.access_of)(&noted.tenant, grant);
             if access == Some(Access::Standing) {
-                self.open.standing.learn(&noted.tenant, grant);
+                self.open.standing.learn(&noted.tenant, generation, grant);
             }
             access
         });
@@ -206,7 +207,6 @@ impl Writer {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.open.standing.forget();
         if !self.is_synced
             && let Some(segment) = self.segment.as_ref()
         {

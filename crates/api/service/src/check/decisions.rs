@@ -19,8 +19,11 @@ impl CallContext {
             node::Decision::Deny => (Decision::Deny, None),
             node::Decision::Conditional(missing) => (Decision::Conditional, Some(missing)),
         };
+        // Only allows through expiring grants use this. A version that was rebuilt from the history lacks it.
+        let created = if answer.ends { served.view.resident.created(tenant) } else { None };
         self.decisions.note(&Decided {
             tenant,
+            generation: created.unwrap_or(served.view.revision),
             subject: &question.subject,
             permission: &question.permission,
             resource: &question.resource,
@@ -29,6 +32,7 @@ impl CallContext {
             answer: decision,
             missing,
             grant: answer.grant.as_ref(),
+            may_expire: answer.ends,
             locked: answer.locked,
             // An uncertain historical result never resolves: repeating the check gives the same denial.
             in_doubt: answer.in_doubt && served.as_of().is_none(),

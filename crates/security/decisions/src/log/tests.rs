@@ -12,7 +12,7 @@ use crate::{Access, chain, folder};
 
 const KEEP: Retention = Retention { age: Duration::from_hours(24), bytes: 1 << 30 };
 
-/// Starts a log in a directory. Grants with IDs that start with `e` are elevated.
+/// Starts a log in a directory. Grants with IDs that start with `e` are elevated, and `permanent` must not be read.
 fn start(folder: &Path, policy: &str) -> Log {
     let options = Options {
         group: GroupId::FIRST,
@@ -22,6 +22,7 @@ fn start(folder: &Path, policy: &str) -> Log {
         keep: KEEP,
     };
     let access_of = |_: &TenantId, grant: &GrantId| {
+        assert_ne!(grant.as_str(), "permanent");
         Some(if grant.as_str().starts_with('e') { Access::Elevated } else { Access::Standing })
     };
     Log::start(options, Box::new(access_of), Box::new(|| Some(std::time::SystemTime::now()))).unwrap()
@@ -33,9 +34,11 @@ fn note(log: &Log, subject: &str, answer: Answer, grant: Option<&str>, locked: b
 
 fn note_often(log: &Log, (subject, answer, grant, locked): (&str, Answer, Option<&str>, bool), times: usize) {
     let actor = Actor { caller: "service:web".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed };
+    let may_expire = grant != Some("permanent");
     let grant = grant.map(|grant| grant.parse().unwrap());
     let decided = Decided {
         tenant: &TenantId::default_tenant(),
+        generation: Revision(1),
         subject: &subject.parse().unwrap(),
         permission: &"view".parse().unwrap(),
         resource: &"document:plan".parse().unwrap(),
@@ -44,6 +47,7 @@ fn note_often(log: &Log, (subject, answer, grant, locked): (&str, Answer, Option
         answer,
         missing: None,
         grant: grant.as_ref(),
+        may_expire,
         locked,
         in_doubt: false,
         revision: Revision(7),
@@ -113,6 +117,22 @@ fn elevated_access_and_locks_are_always_recorded_and_others_by_the_rules() {
         assert_eq!(subjects, expected.repeat(2), "{policy}");
         assert_eq!((found[0].access, found[0].grant.as_deref()), (Some(Access::Elevated), Some("elevated")));
         assert_eq!(found[0].context, Some(serde_json::json!({"ip": "10.0.0.1"})));
+    }
+}
+
+#[test]
+fn allows_through_a_permanent_grant_need_no_read_and_displace_no_entry() {
+    let permanent = ("user:a", Answer::Allow, Some("permanent"), false);
+    for (policy, times, expected) in
+        [("elevated", 2 * QUEUE_MAX, vec![Access::Elevated]), ("*", 1, vec![Access::Standing, Access::Elevated])]
+    {
+        let folder = tempfile::tempdir().unwrap();
+        let log = start(folder.path(), policy);
+        note_often(&log, permanent, times);
+        note(&log, "user:b", Answer::Allow, Some("elevated"), false);
+        log.stop();
+        let found: Vec<Access> = recorded(folder.path()).iter().filter_map(|recorded| recorded.access).collect();
+        assert_eq!((found, verify(folder.path()).dropped), (expected, 0), "{policy}");
     }
 }
 
