@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::facets::Watches;
 use crate::read::list::Source;
+use crate::read::past::blocking;
 use crate::read::view::Freshness;
 
 /// The most objects to find for one batch of changes. Beyond it, every check counts as affected.
@@ -98,7 +99,12 @@ impl Watches<'_> {
         }
         if !links.is_empty() && !affected.is_all {
             let source = self.node.reads().source(Freshness::MinimizeLatency, Instant::now()).await.ok();
-            let resources = source.and_then(|source| self.referrers(&source, tenant, schema.as_ref(), links));
+            let node = self.node.shared();
+            let tenant = tenant.clone();
+            let scan = move || {
+                Ok(source.and_then(|source| node.watches().referrers(&source, &tenant, schema.as_ref(), links)))
+            };
+            let resources = blocking(scan).await.ok().flatten();
             affected.is_all = resources.is_none();
             affected.resources = resources.unwrap_or_default();
         }
@@ -106,7 +112,7 @@ impl Watches<'_> {
     }
 
     /// Returns the linked objects and all that refer to them. Returns `None` if there are too many, or if one is a group
-    /// with a grant or a lock, which may concern any resource.
+    /// with a grant or a lock, which may concern any resource. Blocks on disk I/O.
     fn referrers(
         self,
         source: &Source,
@@ -161,4 +167,75 @@ fn is_followed(schema: Option<&Schema>, relation: &RelationName) -> bool {
     }
     let mut permissions = schema.into_iter().flat_map(Schema::definitions).flat_map(Definition::permissions);
     permissions.any(|permission| follows(&permission.expression, relation))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use futures::future::BoxFuture;
+    use portcullis_consensus::{Timing, Traffic, Transport, TransportError};
+    use portcullis_model::NodeId;
+    use tokio::runtime::Builder;
+
+    use super::*;
+    use crate::{ClockSync, Config, Databases, Dependencies, Node};
+
+    type Reply = BoxFuture<'static, Result<Vec<u8>, TransportError>>;
+
+    struct NoPeers;
+
+    impl Transport for NoPeers {
+        fn send(&self, _: NodeId, _: &str, _: Vec<u8>) {}
+
+        fn call(&self, _: NodeId, _: &str, _: Vec<u8>, _: Duration) -> Reply {
+            Box::pin(std::future::pending())
+        }
+
+        fn enqueue(&self, _: NodeId, _: &str, _: Traffic, _: Vec<u8>) -> Reply {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[test]
+    fn only_a_link_is_followed_on_a_blocking_thread() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config {
+            id: NodeId(1),
+            data_dir: folder.path().to_owned(),
+            region: None,
+            peer: "peer:1".to_owned(),
+            client: "client:1".to_owned(),
+            max_clock_error_ms: 250,
+            clock_sync: ClockSync::Ignore,
+            history_retention: Duration::MAX,
+            is_history_retention_set: false,
+            active_version_max: None,
+            disk_reserve_bytes: 0,
+            memory_budget_bytes: u64::MAX,
+            watchers_max: 1,
+            watcher_patience: Duration::from_mins(1),
+            timing: Timing::LAN,
+            snapshot_every: u64::MAX,
+            databases: Databases::default(),
+        };
+        let serving = Builder::new_current_thread().enable_all().build().unwrap();
+        let node = serving.block_on(Node::start(config, Dependencies::system(Arc::new(NoPeers)))).unwrap();
+        serving.block_on(node.admin().initialise(None, None, Instant::now() + Duration::from_mins(1))).unwrap();
+
+        let threads = Arc::new(AtomicUsize::new(0));
+        let started = Arc::clone(&threads);
+        let name = move || started.fetch_add(1, Ordering::Relaxed).to_string();
+        let watching = Builder::new_multi_thread().worker_threads(1).thread_name_fn(name).build().unwrap();
+        let tenant = TenantId::default_tenant();
+        for (relationship, scans) in [("folder:f#viewer@user:a", 0), ("folder:f#parent@folder:g", 1)] {
+            let effects = [Effect::put(tenant.clone(), relationship.parse().unwrap())];
+            let affected = watching.block_on(node.watches().affected(&tenant, effects.iter()));
+            assert_eq!(affected.resources.len(), scans, "{relationship}");
+            assert_eq!(threads.load(Ordering::Relaxed), 1 + scans, "{relationship}");
+        }
+        serving.block_on(node.stop());
+    }
 }
