@@ -92,11 +92,11 @@ def run_script(script: str, folder: Path, programs: dict[str, Path], **variables
 class Dev:
     """A cluster of `portcullis dev`."""
 
-    def __init__(self, stack: ExitStack, binary: str, folder: Path, *flags: str) -> None:
+    def __init__(self, stack: ExitStack, binary: str, folder: Path, *flags: str, **settings: str) -> None:
         ready, data = folder / "ready.json", folder / "cluster"
         options = ["--base-port=0", f"--data-dir={data}", f"--ready-file={ready}"]
         self.binary = binary
-        self.process = start(stack, folder / "portcullis.log", binary, "dev", *options, *flags)
+        self.process = start(stack, folder / "portcullis.log", binary, "dev", *options, *flags, **settings)
         self.nodes = until("the cluster", lambda: json.loads(ready.read_text()))["nodes"]
         self.ca_file = data / "node-1/tls/ca.crt"
         self.variables = {"PORTCULLIS_ENDPOINT": ",".join(node["client"] for node in self.nodes)}

@@ -50,6 +50,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "lists", needs: "a PostgreSQL server, Go 1.26, Node.js 20", run: sdk::lists },
     Suite { name: "services", needs: "Go 1.26, Node.js 20", run: services::run },
     Suite { name: "proxies", needs: "micromamba, apt-get, OpenSSL 3", run: proxies::run },
+    Suite { name: "agents", needs: "", run: sdk::agents },
     Suite { name: "oidc-provider", needs: "Node.js 20, openssl", run: oidc::oidc_provider },
     Suite { name: "keycloak", needs: "Node.js, Maven, Java 25 in JAVA_HOME", run: oidc::keycloak },
     Suite { name: "shared-signals", needs: "Node.js, Maven, Java 25 in JAVA_HOME", run: oidc::shared_signals },

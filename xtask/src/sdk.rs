@@ -54,6 +54,9 @@ pub(crate) const LISTS: Package = Package {
     probe: &["sh", "-c", "python3 -m ensurepip --version && go version && npm version"],
     needs: "Python with `venv`, Go, and Node.js with npm",
 };
+/// The example MCP server. Its tests need Envoy, so only `interop` runs them.
+pub(crate) const AGENTS: Package =
+    Package { name: "agents", folder: "tests/interop/agents", inputs: &["examples/agents/"], ..PYTHON };
 
 impl Package {
     /// Runs one part of `check.sh`: `lint` or `test`.
@@ -113,6 +116,12 @@ pub(crate) fn scenarios(cargo: &Cargo) -> Result<()> {
 pub(crate) fn lists(cargo: &Cargo) -> Result<()> {
     cargo.build(&["--bin", "portcullis"])?;
     LISTS.run(cargo, cargo.root(), "check.sh", &[]).map(drop)
+}
+
+/// Runs the guide to AI agents with a real MCP server, an MCP client and Envoy.
+pub(crate) fn agents(cargo: &Cargo) -> Result<()> {
+    cargo.build(&["--bin", "portcullis"])?;
+    AGENTS.run(cargo, cargo.root(), "check.sh", &[]).map(drop)
 }
 
 /// Tests the example application against PostgreSQL.

@@ -21,7 +21,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 const GUIDES: [&str; 5] = ["docs/start/", "docs/model/", "docs/integrate/", "docs/govern/", "docs/operate/"];
 const NOT_GUIDES: [&str; 2] = ["docs/reference/", "docs/internals/"];
 /// The pages whose `console` blocks need their own set-up, each with the test that runs them.
-const PLAYED_ELSEWHERE: [(&str, &str); 4] = [
+const PLAYED_ELSEWHERE: [(&str, &str); 5] = [
+    ("docs/integrate/agents.md", "tests/interop/agents/suite.py"),
     ("docs/model/saas.md", "doc_guides::the_saas_runs_with_the_smallest_rights"),
     ("docs/govern/broker.md", "tests/interop/broker/suite.py"),
     ("docs/operate/recovery.md", "disaster_recovery::the_documented_procedures_work"),
@@ -30,7 +31,7 @@ const PLAYED_ELSEWHERE: [(&str, &str); 4] = [
 const DOC_GUIDES: &str = "tests/tests/black_box/doc_guides.rs";
 const README: &str = "tests/tests/black_box/readme.rs";
 /// Guides with `sh` blocks, each with the file and the name of a test that runs them. One without a `console` block must be listed.
-const SH_TESTED: [(&str, &str, &str); 18] = [
+const SH_TESTED: [(&str, &str, &str); 19] = [
     ("docs/start/quickstart.md", README, "the_commands_and_programs_of_the_quickstart_work"),
     (
         "docs/operate/security.md",
@@ -42,6 +43,7 @@ const SH_TESTED: [(&str, &str, &str); 18] = [
         "examples/documents/tests/test_guide.py",
         "test_the_guide_s_commands_print_what_it_says",
     ),
+    ("docs/integrate/agents.md", "tests/interop/agents/suite.py", "test_the_commands_of_the_guide_work"),
     ("docs/integrate/streams.md", DOC_GUIDES, "a_followed_check_prints_each_change"),
     ("docs/integrate/http-api.md", README, "the_commands_of_the_http_guides_work"),
     (

@@ -1,0 +1,128 @@
+"""An MCP server that asks Portcullis before it lists or calls a tool. See docs/integrate/agents.md."""
+
+import argparse
+import logging
+import os
+import ssl
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import httpx2
+from fastmcp import FastMCP
+from fastmcp.exceptions import ToolError
+from fastmcp.server.auth.providers.jwt import JWTVerifier
+from fastmcp.server.dependencies import get_access_token
+from fastmcp.server.middleware import CallNext, Middleware, MiddlewareContext
+from fastmcp.tools import Tool, ToolResult
+
+# A node that is cut off gives up after 5 s.
+NODE_TIMEOUT_S = 6
+DOCUMENTS = {"roadmap": "The plan is to ship in May.", "salaries": "The plan is to raise pay by 3%."}
+
+log = logging.getLogger(__name__)
+Check = dict[str, dict[str, str]]
+
+
+def user_and_agent() -> tuple[str, str]:
+    """Reads both names from the verified token, because the agent controls the rest of the request."""
+    token = get_access_token()
+    match token.claims if token else None:
+        case {"sub": str(user), "act": {"sub": str(agent)}}:
+            return user, agent
+    raise ToolError("the token lacks `sub` or `act.sub`: use a delegated token")
+
+
+def check(action: str, kind: str, name: str) -> Check:
+    user, _ = user_and_agent()
+    return {"subject": {"type": "user", "id": user}, "action": {"name": action}, "resource": {"type": kind, "id": name}}
+
+
+def may_call(tool: str) -> Check:
+    _, agent = user_and_agent()
+    return check("call", "agent_tool", f"{agent}/{tool}")
+
+
+def denied(tool: str) -> ToolError:
+    return ToolError(f"`{tool}` is not allowed: ask your user for a task")
+
+
+@dataclass
+class Portcullis:
+    http: httpx2.AsyncClient
+    nodes: list[str]
+
+    async def decide(self, checks: list[Check]) -> list[bool]:
+        """Decides all checks at one revision. Nothing is cached, because a cached allow outlives a revocation."""
+        if not checks:
+            return []
+        for node in self.nodes:
+            try:
+                response = await self.http.post(f"https://{node}/access/v1/evaluations", json={"evaluations": checks})
+                return [each["decision"] is True for each in response.raise_for_status().json()["evaluations"]]
+            except httpx2.HTTPError as error:
+                log.warning("%s gave no decision: %r", node, error)
+                # Later calls try this node last.
+                self.nodes = [other for other in self.nodes if other != node] + [node]
+        raise ToolError("authorization is unavailable: try again")
+
+
+@dataclass
+class Guard(Middleware):
+    portcullis: Portcullis
+
+    async def on_call_tool(self, context: MiddlewareContext[Any], call_next: CallNext[Any, ToolResult]) -> ToolResult:
+        [is_allowed] = await self.portcullis.decide([may_call(context.message.name)])
+        if not is_allowed:
+            raise denied(context.message.name)
+        return await call_next(context)
+
+    async def on_list_tools(
+        self, context: MiddlewareContext[Any], call_next: CallNext[Any, Sequence[Tool]]
+    ) -> Sequence[Tool]:
+        tools = await call_next(context)
+        decisions = await self.portcullis.decide([may_call(tool.name) for tool in tools])
+        return [tool for tool, is_allowed in zip(tools, decisions, strict=True) if is_allowed]
+
+
+def create_server(portcullis: Portcullis, verifier: JWTVerifier) -> FastMCP:
+    server = FastMCP("tools", auth=verifier, middleware=[Guard(portcullis)])
+
+    @server.tool(output_schema=None)
+    async def search(query: str) -> str:
+        """Searches the documents."""
+        found = [name for name, text in DOCUMENTS.items() if query in text]
+        checks = [may_call("search"), *(check("view", "document", name) for name in found)]
+        is_allowed, *decisions = await portcullis.decide(checks)
+        if not is_allowed:
+            raise denied("search")
+        visible = [name for name, may_view in zip(found, decisions, strict=True) if may_view]
+        return "\n".join(f"{name}: {DOCUMENTS[name]}" for name in visible)
+
+    @server.tool(output_schema=None)
+    async def deploy() -> str:
+        """Pretends to deploy a release."""
+        return "deployed"
+
+    return server
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("nodes", nargs="+", help="the HTTP address of each node, as HOST:PORT")
+    parser.add_argument("--port", type=int, required=True, help="the port to listen on")
+    arguments = parser.parse_args()
+    http = httpx2.AsyncClient(
+        headers={"Authorization": f"Bearer {Path('server.key').read_text().strip()}"},
+        verify=ssl.create_default_context(cafile=os.environ["PORTCULLIS_CA_FILE"]),
+        timeout=NODE_TIMEOUT_S,
+    )
+    public_key = Path("issuer.pem").read_text()
+    verifier = JWTVerifier(public_key=public_key, issuer="https://login.example.org", audience="tools")
+    server = create_server(Portcullis(http, arguments.nodes), verifier)
+    server.run("http", host="127.0.0.1", port=arguments.port, show_banner=False)
+
+
+if __name__ == "__main__":
+    main()
