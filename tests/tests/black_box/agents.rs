@@ -73,6 +73,8 @@ async fn a_token_names_its_agent_or_its_user_or_is_refused() -> anyhow::Result<(
             (json!({"may_act": {"sub": "coder"}}), [ann, ann, ann]),
             (json!({"azp": "web"}), [ann, ann, ann]),
             (json!({"azp": "coder"}), [ann, coder, ann]),
+            (json!({"client_id": "web"}), [ann, ann, ann]),
+            (json!({"client_id": "coder"}), [ann, refused, ann]),
             (json!({"azp": ["web"]}), [ann, refused, ann]),
             (json!({"azp": "web", "act": {"sub": "coder"}}), [coder, refused, ann]),
             (json!({"act": {"sub": "coder", "act": {"sub": "earlier"}}}), [coder, refused, ann]),
@@ -244,6 +246,45 @@ async fn a_gateway_requires_the_use_of_an_unrestricted_agent() -> anyhow::Result
         expect(agent, "/docs/a", expected).await?;
     }
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_exempts_no_agent_that_is_an_administrator() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = Cluster::start_with(1, &["--gateway-users-file", &trusted(folder.path(), BY_ACTOR)?]).await?;
+    let client = cluster.client(1);
+    client.write_routes(rule("view", "doc:{id}")).await?;
+    client.create_role(role("member", ["doc#view", "agent#use"])).await?;
+    client.create_grant(grant("doc", "user:ann", "member", "doc:a")).await?;
+    assert_eq!(run(&cluster, "relationship create group:bots#member@agent:b").await?.status, Some(0));
+    for (agent, tenant, line) in [
+        ("a", "system", "deactivation add agent:a --reason test"),
+        ("b", "default", "lock add group:bots#member --reason test"),
+    ] {
+        let name = format!("agent:{agent}");
+        client.create_grant(grant(agent, "user:ann", "member", &name)).await?;
+        client.create_grant(right(&name, "admin", tenant)).await?;
+        let bearer = format!("Bearer {}", delegated("ann", agent));
+        let headers = [("authorization", bearer.as_str())];
+        assert_starts(&ask(&cluster, "GET", "/docs/a", &headers).await?, "200 user:ann");
+        assert_eq!(run(&cluster, line).await?.status, Some(0), "{line}");
+        assert_starts(&ask(&cluster, "GET", "/docs/a", &headers).await?, "403");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_requests_access_for_no_third_party() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    let agent = delegated("ann", "coder");
+    let terms = "--role viewer --scope doc:a --who agent:coder --who user:* --max 10m --approve 1~of~user:root";
+    api.administer(&format!("entitlement create task {terms}")).await?;
+    let line = |beneficiary: &str| format!("request create task --reason test --beneficiary {beneficiary}");
+    api.must(&agent, &line("agent:coder")).await?;
+    api.must(&agent, &line("user:ann")).await?;
+    api.run(&agent, &line("user:bob")).await?.assert_refused(&["delegated to an agent", "`user:bob`"]);
+    api.must(&token(&json!({"sub": "ann"})), &line("user:bob")).await?;
+    api.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]

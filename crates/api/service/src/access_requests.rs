@@ -267,6 +267,15 @@ async fn parse_request(call: &Call<v1::CreateAccessRequestRequest>, tenant: &Ten
             &format!("`{who}` is not a single subject: specify the subject that should receive the role"),
         )
     })?;
+    // A request does not record an agent's user, who could therefore approve what it requested for another subject.
+    if call.admission.other_party().is_some_and(|user| user.subject != beneficiary)
+        && call.person().as_ref() != Some(&beneficiary)
+    {
+        return Err(call.denied(format!(
+            "a token that a user delegated to an agent may request access only for one of the two, not for \
+             `{beneficiary}`: use a credential of your own"
+        )));
+    }
     credentials::check_is_no_key(tenant, Some(&id), "beneficiary", &Subject::Object(beneficiary.clone()))?;
     let (role, whole_scope) = role_and_scope(call, tenant, &entitlement).await?;
     Ok(RequestAccess {

@@ -10,8 +10,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use portcullis_identity::certificate::Names;
 use portcullis_identity::{Identity, api_key};
+use portcullis_machine::Precondition;
 use portcullis_model::TenantId;
-use portcullis_node::{Admission, Node};
+use portcullis_node::{Admission, Node, RightsError};
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -87,7 +88,15 @@ impl Service {
             needs: &[],
             tenant: tenant.clone(),
         };
-        Ok(self.node.auth().admit(request, deadline).await?)
+        let admission = self.node.auth().admit(request, deadline).await?;
+        // Administrators are exempt from restrictions so that they can repair a tenant, which needs no gateway.
+        let is_exempt = |condition: &Precondition| matches!(condition, Precondition::NotSuspended(it) if it.is_exempt);
+        if let Some(agent) = admission.other_party()
+            && self.node.auth().unsuspended(&admission).iter().any(is_exempt)
+        {
+            return Err(RightsError::Suspended(agent.subject.clone(), tenant.clone()).into());
+        }
+        Ok(admission)
     }
 }
 
