@@ -6,7 +6,7 @@ use std::sync::Arc;
 use portcullis_model::{Clock, Context, Object, Timestamp, Value};
 
 use super::error::Error;
-use super::issuers::{AgentClaim, Groups, Issuer};
+use super::issuers::{AgentClaim, CLIENT_CLAIMS, Groups, Issuer};
 use super::json::Members;
 use crate::{Identity, Method, Presenter, Sanitized};
 
@@ -173,13 +173,18 @@ impl<'c> Claims<'c> {
             return Ok(if has_actor { Presenter::Unmapped } else { Presenter::Subject });
         };
         let invalid = || Error::Agent { claim: claim.clone() };
+        let is_own = |client: &str| except.iter().any(|own| own == client);
+        // An ID token may name no client. But if another claim names an agent, `claim` is probably misspelt.
+        let is_by_client = CLIENT_CLAIMS.contains(&claim.as_str()) || !(except.is_empty() || claim.starts_with("act."));
+        let mut clients = CLIENT_CLAIMS.iter().filter_map(|name| self.members.get(*name));
+        let has_other_client = is_by_client && clients.any(|client| !matches!(client, Value::Text(id) if is_own(id)));
         match nested(self.members, claim).map_err(|()| invalid())? {
-            Some(Value::Text(name)) if !except.iter().any(|own| **own == **name) => {
+            Some(Value::Text(name)) if !is_own(name) => {
                 object.fill(|_| Some(&**name)).map(Presenter::Agent).map_err(|_| invalid())
             }
             // An exception for a client says nothing about an actor that uses it.
             Some(Value::Text(_)) if !has_actor || claim.starts_with("act.") => Ok(Presenter::Subject),
-            None if !has_actor && !self.is_elsewhere(claim) => Ok(Presenter::Subject),
+            None if !has_actor && !has_other_client && !self.is_elsewhere(claim) => Ok(Presenter::Subject),
             Some(_) | None => Err(invalid()),
         }
     }

@@ -125,7 +125,7 @@ pub enum Error {
     Subject(#[source] FillError),
     /// Accepting the token would give an agent its user's rights.
     #[error(
-        "the token's claim `{claim}` names no valid agent: configure the issuer to put the agent's id there, as a string"
+        "the token's claim `{claim}` names no valid agent: correct `agent.claim`, or have the issuer put the agent's id there, as a string"
     )]
     Agent { claim: String },
     /// A group name does not map to a valid object. Skipping it could allow access that is denied to the group's

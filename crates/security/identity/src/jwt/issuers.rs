@@ -69,9 +69,12 @@ pub(super) struct Groups {
     pub(super) object: Template,
 }
 
+/// The claims that name a token's OAuth client.
+pub(super) const CLIENT_CLAIMS: [&str; 2] = ["azp", "client_id"];
+
 /// The claim that names the agent which acts for the subject, and the template that maps it to an object.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "a table with `claim` and `object`")]
 pub(super) struct AgentClaim {
     pub(super) claim: String,
     pub(super) object: Template,
@@ -112,7 +115,7 @@ impl Issuer {
     fn check_agent(&self) -> Result<(), IssuersError> {
         let Some(AgentClaim { claim, object, except }) = &self.agent else { return Ok(()) };
         let issuer = self.issuer.to_string();
-        if claim.split('.').any(str::is_empty) || claim.starts_with("act.act.") {
+        if claim.split('.').any(str::is_empty) || claim.contains(['{', '}', ' ']) || claim.starts_with("act.act.") {
             let remedy = "give the claim that names the current actor, such as `act.sub` or `azp`";
             return Err(IssuersError::Agent { issuer, value: claim.clone(), remedy });
         }
@@ -129,7 +132,7 @@ impl Issuer {
             return Err(IssuersError::List { issuer, list: "agent.except", count: except.len() });
         }
         if let Some(console) = &self.console
-            && ["azp", "client_id"].contains(&claim.as_str())
+            && CLIENT_CLAIMS.contains(&claim.as_str())
             && !except.contains(&console.id)
         {
             return Err(IssuersError::ConsoleAgent { issuer, client: console.id.clone() });
@@ -326,6 +329,7 @@ mod tests {
             (("max-age", r#""soon""#), "`max-age` `soon`"),
             (("agent", r#"{ claim = "azp", object = "user:{}" }"#), "`user:{}` in its `agent`"),
             (("agent", r#"{ claim = "azp", object = "agent:all" }"#), "`agent:all` in its `agent`"),
+            (("agent", r#"{ claim = "{azp}", object = "agent:{}" }"#), "names the current actor"),
             (("agent", r#"{ claim = "", object = "agent:{}" }"#), "names the current actor"),
             (("agent", r#"{ claim = "act.act.sub", object = "agent:{}" }"#), "names the current actor"),
             (("agent", r#"{ claim = "azp", object = "agent:{}", except = [""] }"#), "has 1 `agent.except`"),
