@@ -1,6 +1,8 @@
 //! A detection rule raises each alert once, in the audit log and to webhooks.
 
 use portcullis_client::{Client, v1};
+use portcullis_model::{GroupId, Revision};
+use portcullis_storage::state::{Options, ReadLimits, Store};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
@@ -165,5 +167,102 @@ async fn an_arrow_that_a_later_schema_adds_is_followed() -> anyhow::Result<()> {
         run(&cluster, &format!("--as user:joiner relationship create {joining}")).await?;
         until_raised(&cluster, "self-expansion", count).await?;
     }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_count_that_is_evicted_within_its_window_is_reported() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(1, &["--signals", "probing=30/1h"]).await?;
+    make_viewer(cluster.client(1)).await?;
+    let none = r#"portcullis_detection_dropped_total{group="1",reason="evicted"} 0"#;
+    until_metric(&cluster, none).await?;
+    // The queue of denials may drop some, so the number of batches varies.
+    let is_reported = async || {
+        let batch: u64 = rand::random();
+        let items = (0..2_000).filter_map(|nth| views(&format!("u{batch}-{nth}"), "plan").item).collect();
+        cluster.client(1).batch_check(v1::BatchCheckRequest { items, ..<_>::default() }).await?;
+        Ok(!cluster.node(1).http("/metrics").await?.1.contains(none))
+    };
+    wait::until_true("an eviction", WAIT_TIMEOUT, is_reported).await?;
+    cluster.finish()
+}
+
+/// The scanner filters changes before the rule sees them. This runs the rule over the whole log, without that filter.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_expansion_in_the_log_has_its_alert() -> anyhow::Result<()> {
+    let schema = "use expiration definition user {} definition document {} definition team {
+        relation direct: user | user:* | team#direct | user with expiration
+        relation banned: user | team#direct
+        relation part: team
+        relation each: team
+        permission member = (direct + part->direct + each.all(direct)) - banned
+    }";
+    // Each step has its own author, `user:N`, who is in `team:ownN`. The members of `team:N` have a grant.
+    let steps = [
+        ("", "grant user:N viewer document:plan"),
+        ("", "grant team:ownN#direct viewer document:plan"),
+        ("team:N#direct@user:N", "role update viewer --permission document#*"),
+        ("", "relationship create team:N#direct@user:N"),
+        ("", "relationship create team:N#direct@user:N[expiration:2099-01-01T00:00:00Z]"),
+        ("", "relationship create team:N#direct@user:*"),
+        ("", "relationship create team:N#direct@team:ownN#direct"),
+        ("", "relationship create team:N#part@team:ownN"),
+        ("team:N#direct@user:N team:N#banned@user:N", "relationship delete team:N#banned@user:N"),
+        ("team:N#direct@user:N team:N#banned@team:ownN#direct", "relationship delete team:N#banned@team:ownN#direct"),
+        ("team:N#each@team:ownN team:N#each@team:other", "relationship delete team:N#each@team:other"),
+    ];
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, schema)?;
+    run(&cluster, &format!("schema write {}", file.path().display())).await?;
+    for (nth, (rows, command)) in (1_u64..).zip(steps) {
+        for line in [
+            format!("relationship create team:ownN#direct@user:N {rows}"),
+            "grant team:N#member viewer document:plan".to_owned(),
+            format!("--as user:N {command}"),
+        ] {
+            run(&cluster, &line.trim_end().replace('N', &nth.to_string())).await?;
+        }
+        until_raised(&cluster, "self-expansion", nth).await?;
+    }
+    cluster.terminate(1).await?;
+
+    let store = Store::open(&cluster.node(1).data_dir.join("state"), &Options::new(GroupId::FIRST), &mut |_| ())?;
+    let reader = store.reader();
+    let last = reader.view().revision;
+    let mut found = Vec::new();
+    for record in reader.changes(Revision(0), last, ReadLimits { records: 1_000, bytes: 1 << 24 })?.records {
+        found.extend(reader.expansion(&record.change)?);
+    }
+    assert_eq!(found.len(), steps.len(), "{found:?}");
+    cluster.finish()
+}
+
+/// Each erasure races with the scanner, and either result is right.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revocation_before_an_erasure_raises_its_alert_or_is_reported() -> anyhow::Result<()> {
+    const ROUNDS: u64 = 8;
+    let cluster = Cluster::start_with(1, &["--signals", "mass-revocation=1/1h,self-expansion=off"]).await?;
+    let client = cluster.client(1);
+    make_viewer(client).await?;
+    for nth in 0..ROUNDS {
+        let subject = format!("user:u{nth}");
+        client.create_grant(requests::grant(&format!("g{nth}"), &subject, VIEWER, "document:plan")).await?;
+        run(&cluster, &format!("--as user:revoker{nth} revoke g{nth}")).await?;
+        // The first round waits for the replay at startup, during which erasures are not reported.
+        if nth == 0 {
+            until_raised(&cluster, "mass-revocation", 1).await?;
+            until_metric(&cluster, r#"portcullis_detection_lag_seconds{group="1"} 0"#).await?;
+        }
+        run(&cluster, &format!("audit erase {subject}")).await?;
+    }
+    let is_complete = async || {
+        let (_, metrics) = cluster.node(1).http("/metrics").await?;
+        let count = |label: &str| metrics.lines().find_map(|line| line.split_once(label)?.1.parse::<u64>().ok());
+        let counts = [r#"rule="mass-revocation"} "#, r#"reason="erased"} "#].map(count);
+        Ok(counts.into_iter().flatten().sum::<u64>() == ROUNDS)
+    };
+    wait::until_true("an alert or a loss for each revocation", WAIT_TIMEOUT, is_complete).await?;
     cluster.finish()
 }

@@ -72,7 +72,8 @@ impl Detector {
             .partition(|_| self.about_denials.of(denial.tenant.clone()).has_room(ABOUT_DENIALS, denial.at));
         self.newly_suppressed += (suppressed.len() - earlier.saturating_sub(raised.len())) as u64;
         if !suppressed.is_empty() {
-            *self.suppressed.of(who) = suppressed;
+            // These alerts were counted when they were suppressed.
+            *self.suppressed.of(who, |_| false) = suppressed;
         }
         raised.into_iter().map(|alert| Raised { tenant: denial.tenant.clone(), alert }).collect()
     }
@@ -80,6 +81,13 @@ impl Detector {
     /// Returns how many alerts the rate limit has suppressed since the last call.
     pub fn take_suppressed(&mut self) -> u64 {
         std::mem::take(&mut self.newly_suppressed)
+    }
+
+    /// Returns how many counts that were still in their window have been evicted since the last call.
+    pub fn take_evicted(&mut self) -> u64 {
+        self.denial_burst.as_mut().map_or(0, DenialBurst::take_evicted)
+            + self.probing.as_mut().map_or(0, Probing::take_evicted)
+            + self.mass_revocation.as_mut().map_or(0, MassRevocation::take_evicted)
     }
 
     /// Forgets the counts of deleted tenants, so that they do not add to those of later ones with their names.
@@ -179,5 +187,21 @@ mod tests {
         assert_eq!(flood.count(), 20);
         assert_eq!(detector.take_suppressed(), 2 * SUBJECTS_MAX as u64 - 20);
         assert_eq!(detector.denied(&quiet, &|_| true).len(), 1);
+    }
+
+    #[test]
+    fn an_eviction_is_counted_only_within_the_window_of_its_rule() {
+        let mut detector = Detector::new(&"denial-burst=2/1m,probing=2/2m,mass-revocation=2/3m".parse().unwrap());
+        let mut see = |at, who| {
+            let denial = denial(at, who);
+            detector.denied(&denial, &|_| true);
+            let Denial { at, tenant, subject, .. } = denial;
+            detector.done(&Activity { at, tenant, by: subject, what: ActivityKind::Revoked(1) });
+            detector.take_evicted()
+        };
+        assert!((0..SUBJECTS_MAX).all(|who| see(0, who) == 0));
+        for (nth, (at, expected)) in [(59_999, 3), (60_000, 2), (120_000, 1), (180_000, 0)].into_iter().enumerate() {
+            assert_eq!(see(at, SUBJECTS_MAX + nth), expected, "{at}");
+        }
     }
 }

@@ -60,6 +60,10 @@ impl Count {
         has_room
     }
 
+    pub(crate) fn is_in_window(&self, limit: Limit, now: Timestamp) -> bool {
+        self.0.back().is_some_and(|(then, _)| limit.covers(*then, now))
+    }
+
     fn forget(&mut self, limit: Limit, now: Timestamp) {
         while self.0.front().is_some_and(|(then, _)| !limit.covers(*then, now)) {
             self.0.pop_front();

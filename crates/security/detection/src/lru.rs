@@ -14,11 +14,12 @@ pub(crate) struct TenantLruMap<T> {
     len: usize,
     tenants: BTreeMap<TenantId, LruMap<Who, T>>,
     by_len: BTreeSet<(usize, TenantId)>,
+    evicted: u64,
 }
 
 impl<T: Default> TenantLruMap<T> {
     pub(crate) fn new(max: usize) -> Self {
-        Self { max, len: 0, tenants: BTreeMap::new(), by_len: BTreeSet::new() }
+        Self { max, len: 0, tenants: BTreeMap::new(), by_len: BTreeSet::new(), evicted: 0 }
     }
 
     pub(crate) fn forget(&mut self, is_gone: &dyn Fn(&Who) -> bool) {
@@ -31,14 +32,20 @@ impl<T: Default> TenantLruMap<T> {
         self.shrink(&who.0, |subjects| subjects.remove(who))?
     }
 
-    /// Like [`LruMap::of`].
-    pub(crate) fn of(&mut self, who: Who) -> &mut T {
+    /// Returns how many values that were still needed have been evicted since the last call.
+    pub(crate) fn take_evicted(&mut self) -> u64 {
+        std::mem::take(&mut self.evicted)
+    }
+
+    /// Like [`LruMap::of`]. An eviction is counted if its value `is_needed`.
+    pub(crate) fn of(&mut self, who: Who, is_needed: impl FnOnce(&T) -> bool) -> &mut T {
         let tenant = &who.0;
         if self.tenants.get(tenant).is_none_or(|subjects| !subjects.known.contains_key(&who)) {
             if self.len >= self.max
                 && let Some((_, largest)) = self.by_len.last().cloned()
+                && let Some(value) = self.shrink(&largest, LruMap::evict).flatten()
             {
-                self.shrink(&largest, LruMap::evict);
+                self.evicted += u64::from(is_needed(&value));
             }
             let len = self.tenants.get(tenant).map_or(0, |subjects| subjects.known.len());
             self.resize(tenant, len, len + 1);
@@ -107,10 +114,9 @@ impl<K: Clone + Eq + Hash, T: Default> LruMap<K, T> {
         &mut known.1
     }
 
-    fn evict(&mut self) {
-        if let Some((_, oldest)) = self.by_last_use.pop_first() {
-            self.known.remove(&oldest);
-        }
+    fn evict(&mut self) -> Option<T> {
+        let (_, oldest) = self.by_last_use.pop_first()?;
+        self.known.remove(&oldest).map(|(_, value)| value)
     }
 }
 

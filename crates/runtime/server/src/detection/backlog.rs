@@ -100,6 +100,11 @@ impl Backlog {
         turns.push_back(key);
     }
 
+    /// Returns when each span was queued.
+    pub(super) fn queued_at(&self) -> impl Iterator<Item = Instant> {
+        self.queues.values().flatten().map(|span| span.since)
+    }
+
     /// Returns, for each queue, the revision up to which it is judged, and since when its next change has waited.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (Revision, Instant)> {
         self.queues.values().filter_map(VecDeque::front).map(|span| (span.after, span.since))

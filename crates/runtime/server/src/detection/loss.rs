@@ -16,18 +16,22 @@ pub(super) enum Loss {
     AlertQueue,
     DenialQueue,
     Erased,
+    Evicted,
     Expired,
+    Overdue,
     RateLimit,
     Refused,
     Unreadable,
 }
 
 impl Loss {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 9] = [
         Self::AlertQueue,
         Self::DenialQueue,
         Self::Erased,
+        Self::Evicted,
         Self::Expired,
+        Self::Overdue,
         Self::RateLimit,
         Self::Refused,
         Self::Unreadable,
@@ -38,7 +42,9 @@ impl Loss {
             Self::AlertQueue => "alert_queue",
             Self::DenialQueue => "denial_queue",
             Self::Erased => "erased",
+            Self::Evicted => "evicted",
             Self::Expired => "expired",
+            Self::Overdue => "overdue",
             Self::RateLimit => "rate_limit",
             Self::Refused => "refused",
             Self::Unreadable => "unreadable",
@@ -51,6 +57,8 @@ pub(super) struct Losses {
     /// The count of each reason since its last log line, and the latest tenant that it affected.
     unlogged: BTreeMap<Loss, (u64, Option<TenantId>)>,
     logged: BTreeMap<Loss, Instant>,
+    /// Work that was due by this time has been counted as overdue.
+    overdue_upto: Instant,
 }
 
 impl Losses {
@@ -59,7 +67,7 @@ impl Losses {
         for loss in Loss::ALL {
             meter::detection_dropped(group, loss.name(), 0);
         }
-        Self { group, unlogged: BTreeMap::new(), logged: BTreeMap::new() }
+        Self { group, unlogged: BTreeMap::new(), logged: BTreeMap::new(), overdue_upto: Instant::now() }
     }
 
     pub(super) fn add(&mut self, loss: Loss, tenant: Option<&TenantId>, count: u64) {
@@ -69,6 +77,13 @@ impl Losses {
             *total += count;
             *latest = tenant.cloned();
         }
+    }
+
+    /// Counts the waiting work whose deadline has passed since the last call.
+    pub(super) fn add_overdue(&mut self, deadlines: impl Iterator<Item = Instant>, now: Instant) {
+        let counted = std::mem::replace(&mut self.overdue_upto, now);
+        let overdue = deadlines.filter(|deadline| counted < *deadline && *deadline <= now);
+        self.add(Loss::Overdue, None, overdue.count() as u64);
     }
 
     pub(super) fn log(&mut self) {
@@ -86,5 +101,21 @@ impl Losses {
             );
             false
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overdue_work_is_counted_once() {
+        let mut losses = Losses::new(GroupId::FIRST);
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (now, expected) in [(9, 0), (10, 2), (11, 2), (30, 3), (40, 3)] {
+            losses.add_overdue([10, 10, 20].into_iter().map(at), at(now));
+            assert_eq!(losses.unlogged.get(&Loss::Overdue).map_or(0, |(count, _)| *count), expected, "{now}");
+        }
     }
 }

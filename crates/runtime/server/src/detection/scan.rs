@@ -200,6 +200,7 @@ impl Scanner {
             }
         }
         self.losses.add(Loss::DenialQueue, None, self.shared.denials.take_dropped());
+        self.losses.add(Loss::Evicted, None, self.detector.take_evicted());
     }
 
     /// Publishes the lag, and the revision up to which history may be compacted.
@@ -217,8 +218,16 @@ impl Scanner {
         }
         self.judged = self.judged.max(judged);
         meter::detection_behind(node.group_id(), lag);
+        let lag_max = Duration::from_millis(LAG_MS_MAX);
+        // The next leader may skip this work. It cannot tell, and a leader that crashes counts nothing, so it is counted now.
+        if lag >= lag_max {
+            let cursors = unread.into_iter().chain(replayed).map(|(_, since)| since);
+            let alerts = self.outbox.waiting().map(|(_, since)| since);
+            let queued_at = self.backlog.queued_at().chain(cursors).chain(alerts);
+            self.losses.add_overdue(queued_at.map(|since| since + lag_max), now);
+        }
         // A scanner that never catches up must not fill the disk.
-        let holds = self.shared.rules.judges_changes() && lag < Duration::from_millis(LAG_MS_MAX);
+        let holds = self.shared.rules.judges_changes() && lag < lag_max;
         node.events().hold_history(holds.then_some(self.judged));
     }
 
@@ -228,7 +237,10 @@ impl Scanner {
             self.step_down();
             return Ok(false);
         }
-        let Some(live) = self.live else { return self.take_over(node).await.map(|()| true) };
+        let Some(live) = self.live else {
+            self.take_over(node).await;
+            return Ok(true);
+        };
         if live.reached < live.target {
             let (changes, reached) = node.watches().changes(live.reached).await?;
             self.count_pruned(node, live.reached)?;
@@ -261,20 +273,23 @@ impl Scanner {
         Ok(())
     }
 
-    async fn take_over(&mut self, node: &Node) -> Result<(), ViewError> {
+    async fn take_over(&mut self, node: &Node) {
         let target = node.visible();
         let since = Instant::now();
         let live_from = Revision(target.0.saturating_sub(OVERLAP)).max(self.counted);
         if self.shared.rules.judges_changes() {
             let recent = Revision(target.0.saturating_sub(REPLAYED_MIN));
             // This is relative to the log and not to the clock, so an outage of any length skips nothing.
-            let earlier = node.events().revision_before(recent, LAG_MS_MAX).await?;
+            let earlier = node.events().revision_before(recent, LAG_MS_MAX).await.unwrap_or_else(|error| {
+                // One damaged old record must not keep new changes from being judged.
+                tracing::warn!(%error, "failed to find the start of the replay, will replay all history");
+                Revision(0)
+            });
             self.judged = self.judged.max(earlier).max(node.history_floor());
             let reached = self.judged.min(recent.max(self.counted));
             self.replay = Some(Replay { reached, live_from, interim: Detector::new(&self.shared.rules), since });
         }
         self.live = Some(Cursor { reached: live_from, target, since });
-        Ok(())
     }
 
     /// Leaves the unjudged changes to the next leader. Queued alerts are still written.
@@ -320,10 +335,12 @@ impl Scanner {
             }
         }
         let may_alert = is_own && change.revision > self.judged;
+        // A replay cannot tell whether the change was judged before the erasure.
+        let is_erased = change.is_altered() && self.replay.is_none();
         if self.shared.rules.judges_expansions() && is_first_visit && self.triage.passes(node, change) {
             if may_alert {
                 self.backlog.push(change, is_replay);
-            } else if change.is_altered() && self.replay.is_none() {
+            } else if is_erased {
                 self.losses.add(Loss::Erased, Some(&change.tenant), 1);
             }
         }
@@ -336,7 +353,13 @@ impl Scanner {
             let raised = interim.unwrap_or(&mut self.detector).done(&activity);
             if may_alert {
                 self.found(node, change, created, raised);
+            } else if is_erased {
+                self.losses.add(Loss::Erased, Some(&change.tenant), raised.len() as u64);
             }
+        }
+        // The previous leader has reported the evictions that a replay repeats.
+        if is_replay && is_first_visit {
+            self.detector.take_evicted();
         }
     }
 
@@ -410,7 +433,10 @@ impl Scanner {
 
     async fn finish_turn(&mut self, node: &Node, mut turn: Turn) {
         for (revision, by) in turn.found {
-            let Some(created) = self.creation(node, &turn.key.tenant, revision) else { continue };
+            let Some(created) = self.creation(node, &turn.key.tenant, revision) else {
+                turn.expired += u64::from(node.shards().has_left(&turn.key.tenant));
+                continue;
+            };
             // The turn may have judged a copy from before an erasure.
             match node.events().change(revision).await {
                 Ok(Some(change)) if change.is_altered() => turn.erased += 1,

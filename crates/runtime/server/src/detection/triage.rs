@@ -1,6 +1,7 @@
 //! Keeps changes that cannot expand their author's access out of the backlog, so that a plain write costs no read.
 //!
-//! INVARIANT: a change for which [`portcullis_machine::expansion`] finds something passes.
+//! INVARIANT: a change for which [`portcullis_machine::expansion`] finds something passes. The black-box test
+//! `every_expansion_in_the_log_has_its_alert` compares the two, and needs a step for each way to gain access.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -21,9 +21,14 @@ impl DenialBurst {
         self.denied.forget(is_gone);
     }
 
+    pub(crate) fn take_evicted(&mut self) -> u64 {
+        self.denied.take_evicted()
+    }
+
     pub(crate) fn see(&mut self, denial: &Denial) -> Option<Alert> {
         let Denial { at, tenant, subject, .. } = denial;
-        let times = self.denied.of((tenant.clone(), subject.clone())).add(self.limit, *at, 1)?;
+        let count = self.denied.of((tenant.clone(), subject.clone()), |evicted| evicted.is_in_window(self.limit, *at));
+        let times = count.add(self.limit, *at, 1)?;
         Some(often(AlertRule::DenialBurst, subject, times))
     }
 }

@@ -22,10 +22,15 @@ impl MassRevocation {
         self.revoked.forget(is_gone);
     }
 
+    pub(crate) fn take_evicted(&mut self) -> u64 {
+        self.revoked.take_evicted()
+    }
+
     pub(crate) fn see(&mut self, activity: &Activity) -> Option<Alert> {
         let ActivityKind::Revoked(grants) = activity.what else { return None };
-        let times =
-            self.revoked.of((activity.tenant.clone(), activity.by.clone())).add(self.limit, activity.at, grants)?;
+        let who = (activity.tenant.clone(), activity.by.clone());
+        let count = self.revoked.of(who, |evicted| evicted.is_in_window(self.limit, activity.at));
+        let times = count.add(self.limit, activity.at, grants)?;
         Some(often(AlertRule::MassRevocation, &activity.by, times))
     }
 }

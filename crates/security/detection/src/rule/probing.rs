@@ -25,9 +25,15 @@ impl Probing {
         self.denied.forget(is_gone);
     }
 
+    pub(crate) fn take_evicted(&mut self) -> u64 {
+        self.denied.take_evicted()
+    }
+
     pub(crate) fn see(&mut self, denial: &Denial) -> Option<Alert> {
         let Denial { at, tenant, subject, resource } = denial;
-        let denied = self.denied.of((tenant.clone(), subject.clone()));
+        let denied = self.denied.of((tenant.clone(), subject.clone()), |evicted| {
+            evicted.back().is_some_and(|(then, _)| self.limit.covers(*then, *at))
+        });
         denied.retain(|(then, object)| self.limit.covers(*then, *at) && object != resource);
         denied.push_back((*at, resource.clone()));
         let objects = denied.len() as u64;
