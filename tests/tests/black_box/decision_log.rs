@@ -107,6 +107,7 @@ async fn elevated_access_and_denials_by_locks_are_recorded_by_default() -> anyho
     }
     let items = ["carol", "alice"].map(|user| views(user, "plan").item.unwrap_or_default());
     client.batch_check(v1::BatchCheckRequest { items: items.into(), ..v1::BatchCheckRequest::default() }).await?;
+    run_in(&environment, &["check", "user:carol", "view", "document:plan", "--explain"]).await?.done();
     assert!(cluster.terminate(1).await?.success());
 
     let folder = tempfile::tempdir()?;
@@ -118,6 +119,9 @@ async fn elevated_access_and_denials_by_locks_are_recorded_by_default() -> anyho
     let text = |text: &str| text.to_owned();
     let by_request = (text("user:carol"), text("allow"), text("elevated"), text("asked"), false);
     let by_lock = (text("user:bob"), text("deny"), text(""), text(""), true);
-    assert_eq!(recorded.iter().map(rendered).collect::<Vec<_>>(), [by_request.clone(), by_lock, by_request]);
+    assert_eq!(
+        recorded.iter().map(rendered).collect::<Vec<_>>(),
+        [by_request.clone(), by_lock, by_request.clone(), by_request]
+    );
     cluster.finish()
 }

@@ -198,10 +198,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             let snapshot = self.snapshot;
             let resource = self.resource;
             let clock = self.eval_context.clock;
-            let mut ends = false;
             let mut grant = None;
             self.by_grants(scratch, Order::AsStored, |row, joined| {
-                ends |= row.end.is_some();
                 let in_role = snapshot.holds(row.role, &resource.object_type, permission);
                 let by_grant = joined.and(in_role.into()).and(before(row.end, clock).into());
                 // An allow always comes from a single certain grant, regardless of the grants visited before it.
@@ -209,7 +207,6 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
                 value = std::mem::take(&mut value).or(by_grant);
                 value.is_yes()
             })?;
-            self.ends |= ends;
             self.grant = grant;
         }
         // Locks cannot change a deny.
@@ -301,6 +298,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         let checked = self.checked;
         let start = self.object.map(NodeKey::object);
         let targets = Targets::GrantsOf(checked);
+        let mut visit = |row: GrantRow, joined: Value| {
+            self.ends |= row.end.is_some();
+            visit(row, joined)
+        };
         match &mut self.side {
             Side::Plain(meter) => {
                 if self.groups == Groups::Unknown || order == Order::ByName {
