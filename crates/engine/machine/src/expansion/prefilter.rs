@@ -81,7 +81,9 @@ impl<'a> Prefilter<'a> {
         }
 
         if through.is_some() && self.reach.is_none() {
-            self.reach = Some(Reach::of(search, REACH_MIN + rows_max)?);
+            // This test must not cost more than the next one, which evaluates each candidate.
+            let max = holders.candidates.as_ref().map_or(rows_max, Vec::len);
+            self.reach = Some(Reach::of(search, REACH_MIN + max)?);
         }
         if let (Some(through), Some(Reach::Only(objects))) = (through, &self.reach) {
             let is_reached = match *arrows {
