@@ -39,9 +39,14 @@ struct Api {
 
 impl Api {
     async fn start(nodes: u64, setting: &str) -> anyhow::Result<Self> {
+        Self::start_with(nodes, setting, &[]).await
+    }
+
+    async fn start_with(nodes: u64, setting: &str, flags: &[&str]) -> anyhow::Result<Self> {
         let folder = tempfile::tempdir()?;
+        let file = trusted(folder.path(), setting)?;
         let cluster =
-            Cluster::start_authenticated(nodes, &["--callers-file", &trusted(folder.path(), setting)?]).await?;
+            Cluster::start_authenticated(nodes, &[&["--callers-file", file.as_str()], flags].concat()).await?;
         let admin = key_of(cluster.client(1), "user:root").await?.key;
         cluster.client(1).create_role(role("viewer", ["doc#view"])).await?;
         Ok(Self { cluster, admin, _folder: folder })
@@ -284,6 +289,88 @@ async fn an_agent_requests_access_for_no_third_party() -> anyhow::Result<()> {
     api.must(&agent, &line("user:ann")).await?;
     api.run(&agent, &line("user:bob")).await?.assert_refused(&["delegated to an agent", "`user:bob`"]);
     api.must(&token(&json!({"sub": "ann"})), &line("user:bob")).await?;
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_renews_access_for_no_third_party() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
+    let terms = "--role viewer --scope doc:a --who user:bob --max 1h --max-total 4h --approve 1~of~user:root --strict";
+    api.administer(&format!("entitlement create task {terms}")).await?;
+    api.must(&token(&json!({"sub": "bob"})), "request create task --id first --for 5m --reason test").await?;
+    api.administer("review approve first").await?;
+    let line = "renew first --for 50m --reason test";
+    api.run(&delegated("root", "coder"), line).await?.assert_refused(&["delegated to an agent"]);
+    let output = api.run(&delegated("bob", "coder"), line).await?;
+    assert!(format!("{output:?}").contains("renewal-"), "{output:?}");
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_extends_nothing_once_its_user_s_contract_has_ended() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    let terms = "--role viewer --scope doc:a --who agent:coder --max 1h --keep-alive 10m --auto-approve-if true";
+    api.administer(&format!("entitlement create task {terms}")).await?;
+    let [for_ann, for_bob] = ["ann", "bob"].map(|user| delegated(user, "coder"));
+    api.must(&for_ann, "request create task --id first --reason test").await?;
+    let now = portcullis_model::Timestamp(std::time::UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
+    api.administer(&format!("external add user:ann --sponsor user:bob --until {}", now.plus_ms(10_000))).await?;
+    let is_refused = async || Ok(api.run(&for_ann, "keepalive first").await?.stderr.contains("contract"));
+    wait::until_true("the end of the contract", WAIT_TIMEOUT, is_refused).await?;
+    api.must(&for_bob, "keepalive first").await?;
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_lifts_no_restriction_on_its_user() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
+    // No restriction in the tenant refuses the token of a cluster administrator.
+    api.cluster.client(1).create_grant(right("user:ann", "admin", "system")).await?;
+    api.administer("relationship create group:g#member@user:ann").await?;
+    let [for_ann, for_bob] = ["ann", "bob"].map(|user| delegated(user, "coder"));
+    for (impose, lift) in [
+        ("risk set user:ann 90", "risk set user:ann 0"),
+        ("external add user:ann --sponsor user:bob --until 2099-01-01T00:00:00Z", "external remove user:ann"),
+        ("lock add user:ann --id a --reason test", "lock remove a --reason test"),
+        ("lock add group:of-ann#member --id b --reason test", "lock remove b --reason test"),
+        ("lock add group:g#member --id c --reason test", "relationship delete group:g#member@user:ann"),
+        ("deactivation add user:ann --reason test", "deactivation remove user:ann --reason test"),
+    ] {
+        api.must(&for_bob, impose).await?;
+        api.run(&for_ann, lift).await?.assert_refused(&["`user:ann`"]);
+        api.must(&for_bob, lift).await?;
+    }
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn access_that_an_agent_gives_its_user_raises_an_alert() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
+    api.administer("grant group:g#member viewer doc:b").await?;
+    for (count, line) in [(1, "grant user:ann viewer doc:a"), (2, "relationship create group:g#member@user:ann")] {
+        api.must(&delegated("ann", "coder"), line).await?;
+        let is_raised = async || {
+            let log = api.administer("audit tail").await?;
+            Ok(log.lines().filter(|line| line.contains("self-expansion")).count() == count)
+        };
+        wait::until_true(line, WAIT_TIMEOUT, is_raised).await?;
+    }
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_only_restricts_until_the_cluster_is_upgraded() -> anyhow::Result<()> {
+    let api = Api::start_with(1, BY_ACTOR, &["--active-version-max", "11"]).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
+    api.cluster.client(1).create_grant(grant("g", "user:bob", "viewer", "doc:a")).await?;
+    let agent = delegated("ann", "coder");
+    for line in ["revoke g", "lock add user:bob --id a --reason test", "deactivation add user:bob --reason test"] {
+        api.must(&agent, line).await?;
+    }
+    api.run(&agent, "lock remove a --reason test").await?.assert_refused(&["version 12", "upgrade every node"]);
     api.cluster.finish()
 }
 

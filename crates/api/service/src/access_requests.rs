@@ -267,15 +267,7 @@ async fn parse_request(call: &Call<v1::CreateAccessRequestRequest>, tenant: &Ten
             &format!("`{who}` is not a single subject: specify the subject that should receive the role"),
         )
     })?;
-    // A request does not record an agent's user, who could therefore approve what it requested for another subject.
-    if call.admission.other_party().is_some_and(|user| user.subject != beneficiary)
-        && call.person().as_ref() != Some(&beneficiary)
-    {
-        return Err(call.denied(format!(
-            "a token that a user delegated to an agent may request access only for one of the two, not for \
-             `{beneficiary}`: use a credential of your own"
-        )));
-    }
+    call.check_beneficiary(&Subject::Object(beneficiary.clone()))?;
     credentials::check_is_no_key(tenant, Some(&id), "beneficiary", &Subject::Object(beneficiary.clone()))?;
     let (role, whole_scope) = role_and_scope(call, tenant, &entitlement).await?;
     Ok(RequestAccess {
@@ -322,7 +314,7 @@ async fn preview(
     request_access: &RequestAccess,
 ) -> Result<v1::CreateAccessRequestResponse, Error> {
     let reason = wire::reason(call.message.options.as_ref())?;
-    let caller = (&call.admission.actor, call.admission.token_groups());
+    let caller = (&call.admission.actor, call.admission.token_groups(), call.admission.other_party());
     let preview = call.node.reads().preview(tenant, caller, reason.as_ref(), request_access)?;
     let sees_all = call.has(&[Right::Read], tenant).await?;
     let objection = |refusal: &portcullis_machine::Refusal| {
@@ -394,6 +386,18 @@ fn missing(id: &RequestId) -> Error {
 }
 
 impl CallContext {
+    /// Refuses an agent's request or renewal for a third party. A request does not record the user, who could therefore approve it.
+    pub(crate) fn check_beneficiary(&self, beneficiary: &Subject) -> Result<(), Error> {
+        let Some(user) = self.admission.other_party() else { return Ok(()) };
+        if beneficiary == self.admission.actor.person() || *beneficiary == Subject::Object(user.subject.clone()) {
+            return Ok(());
+        }
+        Err(self.denied(format!(
+            "a token that a user delegated to an agent may request or renew access only for one of the two, not for \
+             `{beneficiary}`: use a credential of your own"
+        )))
+    }
+
     /// Returns the caller, or the subject that it acts for, unless that is a userset or wildcard.
     pub(crate) fn person(&self) -> Option<Object> {
         match self.admission.actor.person() {

@@ -170,12 +170,16 @@ pub(crate) fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Env
     let groups = preconditions.iter().find_map(|precondition| {
         if let Precondition::TokenGroups(groups) = precondition { Some(groups.as_slice()) } else { None }
     });
+    let agent_user = preconditions
+        .iter()
+        .find_map(|precondition| if let Precondition::AgentUser(user) = precondition { Some(&**user) } else { None });
     Context {
         state,
         version: *version,
         tenant,
         actor,
         groups: groups.unwrap_or_default(),
+        agent_user,
         is_gated: *version >= since::ADMISSION,
         is_precheck: false,
         end_state: None,

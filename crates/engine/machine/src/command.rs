@@ -209,6 +209,8 @@ pub(crate) struct Context<'a, S> {
     pub(crate) actor: &'a Actor,
     /// The groups in the caller's token.
     pub(crate) groups: &'a [portcullis_model::Object],
+    /// The user for whom the caller is an agent. No rule may allow more because of it.
+    pub(crate) agent_user: Option<&'a crate::Party>,
     /// Whether the rules of [admission](crate::invariant::admission) apply.
     pub(crate) is_gated: bool,
     /// Whether the command is tested before it is proposed, when the refusals of later versions apply already.
@@ -231,6 +233,7 @@ impl<'a, S> Context<'a, S> {
             tenant,
             actor,
             groups: &[],
+            agent_user: None,
             is_gated: true,
             is_precheck: true,
             end_state: None,

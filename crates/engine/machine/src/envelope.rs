@@ -193,6 +193,8 @@ pub mod since {
     pub const DECLARED_CONTAINERS: u32 = 12;
     /// The right to relay follows starts, locks, groups, ancestors and inherited roles.
     pub const RELAY_AS_RIGHT: u32 = 12;
+    /// An agent's write carries its user, whose restrictions apply to it.
+    pub const AGENT_USERS: u32 = 12;
     /// Narrowing tests the changed rules against a grant's latest approval.
     pub const LATEST_APPROVAL: u32 = 12;
     /// Emergency access cannot be approved before it has begun.

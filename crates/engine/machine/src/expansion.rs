@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Verified, limit,
+    Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Value, Verified, limit,
 };
 
 use crate::elevation::Put;
@@ -15,6 +15,9 @@ use crate::membership::{Bound, Graph, GraphSource};
 use crate::{Change, Command, Effect, Read, inert_effect};
 use groups::GroupSearch;
 use prefilter::Prefilter;
+
+/// The field of a write's metadata that names an agent's user. No caller may set it, so that an auditor can rely on it.
+pub const AGENT_USER: &str = "portcullis_agent_user";
 
 /// The state at one revision.
 pub trait Holdings: GraphSource {
@@ -29,7 +32,19 @@ pub trait Holdings: GraphSource {
     fn holders_of(&self, tenant: &TenantId, prefixes: &BTreeSet<String>, max: usize) -> Read<BTreeSet<Subject>>;
 }
 
-/// Returns the object through which the author of a change gained access: `grant:g-1`, `role:editor`, or a group that
+/// Returns the subject that made a change and, if that is an agent, its user.
+pub fn authors(change: &Change) -> Vec<Object> {
+    let mut authors = Vec::new();
+    if let Subject::Object(who) = change.actor.person() {
+        authors.push(who.clone());
+    }
+    if let Some(Value::Text(user)) = change.metadata.as_ref().and_then(|metadata| metadata.fields().get(AGENT_USER)) {
+        authors.extend(user.parse::<Object>().ok());
+    }
+    authors
+}
+
+/// Returns the object through which an author of a change gained access: `grant:g-1`, `role:editor`, or a group that
 /// they joined. The states are those just before and just after the change, so later changes do not affect the result.
 ///
 /// Access requests, imports and the cluster's internal commands are ignored.
@@ -40,13 +55,25 @@ pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Op
 }
 
 /// Takes the judgement of a relationship as a parameter, so that tests can compare it with one that takes no shortcuts.
-fn expansion_with<'c, S: Holdings>(
+fn expansion_with<S: Holdings>(
+    before: &S,
+    after: &S,
+    change: &Change,
+    gives_access: impl Fn(&mut Prefilter<'_>, &mut GroupSearch<'_, S>, &Relationship) -> Read<bool>,
+) -> Read<Option<Object>> {
+    authors(change)
+        .iter()
+        .find_map(|who| expansion_of(who, before, after, change, &gives_access).transpose())
+        .transpose()
+}
+
+fn expansion_of<'c, S: Holdings>(
+    who: &Object,
     before: &S,
     after: &S,
     change: &'c Change,
     gives_access: impl Fn(&mut Prefilter<'_>, &mut GroupSearch<'_, S>, &Relationship) -> Read<bool>,
 ) -> Read<Option<Object>> {
-    let Subject::Object(who) = change.actor.person() else { return Ok(None) };
     let is_request = |effect: &Effect| matches!(effect, Effect::Elevation { put: Put::Request(_), .. });
     let is_import = matches!(change.command, Command::ImportRecords(_));
     // A change of the configuration only cancels requests.

@@ -1,12 +1,10 @@
 //! The metadata of a write, in which the node names the user of an agent.
 
+use portcullis_machine::AGENT_USER;
 use portcullis_model::{Context, Value};
 
 use super::CallContext;
 use crate::{Error, error};
-
-/// No caller may set this field, so that an auditor can rely on it.
-const AGENT_USER: &str = "portcullis_agent_user";
 
 impl CallContext {
     /// Returns the metadata to store with a write, from that which the caller gave. Empty metadata is the same as none.

@@ -145,7 +145,7 @@ impl CallContext {
         freshness: Freshness,
         mut write_request: WriteRequest,
     ) -> Result<Outcome, Error> {
-        let admitted = self.node.writes().admit(&mut write_request, self.admission.token_groups(), self.deadline).await;
+        let admitted = self.node.writes().admit(&mut write_request, &self.admission, self.deadline).await;
         admitted.map_err(|problem| self.record_failure(error::write(&problem)))?;
         self.clone()
             .preconditions(&write_request.tenant)
@@ -182,7 +182,7 @@ impl CallContext {
             write_request.preconditions.extend(preconditions);
             self.wait_for_named_tenants(&write_request).await?;
             let writes = self.node.writes();
-            let written = match writes.admit(&mut write_request, self.admission.token_groups(), self.deadline).await {
+            let written = match writes.admit(&mut write_request, &self.admission, self.deadline).await {
                 Ok(()) => writes.write_until(write_request, self.in_force, self.deadline).await,
                 Err(refused) => Err(refused),
             };

@@ -78,6 +78,9 @@ async fn step(
             let found = found.ok_or_else(|| {
                 reason::GRANT_NOT_FOUND.error(format!("grant `{grant}` does not exist: see `grants list`"))
             })?;
+            if by_right && how != Extension::KeepAlive {
+                call.check_beneficiary(&found.subject)?;
+            }
             let sight = Sight { subject: found.subject, role: found.role, scope: found.scope };
             let identity = call.admission.identity();
             Box::new(ExtendGrant { grant, sight, how, identity, by_right }).proposal()

@@ -332,7 +332,7 @@ impl Reads<'_> {
     pub fn preview(
         self,
         tenant: &TenantId,
-        caller: (&Actor, &[Object]),
+        caller: (&Actor, &[Object], Option<&portcullis_machine::Party>),
         reason: Option<&Reason>,
         request: &RequestAccess,
     ) -> Result<Preview, ViewError> {

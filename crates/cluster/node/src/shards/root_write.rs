@@ -99,6 +99,10 @@ impl<'n> Shards<'n> {
                 | Precondition::Observed(_)
                 | Precondition::HoldingsSince(..)
                 | Precondition::TenantCreatedBy(_) => {}
+                Precondition::AgentUser(mut user) => {
+                    user.groups.clear();
+                    translated.push(Precondition::AgentUser(user));
+                }
                 Precondition::Exists(_) | Precondition::Missing(_) | Precondition::At(..) | Precondition::OnlyAdds => {
                     translated.push(precondition);
                 }

@@ -2,11 +2,12 @@
 
 use portcullis_lease::Fault;
 use portcullis_machine::command::{Adds, Parties, Scope, Update};
-use portcullis_machine::elevation::Elevation;
+use portcullis_machine::elevation::{Elevation, EndGrant, Ending};
 use portcullis_machine::{Command, Impact, Outcome, Precondition, Refusal, VERSION_SUPPORTED, since};
-use portcullis_model::{Object, Revision, TenantId, Verdict, Verified};
+use portcullis_model::{Revision, TenantId, Verdict, Verified};
 use tokio::time::Instant;
 
+use crate::Admission;
 use crate::facets::Writes;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, ViewError};
@@ -39,18 +40,30 @@ impl Writes<'_> {
         impacts.map_err(|error| ViewError::failed(&error))
     }
 
-    /// Gives a write the token groups of its caller. If the cluster's version lacks a rule that may refuse the write, that rule is
-    /// tested on this replica instead.
+    /// Gives a write the token groups of its caller, and an agent's user. If the cluster's version lacks a rule that may refuse the
+    /// write, that rule is tested on this replica instead.
     pub async fn admit(
         self,
         request: &mut WriteRequest,
-        groups: &[Object],
+        caller: &Admission,
         deadline: Instant,
     ) -> Result<(), WriteError> {
         if self.node.process.faults.has(Fault::NoAdmission) {
             return Ok(());
         }
         let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
+        if let Some(user) = caller.other_party() {
+            if version >= since::AGENT_USERS {
+                request.preconditions.push(Precondition::AgentUser(Box::new(user.clone())));
+            } else if !only_restricts(request.proposal.command()) {
+                return Err(WriteError::RightLost(format!(
+                    "a token that a user delegated to an agent may only revoke, lock and deactivate until cluster \
+                     version {} is active, and the active version is {version}: upgrade every node",
+                    since::AGENT_USERS
+                )));
+            }
+        }
+        let groups = caller.token_groups();
         let mut groups = (!groups.is_empty()).then(|| Precondition::TokenGroups(groups.to_vec()));
         let freshness = if version >= since::ADMISSION {
             request.preconditions.extend(groups.take());
@@ -73,6 +86,21 @@ impl Writes<'_> {
         let refusal = refusal.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         refusal.map_or(Ok(()), |refusal| Err(WriteError::Refused { revision, refusal }))
     }
+}
+
+/// Returns whether a command can neither give access nor lift a restriction, so that it is safe without an agent's user.
+fn only_restricts(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::RevokeGrants(_)
+            | Command::RevokeByFilter(_)
+            | Command::CreateLock(_)
+            | Command::DeactivateSubject(_)
+            | Command::OffboardSubject(_)
+            | Command::Elevate(
+                Elevation::End(EndGrant { how: Ending::Relinquish, .. }) | Elevation::Close(_) | Elevation::Revoke(_)
+            )
+    )
 }
 
 /// Returns the rows on which to test a write that the rules for relays or for emergency access may refuse. A retraction or a

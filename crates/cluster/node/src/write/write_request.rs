@@ -110,6 +110,7 @@ impl WriteRequest {
             | Precondition::At(Target::Tuples(_), _) => since::TUPLE_FILTERS,
             Precondition::HoldingsSince(..) => since::HOLDINGS,
             Precondition::TokenGroups(_) => since::ADMISSION,
+            Precondition::AgentUser(_) => since::AGENT_USERS,
             Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
             Precondition::Observed(observed) if matches!(observed.fact, Fact::CustomRoles(_)) => since::CUSTOM_ROLES,
             Precondition::Observed(_) | Precondition::TenantCreatedBy(_) => since::OBSERVED_FACTS,

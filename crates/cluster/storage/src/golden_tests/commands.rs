@@ -289,7 +289,11 @@ pub(super) fn precondition_after(previous: Option<&Precondition>) -> Option<Prec
         }
         Some(Precondition::Observed(_)) => Some(Precondition::TenantCreatedBy(Revision(300))),
         Some(Precondition::TenantCreatedBy(_)) => Some(Precondition::TokenGroups(vec!["group:g".parse().unwrap()])),
-        Some(Precondition::TokenGroups(_)) => None,
+        Some(Precondition::TokenGroups(_)) => Some(Precondition::AgentUser(Box::new(portcullis_machine::Party {
+            subject: "user:a".parse().unwrap(),
+            groups: vec!["group:g".parse().unwrap()],
+        }))),
+        Some(Precondition::AgentUser(_)) => None,
     }
 }
 

@@ -29,6 +29,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
             | Precondition::NotSuspended(_)
             | Precondition::Observed(_)
             | Precondition::TokenGroups(_)
+            | Precondition::AgentUser(_)
             | Precondition::TenantCreatedBy(_) => continue,
         };
         frozen.value(name, &refused(one));

@@ -357,7 +357,7 @@ impl Reader {
     pub fn preview(
         &self,
         tenant: &TenantId,
-        caller: (&Actor, &[Object]),
+        caller: (&Actor, &[Object], Option<&portcullis_machine::Party>),
         reason: Option<&Reason>,
         clock: Clock,
         request: &RequestAccess,

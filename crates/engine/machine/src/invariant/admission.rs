@@ -2,7 +2,7 @@
 //!
 //! Each command declares its [`Parties`]. A party that acted is its name, the subject that it acted for, its API key and the groups
 //! in its token, and is tested in the tenant and in `system`. A request keeps the groups of those who acted on it, so that a later
-//! lock on one of those groups still covers them.
+//! lock on one of those groups still covers them. An agent's user counts for the current command, and is not kept.
 //!
 //! The gate runs after the command's own rules, so that a caller who is no party learns nothing about locks. `apply` runs it from
 //! [`since::ADMISSION`] on. In older clusters, the node runs it [before it proposes](crate::admit).
@@ -22,6 +22,14 @@ use crate::elevation::{Put, Refusal, RequestTerms};
 use crate::erasure::{Personal, Visitor};
 use crate::membership::Graph;
 use crate::{Effect, Read, State, since};
+
+/// A subject whose locks, deactivations, blocks and not-before time refuse a credential, but whose rights the credential lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Party {
+    pub subject: Object,
+    /// Its groups in the token.
+    pub groups: Vec<Object>,
+}
 
 /// The token groups of the callers that made or reviewed an open request. The row is deleted when the request closes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,7 +215,7 @@ pub(crate) fn restricted_in<S: State>(
     groups: &[Object],
 ) -> Read<Option<Object>> {
     let locks = context.state.locks(tenant)?;
-    for (who, groups) in names(actor, groups) {
+    for (who, groups) in names(context, actor, groups) {
         if context.state.deactivation(tenant, &who)?.is_some() {
             return Ok(Some(who));
         }
@@ -222,7 +230,11 @@ pub(crate) fn restricted_in<S: State>(
 }
 
 /// Returns the names by which a restriction can cover an actor, each with the token groups that it is a member of.
-pub(super) fn names<'g>(actor: &Actor, groups: &'g [Object]) -> Vec<(Object, &'g [Object])> {
+pub(super) fn names<'g, S>(
+    context: &Context<'g, S>,
+    actor: &Actor,
+    groups: &'g [Object],
+) -> Vec<(Object, &'g [Object])> {
     let mut names = Vec::new();
     if let Subject::Object(caller) = &actor.caller {
         names.push((caller.clone(), groups));
@@ -232,6 +244,11 @@ pub(super) fn names<'g>(actor: &Actor, groups: &'g [Object]) -> Vec<(Object, &'g
     }
     if let Verified::ApiKey(id) = actor.verified {
         names.push((key_object(id), &[]));
+    }
+    if let Some(user) = context.agent_user
+        && actor == context.actor
+    {
+        names.push((user.subject.clone(), user.groups.as_slice()));
     }
     names
 }

@@ -28,6 +28,8 @@ pub enum Precondition {
     /// The groups in the caller's token, for [admission](super::admission). They travel here because a precondition is neither
     /// in the change record nor in the digest of the request.
     TokenGroups(Vec<portcullis_model::Object>),
+    /// The user who delegated the caller's token. It travels like the groups, and only ever restricts the caller.
+    AgentUser(Box<crate::Party>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +83,8 @@ impl Precondition {
             | Self::NotSuspended(_)
             | Self::Observed(_)
             | Self::TenantCreatedBy(_)
-            | Self::TokenGroups(_) => None,
+            | Self::TokenGroups(_)
+            | Self::AgentUser(_) => None,
         }
     }
 
@@ -96,14 +99,15 @@ impl Precondition {
             | Self::OnlyAdds
             | Self::RightsSince(_)
             | Self::TenantCreatedBy(_)
-            | Self::TokenGroups(_) => None,
+            | Self::TokenGroups(_)
+            | Self::AgentUser(_) => None,
         }
     }
 
     pub(crate) fn check<S: State>(&self, context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
         let Context { state, tenant, .. } = *context;
         let (target, expected) = match self {
-            Self::TokenGroups(_) => return Ok(()),
+            Self::TokenGroups(_) | Self::AgentUser(_) => return Ok(()),
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
             Self::RightsSince(authorized_at) => return check_reduced(state.rights_reduced()?, *authorized_at),
             Self::NotSuspended(condition) => return condition.check(context),

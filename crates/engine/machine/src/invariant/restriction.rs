@@ -1,7 +1,7 @@
 //! Keeps an authenticated caller from lifting or weakening a restriction on itself.
 //!
 //! The rule reads a command's effects, so it covers every command that can produce them. It applies to the caller, its key,
-//! the groups in its token, and the subject that it acts for.
+//! the groups in its token, the subject that it acts for, and an agent's user.
 //! Unauthenticated callers are exempt, because they can choose any name.
 
 use portcullis_model::{Lock, LockId, Object, SeparationId, Subject};
@@ -51,7 +51,7 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> R
     if !applies(context) {
         return Ok(());
     }
-    for (who, groups) in admission::names(context.actor, context.groups) {
+    for (who, groups) in admission::names(context, context.actor, context.groups) {
         let is_key = ![&context.actor.caller, context.actor.person()].contains(&&Subject::Object(who.clone()));
         if is_key && !context.is_gated {
             continue;
@@ -81,7 +81,7 @@ fn weakened<S: State>(
     let state = context.state;
     Ok(match effect {
         Effect::DeleteLock { tenant, id, .. } => match state.lock(tenant, id)? {
-            Some(lock) if is_imposed(context, &lock) => {
+            Some(lock) if is_imposed(context, &lock, who) => {
                 is_covered(context, &lock, who, groups)?.then_some(Restriction::Lock(lock.id))
             }
             Some(_) | None => None,
@@ -164,7 +164,7 @@ fn left_lock<S: State>(
         return Ok(None);
     }
     let mut locks = context.state.locks(context.tenant)?;
-    locks.retain(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. }) && is_imposed(context, lock));
+    locks.retain(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. }) && is_imposed(context, lock, who));
     if locks.is_empty() {
         return Ok(None);
     }
@@ -175,6 +175,9 @@ fn left_lock<S: State>(
 }
 
 /// Returns whether another actor made the lock. An administrator who locks a whole team must be able to undo that.
-fn is_imposed<S>(context: &Context<'_, S>, lock: &Lock) -> bool {
-    lock.locked_by.caller != context.actor.caller || lock.locked_by.person() != context.actor.person()
+fn is_imposed<S>(context: &Context<'_, S>, lock: &Lock, who: &Object) -> bool {
+    // Users share an agent, and a lock does not record for which of them it was made.
+    context.agent_user.is_some_and(|user| user.subject == *who)
+        || lock.locked_by.caller != context.actor.caller
+        || lock.locked_by.person() != context.actor.person()
 }

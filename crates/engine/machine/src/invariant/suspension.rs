@@ -48,8 +48,9 @@ impl NotSuspended {
         });
         if !is_exempt && locks.iter().any(is_on_group) {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
-                let is_caller = matches!(&context.actor.caller, Subject::Object(caller) if caller == subject);
-                let groups = if is_caller && context.is_gated { context.groups } else { &[] };
+                let names = super::admission::names(context, context.actor, context.groups);
+                let named = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
+                let groups = named.map(|(_, groups)| groups).unwrap_or_default();
                 let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
                 graph.lock_on_subject(&locks, subject)?.is_some()
             } else {

@@ -224,6 +224,10 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
         ["token-groups", groups @ ..] => {
             return Ok(Precondition::TokenGroups(groups.iter().map(|group| group.parse()).collect::<Result<_, _>>()?));
         }
+        ["agent-user", user, groups @ ..] => {
+            let groups = groups.iter().map(|group| group.parse()).collect::<Result<_, _>>()?;
+            return Ok(Precondition::AgentUser(Box::new(crate::Party { subject: user.parse()?, groups })));
+        }
         ["tenant-created-by", revision] => return Ok(Precondition::TenantCreatedBy(Revision(number(revision)?))),
         ["observed", tenant, words @ ..] => {
             return Ok(Precondition::Observed(Box::new(Observed { tenant: tenant.parse()?, fact: fact(words)? })));

@@ -22,7 +22,7 @@ fn dry_run(state: &Memory, id: &str, duration_ms: Option<u64>) -> Preview {
         session: None,
     };
     let clock = Clock { reading: portcullis_model::Timestamp(0), error_ms: 0 };
-    preview(state, &TenantId::default_tenant(), (&admin(), &[]), clock, None, &asked).unwrap()
+    preview(state, &TenantId::default_tenant(), (&admin(), &[], None), clock, None, &asked).unwrap()
 }
 
 #[test]

@@ -32,9 +32,9 @@ impl Triage {
 
     /// Returns whether `self-expansion` must judge a change.
     pub(super) fn passes(&mut self, node: &Node, change: &Change) -> bool {
+        let authors = portcullis_machine::authors(change);
         let mut may_join = |tenant: &TenantId, Relationship { relation, subject, .. }: &Relationship| {
-            !matches!(subject, Subject::Object(_))
-                || subject == change.actor.person()
+            !matches!(subject, Subject::Object(other) if !authors.contains(other))
                 || self.may_follow(node, tenant, relation, change.revision)
         };
         is_by_caller(change)

@@ -1,5 +1,6 @@
 //! What a caller has presented.
 
+pub use portcullis_machine::Party;
 use portcullis_model::{Context, KeyId, Object, Timestamp, Verified};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,14 +21,6 @@ pub enum Credential {
     },
     /// An API key and the object that represents it. Its owner and validity are part of the state.
     Key(KeyId, Object),
-}
-
-/// A subject whose locks, deactivations, blocks and not-before time refuse a credential, but whose rights the credential lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Party {
-    pub subject: Object,
-    /// Its groups in the token.
-    pub groups: Vec<Object>,
 }
 
 impl Credential {

@@ -85,7 +85,8 @@ pub(super) fn live<S: State>(context: &Context<'_, S>, id: &GrantId) -> Result<(
 }
 
 /// Refuses a caller that neither holds the grant nor may act for others.
-pub(super) fn may<S>(context: &Context<'_, S>, grant: &Grant, by_right: bool) -> Result<(), Stop> {
+pub(super) fn may<S: State>(context: &Context<'_, S>, grant: &Grant, by_right: bool) -> Result<(), Stop> {
+    super::rules::check_agent_user(context)?;
     let who = context.actor.person();
     if by_right || is_holder(grant, who) {
         return Ok(());

@@ -38,12 +38,12 @@ pub enum ReviewOf<'a> {
 pub fn preview<S: State>(
     state: &S,
     tenant: &TenantId,
-    (actor, groups): (&Actor, &[Object]),
+    (actor, groups, agent_user): (&Actor, &[Object], Option<&crate::Party>),
     clock: Clock,
     reason: Option<&Reason>,
     command: &RequestAccess,
 ) -> Read<Preview> {
-    let context = Context { groups, reason, ..present(state, tenant, actor, clock)? };
+    let context = Context { groups, agent_user, reason, ..present(state, tenant, actor, clock)? };
     let mut objections = Vec::new();
     let Some(entitlement) = note(command.entitlement(&context), &mut objections)? else {
         return Ok(Preview { objections, ..Preview::default() });

@@ -107,12 +107,20 @@ pub(super) fn is_automatic<S: State>(
     })
 }
 
-/// Refuses a caller that acts for another subject while it could not act for itself.
+/// Refuses a caller that acts for another subject while it could not act for itself, and an agent whose user's contract has ended.
 pub(super) fn check_impersonator<S: State>(context: &Context<'_, S>) -> Result<(), Stop> {
     let caller = &context.actor.caller;
     if context.version >= since::UNIFORM_ELEVATION && caller != context.actor.person() {
         locked::check_person(context, caller)?;
         super::contract_end(context, caller)?;
+    }
+    check_agent_user(context)
+}
+
+/// Refuses an agent whose user's contract has ended.
+pub(super) fn check_agent_user<S: State>(context: &Context<'_, S>) -> Result<(), Stop> {
+    if let Some(user) = context.agent_user {
+        super::contract_end(context, &Subject::Object(user.subject.clone()))?;
     }
     Ok(())
 }
