@@ -279,21 +279,21 @@ async fn a_gateway_exempts_no_agent_that_is_an_administrator() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_requests_access_for_no_third_party() -> anyhow::Result<()> {
+async fn an_agent_requests_access_only_for_itself() -> anyhow::Result<()> {
     let api = Api::start(1, BY_ACTOR).await?;
     let agent = delegated("ann", "coder");
     let terms = "--role viewer --scope doc:a --who agent:coder --who user:* --max 10m --approve 1~of~user:root";
     api.administer(&format!("entitlement create task {terms}")).await?;
     let line = |beneficiary: &str| format!("request create task --reason test --beneficiary {beneficiary}");
     api.must(&agent, &line("agent:coder")).await?;
-    api.must(&agent, &line("user:ann")).await?;
+    api.run(&agent, &line("user:ann")).await?.assert_refused(&["delegated to an agent", "`user:ann`"]);
     api.run(&agent, &line("user:bob")).await?.assert_refused(&["delegated to an agent", "`user:bob`"]);
     api.must(&token(&json!({"sub": "ann"})), &line("user:bob")).await?;
     api.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_renews_access_for_no_third_party() -> anyhow::Result<()> {
+async fn an_agent_renews_access_for_no_user() -> anyhow::Result<()> {
     let api = Api::start(1, BY_ACTOR).await?;
     api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
     let terms = "--role viewer --scope doc:a --who user:bob --max 1h --max-total 4h --approve 1~of~user:root --strict";
@@ -302,7 +302,8 @@ async fn an_agent_renews_access_for_no_third_party() -> anyhow::Result<()> {
     api.administer("review approve first").await?;
     let line = "renew first --for 50m --reason test";
     api.run(&delegated("root", "coder"), line).await?.assert_refused(&["delegated to an agent"]);
-    let output = api.run(&delegated("bob", "coder"), line).await?;
+    api.run(&delegated("bob", "coder"), line).await?.assert_refused(&["delegated to an agent"]);
+    let output = api.run(&token(&json!({"sub": "bob"})), line).await?;
     assert!(format!("{output:?}").contains("renewal-"), "{output:?}");
     api.cluster.finish()
 }

@@ -386,14 +386,14 @@ fn missing(id: &RequestId) -> Error {
 }
 
 impl CallContext {
-    /// Refuses an agent's request or renewal for a third party. A request does not record the user, who could therefore approve it.
+    /// Refuses an agent's request or renewal for another subject. A request does not record the agent's user. So the user could
+    /// approve one for a third party, and one for the user would escape the locks on the user's token groups.
     pub(crate) fn check_beneficiary(&self, beneficiary: &Subject) -> Result<(), Error> {
-        let Some(user) = self.admission.other_party() else { return Ok(()) };
-        if beneficiary == self.admission.actor.person() || *beneficiary == Subject::Object(user.subject.clone()) {
+        if self.admission.other_party().is_none() || beneficiary == self.admission.actor.person() {
             return Ok(());
         }
         Err(self.denied(format!(
-            "a token that a user delegated to an agent may request or renew access only for one of the two, not for \
+            "a token that a user delegated to an agent may request or renew access only for the agent, not for \
              `{beneficiary}`: use a credential of your own"
         )))
     }
