@@ -225,7 +225,7 @@ class Guide(unittest.TestCase):
             with self.subTest(command):
                 if "fastmcp" in command:
                     command = replaced(command, {":8080/": f":{site.gateway.port}/"})
-                printed = site.shell(command)
+                printed = site.shell(f"! {command}" if expected.startswith(("DENY", "Error")) else command)
                 pattern = ".*".join(map(re.escape, " ".join(expected.split()).split("…")))
                 self.assertTrue(re.fullmatch(pattern, " ".join(printed.split())), printed)
 
@@ -285,7 +285,7 @@ class Limits(Case):
         for token, line, reason in [
             (self.token(user, "tools", "coder"), request, "audience `tools`"),
             (delegated, request, no_access),
-            (delegated, f"{request} --beneficiary user:{user}", no_access),
+            (delegated, f"{request} --beneficiary user:{user}", "only for the agent"),
             (delegated, f"renew {self.new_task(user, 'search', 300)} --for 8m", no_access),
             (self.token("bob", "portcullis"), f"{request} --beneficiary user:{user}", unmet),
             (own, "request create coder", unmet),

@@ -288,7 +288,8 @@ class Guide(unittest.TestCase):
             steps = [(block, "…")] if kind == "sh" else re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", block, re.MULTILINE)
             for command, expected in steps:
                 began = time.monotonic()
-                shell.stdin.write(f"{{ {command}\n}} < /dev/null; echo '--- done'\n")
+                negation = "! " if expected.startswith(("DENY", "ERROR")) else ""
+                shell.stdin.write(f"{negation}{{ {command}\n}} < /dev/null; echo '--- done'\n")
                 shell.stdin.flush()
                 printed = ""
                 while (line := shell.stdout.readline()) != "--- done\n":

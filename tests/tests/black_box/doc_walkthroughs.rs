@@ -77,6 +77,8 @@ const SET_ENDPOINT: &str = "export PORTCULLIS_ENDPOINT=";
 const RECEIVER: &str = "127.0.0.1:9000";
 /// A command that contains one of these would use a port that the test does not own.
 const FIXED_PORTS: [&str; 4] = ["127.0.0.", "localhost:", "portcullis serve", "portcullis dev"];
+/// A command may fail only if its comment says `exits with STATUS`, or the page shows a line that starts with one of these.
+const FAILURES: [&str; 4] = ["DENY", "error: ", "ALARM: ", "NOT INTACT: "];
 /// The marker that the shell prints after a command's output.
 const MARK: &str = "--- done ";
 /// The harness runs this command itself, so that it knows that the node's exit is expected.
@@ -325,7 +327,7 @@ impl Shell {
         Ok(())
     }
 
-    /// Runs a command, which must succeed and print the expected text.
+    /// Runs a command, which must print the expected text, and succeed unless that shows a failure.
     pub(crate) async fn expect(&mut self, command: &str, prints: &str) -> anyhow::Result<()> {
         self.input.write_all(format!("{{ {command}\n}} 2>&1 < /dev/null; echo \"{MARK}$?\"\n").as_bytes()).await?;
         let mut printed = String::new();
@@ -341,7 +343,9 @@ impl Shell {
                 None => printed.extend([line.as_str(), "\n"]),
             }
         };
-        let is_expected = status == "0" && is_as_written(&printed, prints);
+        let may_fail = prints.lines().any(|line| FAILURES.iter().any(|start| line.starts_with(start)));
+        let expected_status = command.rsplit_once("# exits with ").map_or("0", |(_, stated)| stated);
+        let is_expected = (status == expected_status || may_fail) && is_as_written(&printed, prints);
         ensure!(is_expected, "`{command}` ended with {status} and printed\n{printed}and not\n{prints}");
         Ok(())
     }

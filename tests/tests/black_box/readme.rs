@@ -28,11 +28,6 @@ expect() {
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_of_the_readme_work() -> anyhow::Result<()> {
-    run_shell_blocks(&Dev::start(&[]).await?, README, 2).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_http_guides_work() -> anyhow::Result<()> {
     let dev = Dev::start(&["--nodes", "1"]).await?;
     run_shell_blocks(&dev, include_str!("../../../docs/integrate/http-api.md"), 0).await
@@ -41,6 +36,8 @@ async fn the_commands_of_the_http_guides_work() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_and_programs_of_the_quickstart_work() -> anyhow::Result<()> {
     let dev = Dev::start(&[]).await?;
+    // A reader goes on to the quickstart with the README's cluster.
+    run_shell_blocks(&dev, README, 2).await?;
     run_shell_blocks(&dev, QUICKSTART, 8).await?;
 
     let compiled = include_str!("readme/example.rs").replace("pub(crate) ", "");
