@@ -263,6 +263,8 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             self.members.leave();
             // In a model, the value of a cycle through an exclusion depends on where the cycle is entered.
             let may_differ = self.truncated || value.has_cycle() || again.has_cycle();
+            // `pending` is set by any uncertain operand that is evaluated, and the trace may evaluate more of them.
+            let again = Value { pending: value.pending, ..again };
             debug_assert!(again == value || may_differ, "INVARIANT: {object_name} is {value:?}, made of {again:?}");
             self.known.insert(question, (value.clone(), so_far.expires));
         }
