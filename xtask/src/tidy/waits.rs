@@ -11,6 +11,7 @@ const POLLERS: &[&str] = &[
     "tests/sim/src/time.rs",
     "crates/cluster/consensus/src/tests/wires.rs",
     "crates/tools/dev/src/demo/throttle.rs",
+    "tests/bench/src/cluster.rs",
     "tests/bench/src/footprint.rs",
     "tests/bench/src/join.rs",
     "tests/bench/src/moves.rs",

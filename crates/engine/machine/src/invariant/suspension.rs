@@ -49,8 +49,8 @@ impl NotSuspended {
         if !is_exempt && locks.iter().any(is_on_group) {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
                 let names = super::admission::names(context, context.actor, context.groups);
-                let named = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
-                let groups = named.map(|(_, groups)| groups).unwrap_or_default();
+                let found = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
+                let groups = found.map(|(_, groups)| groups).unwrap_or_default();
                 let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
                 graph.lock_on_subject(&locks, subject)?.is_some()
             } else {
