@@ -121,8 +121,10 @@ fn remove_positions(method: &Method, value: &mut Value) {
         if fields.get("request").is_some_and(|request| request["state"] == "STATE_CANCELLED") {
             fields.remove("obstacle");
         }
-        // The version of a role or a grant stays.
-        let keeps_version = matches!(method.service(), "Roles" | "Grants");
+        // The version of a role or a grant stays, except that a move ends every fencing token.
+        let is_token =
+            fields.get("id").is_some_and(|id| text(id).starts_with(portcullis_machine::fencing::ROLE_PREFIX));
+        let keeps_version = matches!(method.service(), "Roles" | "Grants") && !is_token;
         fields.retain(|name, _| {
             let is_revision = name.ends_with("revision") && !(keeps_version && name == "modified_revision");
             !(is_revision
