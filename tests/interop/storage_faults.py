@@ -231,6 +231,10 @@ class Faults(unittest.TestCase):
     def create(self, *flags):
         self.must(" ".join([f"backup create {LOCATION}/", *flags]))
 
+    def archive(self):
+        self.stop()
+        self.back_up("node", *SCHEDULE)
+
     def recipient(self):
         return "--recipient=" + self.call("backup keygen identity").stdout.strip()
 
@@ -281,6 +285,18 @@ class Faults(unittest.TestCase):
             "an attempt",
             lambda: "cannot archive changes" in self.log() or self.history() != before,
         )
+        self.assertEqual(self.history(), before)
+
+    def test_a_location_that_appears_late_is_examined_again(self):
+        before = self.fork(self.archive)
+        # As under a mount point, the location is empty at first.
+        mounted, self.bucket.objects = self.bucket.objects, {}
+        self.start("node", *SCHEDULE)
+        until("a backup", lambda: "wrote a scheduled backup" in self.log())
+        until("the archive", lambda: any(key.endswith("/head") for key in self.history()))
+        self.bucket.objects = mounted
+        self.write()
+        until("an attempt", lambda: FORKED in self.log() or self.history() != before)
         self.assertEqual(self.history(), before)
 
     def test_a_manual_backup_shows_a_fork_after_its_revision_is_passed(self):

@@ -173,7 +173,17 @@ impl Archiver {
         let before = self.head;
         let audit = self.node()?.history().audit_mark().await?;
         let recipients = self.backups.recipients.clone();
-        let (head, bytes) = in_thread(move || archive.append(&before, &segment, audit, &recipients))?.await??;
+        let append = move || {
+            // Another volume may have been mounted since the comparison. Its head may be the only evidence of another history.
+            if archive.head()?.unwrap_or_default() != before {
+                return Ok(None);
+            }
+            archive.append(&before, &segment, audit, &recipients).map(Some)
+        };
+        let Some((head, bytes)) = in_thread(append)?.await?? else {
+            self.read_at = None;
+            return Ok(false);
+        };
         counter!("portcullis_archive_bytes_total", labels(&*self.node()?)).increment(bytes);
         self.advance(cluster, head).await?;
         Ok(head.revision < visible)
