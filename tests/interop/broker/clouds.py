@@ -225,6 +225,12 @@ class Iam(MockCase):
         refused = attempt(PORTCULLIS, "broker", "--config", "short.toml", "--dry-run", cwd=FOLDER)
         self.assertIn("give between 15m and 1h", refused.stderr)
 
+    def test_a_dry_run_warns_of_a_role_that_the_region_cannot_have(self):
+        self.begin()
+        for arn, warning in [(f"aws-cn:iam::{HOME}", "another partition"), ("aws:iam::1234", "12 digits")]:
+            (FOLDER / "wrong.toml").write_text(self.target.config.replace(f"aws:iam::{HOME}", arn))
+            self.assertIn(warning, attempt(PORTCULLIS, "broker", "--config=wrong.toml", "--dry-run", cwd=FOLDER).stderr)
+
     def test_a_role_that_cannot_be_assumed_is_not_usable(self):
         self.begin(f"{HOME}:role/misspelt/deploy")
         self.becomes(self.grant(self.target), "failed (the server answered 403: AccessDenied")

@@ -33,6 +33,7 @@ use crate::late_writes::{DELAY_MAX, LateWrites};
 use crate::setting_file::read_file;
 use crate::target::{Entry, Failure, Results, Target, one_by_one, refusal};
 
+const ACCOUNT_DIGITS: usize = 12;
 /// The shortest session that STS issues, and the longest that it issues to every caller, in seconds.
 const SESSION_S_MIN: i64 = 900;
 const SESSION_S_MAX: i64 = 3_600;
@@ -135,6 +136,20 @@ impl Issuer {
             }
             _ => bail!("role-arn: `{role_arn}` is not the ARN of a role: give `arn:aws:iam::ACCOUNT:role/NAME`"),
         };
+        // A refusal would also stop the removals in other targets.
+        let of_region = Partition::of_region(region).name;
+        if partition != of_region {
+            tracing::warn!(
+                name,
+                role_arn,
+                region,
+                of_region,
+                "the role is in another partition of AWS than the region"
+            );
+        }
+        if account.len() != ACCOUNT_DIGITS || !account.bytes().all(|byte| byte.is_ascii_digit()) {
+            tracing::warn!(name, account, "the account in `role-arn` must have 12 digits");
+        }
         // IAM is global, and signed for one region of each partition.
         let iam_region = Partition::named(partition).map_or(region.as_str(), |partition| partition.iam_region);
         let mut limits = BTreeMap::<String, SessionLimits>::new();

@@ -142,7 +142,9 @@ impl Listener {
         let subject = if actor.on_behalf_of.is_empty() { actor.caller } else { actor.on_behalf_of };
         refuse_limited_key(&client).await?;
         let issuer = self.issuers.get(name).map(Arc::clone);
-        let issuer = issuer.ok_or_else(|| (StatusCode::NOT_FOUND, format!("the broker has no AWS target `{name}`")))?;
+        let issuer = issuer.ok_or_else(|| {
+            (StatusCode::NOT_FOUND, format!("the broker has no AWS target `{name}`: see `target list`"))
+        })?;
         let query = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
         let grant = query.filter(|(name, _)| name == "grant").map(|(_, id)| id.into_owned()).last();
         let mut accesses = accesses(&client, &issuer, &subject).await.map_err(refusal)?;
