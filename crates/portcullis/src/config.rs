@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use portcullis_cli::{Output, output};
-use portcullis_settings::{Flags, Settings};
+use portcullis_settings::{Flags, Settings, otel};
 use serde_json::Value;
 
 pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
@@ -18,6 +18,11 @@ pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
                 output::line(format_args!("{name:<20} {value:<24} {source}"));
             }
         }
+    }
+    if let Some(variable) = otel::disabled_by() {
+        eprintln!("note: `{variable}` turns tracing off");
+    } else if let (None, Some(endpoint)) = (&settings.otlp_endpoint.value, otel::endpoint()) {
+        eprintln!("note: traces go to the collector in `{}`", endpoint.name);
     }
     // After printing, so that the source of a refused value is visible.
     crate::serve::check(&settings)?;

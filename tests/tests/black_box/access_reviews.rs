@@ -162,3 +162,20 @@ async fn a_large_review_is_paginated_and_completes_in_one_call() -> anyhow::Resu
     assert!(client.list_grants(live).await?.grants.is_empty());
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_without_members_as_reviewer_and_an_empty_export_get_warnings() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    crate::checks::make_viewer(cluster.client(1)).await?;
+    cluster.client(1).create_grant(crate::checks::may_view("ann", "plan")).await?;
+    let create = "access-review create --all --due 1h --unanswered keep --reason test --reviewer";
+    for (line, warning, warns) in [
+        (format!("{create} group:leads"), "`group:leads#member`", true),
+        (format!("{create} group:leads#member"), "the group itself", false),
+        ("request list --entitlement prd --state APPROVED -o csv".to_owned(), "no request under `prd`", true),
+    ] {
+        let ended = crate::gateways::run(&cluster, &line).await?;
+        assert!(ended.status == Some(0) && ended.stderr.contains(warning) == warns, "{line}: {ended:?}");
+    }
+    cluster.finish()
+}

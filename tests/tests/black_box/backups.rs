@@ -183,3 +183,13 @@ async fn backup_settings_that_cannot_work_are_refused() -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_that_looks_like_a_bucket_gets_a_warning() -> anyhow::Result<()> {
+    // No node answers, so nothing is written.
+    for (location, warns) in [("s3:/backups/prod", true), ("arn:aws:s3:::backups", true), ("./s3", false)] {
+        let ended = offline(&format!("create {location} --timeout 100ms")).await?;
+        assert_eq!(ended.stderr.contains("is a path on this machine"), warns, "{ended:?}");
+    }
+    Ok(())
+}

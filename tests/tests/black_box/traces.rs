@@ -173,3 +173,12 @@ async fn the_standard_variables_configure_the_trace_of_a_gateway() -> anyhow::Re
     serving.abort();
     cluster.finish()
 }
+
+#[tokio::test]
+async fn config_says_how_the_variables_change_tracing() -> anyhow::Result<()> {
+    for (name, value) in [("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"), ("OTEL_SDK_DISABLED", "true")] {
+        let ended = crate::shell::run_in(&[(name, value)], &["config"]).await?;
+        assert!(ended.status == Some(0) && ended.stderr.contains(name), "{ended:?}");
+    }
+    Ok(())
+}

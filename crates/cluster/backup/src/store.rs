@@ -126,6 +126,17 @@ impl Store {
         bucket::Service::of(location).is_some()
     }
 
+    /// Returns a warning about a path that looks like a mistyped bucket, because the backup would stay on this machine.
+    pub fn mistyped_bucket(location: &str) -> Option<String> {
+        let is_like_bucket =
+            ["s3:", "gs:", "az:", "arn:"].iter().any(|start| location.to_lowercase().starts_with(start));
+        (is_like_bucket && !location.contains("://")).then(|| {
+            format!(
+                "`{location}` is a path on this machine: for a bucket, give `s3://`, `gs://` or `az://` before its name"
+            )
+        })
+    }
+
     /// Splits a file's path or URL into a store and a name.
     pub fn of_object(location: &str) -> Result<(Self, String), StoreError> {
         let (parent, name) = match location.rsplit_once('/') {

@@ -169,6 +169,11 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 fn create(flags: Create) -> anyhow::Result<v1::CreateAccessReviewRequest> {
     use v1::create_access_review_request::Until;
     let GrantSelector { role, scope, subject, all } = flags.about;
+    for reviewer in &flags.reviewers {
+        if matches!(reviewer, Subject::Object(object) if object.object_type.as_str() == "group") {
+            eprintln!("warning: `{reviewer}` is the group itself: for its members to review, give `{reviewer}#member`");
+        }
+    }
     let unanswered = match flags.unanswered {
         Fate::Keep => v1::Fate::Keep,
         Fate::Revoke => v1::Fate::Revoke,

@@ -37,7 +37,7 @@ pub(crate) enum Command {
         #[arg(long)]
         to_review: bool,
         /// State to filter by.
-        #[arg(long)]
+        #[arg(long, ignore_case = true)]
         state: Option<State>,
         /// Entitlement to filter by.
         #[arg(long)]
@@ -168,7 +168,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::List { mine, to_review, state, entitlement, as_of } => {
             let request = v1::ListAccessRequestsRequest {
                 tenant,
-                entitlement: entitlement.map(|id| id.to_string()).unwrap_or_default(),
+                entitlement: entitlement.as_ref().map(ToString::to_string).unwrap_or_default(),
                 mine,
                 to_review,
                 state: state.map_or(0, |state| wire_state(state).into()),
@@ -181,6 +181,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 }
                 found => found?,
             };
+            if let Some(id) = entitlement.filter(|_| statuses.is_empty()) {
+                eprintln!("warning: no request under `{id}` matches: check its spelling against `entitlement list`");
+            }
             list(output, &statuses, to_review)?;
         }
         Command::Get { id, as_of } => {

@@ -137,6 +137,9 @@ fn schedule(
         );
     }
     let store = Store::open(location).with_context(|| setting.to_owned())?;
+    if let Some(why) = Store::mistyped_bucket(location) {
+        tracing::warn!(setting, why, "backups stay on this machine");
+    }
     if let (Some(folder), Some(data_dir)) = (store.folder(), &settings.data_dir.value)
         && std::path::absolute(folder)?.starts_with(std::path::absolute(data_dir)?)
     {

@@ -27,6 +27,7 @@ pub async fn create(
 ) -> anyhow::Result<v1::CreateBackupResponse> {
     // Checked here too, so that a secret key that is given by mistake is not sent.
     Recipients::parse(&recipient).context("--recipient")?;
+    crate::output::warnings(Store::mistyped_bucket(&destination).as_slice());
     // Credentials that may only write cannot list.
     let is_prefix = || match block_in_place(|| catalog::is_prefix_in_use(&destination)) {
         Err(error) if !error.is_outage() => Ok(false),
@@ -38,7 +39,7 @@ pub async fn create(
         let (store, name) = Store::of_object(&destination)?;
         // Credentials that may only write cannot look. `finish` refuses an existing name in any case.
         if block_in_place(|| store.exists(&name)).unwrap_or(false) {
-            return Err(StoreError::Exists(destination).into());
+            bail!("`{destination}` already exists: choose another name, or end a folder or a prefix with `/`");
         }
         (store, Some(name))
     };
