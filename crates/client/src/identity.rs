@@ -109,6 +109,12 @@ impl Client {
         Err(Error::Answered { kind: Kind::Refused, reason: CLUSTER_MISMATCH.to_owned(), message, retry_after: None })
     }
 
+    /// Returns the identity of the cluster that calls go to, or `None` before a node has reported one. A restored cluster has
+    /// a new identity.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.identities.lock().adopted.as_ref().map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned())
+    }
+
     /// Returns the endpoints that have reported a cluster identity.
     pub fn verified_endpoints(&self) -> Vec<&str> {
         self.options.endpoints.iter().map(String::as_str).filter(|endpoint| self.is_verified(endpoint)).collect()

@@ -2,12 +2,26 @@
 
 import json
 import os
+import signal
+import time
+from contextlib import contextmanager
 from pathlib import Path
 
-from broker.systems import attempt
-from local import until
+import psycopg
+from broker.systems import Process, attempt, free_port
+from local import Dev, until
 
-from sync.fixtures import INIT, PORTCULLIS, Case, Node, cluster, request, wait
+from sync.fixtures import (
+    FOLDER,
+    INIT,
+    PORTCULLIS,
+    Case,
+    Node,
+    cluster,
+    new_folder,
+    request,
+    wait,
+)
 from sync.oracle import REFUSED, SCHEMA
 from sync.scenarios import ANN, BAN, BOB, EVE, MEMBER, STAFF_BAN
 
@@ -137,8 +151,8 @@ class Interference(Case):
         self.apply()
         self.assert_stored(EVE, BAN)
 
-    def test_a_write_during_a_batch_is_not_forgotten(self):
-        self.begin(ANN)
+    @contextmanager
+    def paused_announcements(self):
         # The announcement of a batch waits for this lock, while its classification goes ahead.
         self.sql(
             "CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS "
@@ -147,8 +161,16 @@ class Interference(Case):
         )
         with self.connect() as holder:
             holder.execute("SELECT pg_advisory_lock(1)")
+            yield
+
+    def await_announcement(self):
+        until("the batch", lambda: self.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+
+    def test_a_write_during_a_batch_is_not_forgotten(self):
+        self.begin(ANN)
+        with self.paused_announcements():
             self.commit(BOB, f"-{BOB}", f"-{ANN}")
-            until("the batch", lambda: self.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
+            self.await_announcement()
             self.cli(f"relationship create {BOB}")
         self.apply()
         self.assert_stored()
@@ -313,3 +335,78 @@ class Interference(Case):
         self.assertEqual([wait(app, ticket)[:5] for ticket in tickets], ["PC002"] * 3)
         self.apply(f"-{EVE}")
         self.assertEqual(self.sql("SELECT * FROM portcullis.suppressed_writes"), [])
+
+    def test_a_relation_beside_a_misspelt_one_cannot_be_dropped(self):
+        self.create_tenant()
+        self.psql(self.sync(f"{INIT} --relation=doc#baned --print"), "sync")
+        self.admit_application()
+        self.commit(BAN)
+        self.start()
+        self.becomes(state="needs_repair", active=True)
+        with self.assertRaisesRegex(psycopg.Error, "cannot be dropped"):
+            self.sql("CALL portcullis.drop_relation('doc#banned')")
+
+    def test_a_repair_refuses_another_cluster_than_that_of_the_process(self):
+        other = Node(self.stack)
+        other.run(f"tenant create {self.name}")
+        self.begin(ANN)
+        other.run(f"--tenant={self.name} schema write {FOLDER}/schema.zed")
+        self.assertIn("give the endpoint", self.attempt("repair --yes", **other.variables).stderr)
+        self.settle()
+
+    def test_a_repair_lists_every_deletion_that_may_lift_a_ban(self):
+        self.create_tenant()
+        viewers = [f"doc:a{number}#viewer@user:ann" for number in range(150)]
+        bans = [f"doc:z{number}#banned@user:eve" for number in range(150)]
+        self.cli("relationship create", *viewers, *bans)
+        self.init()
+        listed = self.attempt("repair --dry-run").stdout
+        self.assertEqual([ban for ban in bans if ban not in listed], [])
+        self.assertIn("and 50 more", listed)
+
+    def test_a_repair_holds_no_membership_that_expired_long_ago(self):
+        self.create_tenant()
+        self.write_schema(SCHEMA.replace("member: user", "member: user | user with expiration"))
+        self.begin(STAFF_BAN, MEMBER + "[expiration:2001-01-01T00:00:00Z]")
+        self.cli("offboard user:eve")
+        self.sync("repair")
+        self.apply(ANN)
+
+    def test_a_batch_does_not_recreate_what_it_has_seen_deleted(self):
+        self.begin(ANN + "[expiration:2090-01-01T00:00:00Z]")
+        with self.paused_announcements():
+            self.commit(ANN + "[expiration:2080-01-01T00:00:00Z]")
+            self.await_announcement()
+            self.cli(f"relationship delete {ANN}")
+            # After this silence, the process asks its watch before it writes.
+            time.sleep(1)
+        self.settle()
+        self.assertNotIn("2080", self.cli("audit tail --records -o json"))
+
+    def test_a_standby_without_the_right_to_write_is_not_ready(self):
+        self.create_tenant(Dev(self.stack, str(PORTCULLIS), new_folder(), "--secure", "--nodes=1"))
+        self.begin(ANN)
+        self.cluster.run(f"--tenant=system grant service:sync reader tenant:{self.name}")
+        del self.variables["PORTCULLIS_API_KEY_FILE"]
+        standby = self.start(PORTCULLIS_API_KEY=self.cluster.key("service:sync"))
+        until("an attempt", lambda: standby.metric("errors_total") or standby.metric("ready"))
+        self.assertEqual(standby.get("/readyz"), 503)
+
+    def test_a_promoted_standby_trusts_no_earlier_session(self):
+        process = self.begin(BOB)
+        port = free_port()
+        self.server.tool("pg_basebackup", "--no-sync", "--checkpoint=fast", "-R", "-D", self.name)
+        flags = f"-D {self.name} -h 127.0.0.1 -p {port} -F -c unix_socket_directories=".split()
+        program = self.server.programs / "postgres"
+        standby = Process(FOLDER / "standby.log", program, *flags, stop_with=signal.SIGQUIT, **self.server.options)
+        self.stack.callback(standby.stop)
+        self.port = port
+        fresh = "SELECT holder, step FROM portcullis.sync_state WHERE watched_at > pg_postmaster_start_time()"
+        until("the standby", lambda: attempt(self.server.programs / "pg_isready", "-h127.0.0.1", f"-p{port}").returncode == 0)
+        until("a heartbeat", lambda: self.sql(fresh))
+        process.stop()
+        self.server.tool("pg_ctl", "promote", "-D", self.name)
+        self.assertRegex(self.outcome(timeout="100ms"), "^PC001")
+        [(holder, step)] = self.sql(fresh)
+        with self.assertRaisesRegex(psycopg.Error, "the database has changed"):
+            self.sql(f"SELECT portcullis.advance('{holder}', {step}, {step})")

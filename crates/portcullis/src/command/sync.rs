@@ -167,6 +167,10 @@ async fn repair(global: &Global, flags: &RepairFlags) -> anyhow::Result<ExitCode
             for example in examples {
                 output::line(format!("{:<10} {}", example.action, output::inline(&example.relationship)));
             }
+            let unlisted = (add + change + delete + suppressed + undecided).saturating_sub(examples.len() as u64);
+            if unlisted > 0 {
+                output::line(format!("… and {unlisted} more, of which none lifts a ban"));
+            }
             output::line(format!("{add} to add, {change} to change, {delete} to delete; {suppressed} stay suppressed"));
         }
         ensure!(
@@ -192,6 +196,9 @@ async fn repair(global: &Global, flags: &RepairFlags) -> anyhow::Result<ExitCode
         }
     };
     let status = Box::pin(sync.drain(has_process, progress)).await?;
+    if shown > 0 {
+        eprintln!("changes left: {}", status.queued);
+    }
     let is_done = status.held == 0 && status.reason.is_none();
     eprintln!("{}", if is_done { "the tenant is up to date".to_owned() } else { describe(&status) });
     Ok(exit_code(is_done))

@@ -85,6 +85,8 @@ CREATE TABLE IF NOT EXISTS portcullis.sync_state (
   installation uuid PRIMARY KEY DEFAULT gen_random_uuid(),
   tenant text,
   database_identity text,
+  server_started timestamptz,                 -- ends a session at a failover, which a pooler may hide
+  cluster text,                               -- the cluster that the last session wrote to
   fence_created bigint,                       -- identifies the tenant: the revision that created the fencing token's role
   holder uuid,                                -- the only session that may change the queue
   step bigint NOT NULL DEFAULT 0,             -- counts durable changes, so that a session notices if one is lost
@@ -153,7 +155,7 @@ BEGIN
       WHEN NOT (portcullis.has_valid_id(NEW.resource) AND portcullis.has_valid_id(NEW.subject)) THEN
         'an id has at most 1,024 bytes, and uses %XX, in upper case, only for the UTF-8 of characters that need it'
       WHEN NEW.caveat !~ '^[^][ :]+$' THEN 'the caveat must be a name, or NULL'
-      WHEN NEW.context IS NOT NULL AND NEW.caveat IS NULL THEN 'a context needs a caveat'
+      WHEN NEW.context IS NOT NULL AND NEW.caveat IS NULL THEN 'a context needs a caveat: without one, use SQL''s NULL'
       WHEN jsonb_typeof(NEW.context) <> 'object' OR octet_length(NEW.context::text) > 65536 THEN
         'the context must be a JSON object of at most 64 KiB'
     END;
@@ -175,7 +177,7 @@ BEGIN
     problem := coalesce(
       (SELECT format('the schema does not allow `%s` in `%s`, only `%s`', shape, name, array_to_string(subjects, ' | '))
        FROM portcullis.relations WHERE name = owned),
-      format('`%s` is not synchronised: add it with `portcullis sync init --relation`', owned));
+      format('`%s` is not synchronised: if it is a relation of the schema, add it with `portcullis sync init --relation`', owned));
   END IF;
   RAISE check_violation USING MESSAGE = format('`%s#%s@%s`: %s', NEW.resource, NEW.relation, NEW.subject, problem);
 END $$;
@@ -191,7 +193,7 @@ ALTER TABLE portcullis.relationships ENABLE ALWAYS TRIGGER capture, ENABLE ALWAY
 CREATE OR REPLACE FUNCTION portcullis.is_active(state portcullis.sync_state) RETURNS boolean
 LANGUAGE plpgsql AS $$
 BEGIN
-  RETURN (state.watched_at > greatest(clock_timestamp() - interval '5s', pg_postmaster_start_time())
+  RETURN (state.watched_at > clock_timestamp() - interval '5s' AND state.server_started = pg_postmaster_start_time()
     AND state.database_identity = portcullis.database_identity()) IS TRUE;
 END $$;
 

@@ -35,7 +35,8 @@ BEGIN
   ELSIF (SELECT database_identity <> portcullis.database_identity() FROM portcullis.sync_state) THEN
     PERFORM portcullis.require_repair('the database was copied or restored from a dump, or its triggers were disabled');
   END IF;
-  UPDATE portcullis.sync_state SET holder = session, watched_at = NULL, database_identity = portcullis.database_identity()
+  UPDATE portcullis.sync_state
+  SET holder = session, watched_at = NULL, database_identity = portcullis.database_identity(), server_started = pg_postmaster_start_time()
   RETURNING * INTO STRICT state;
   RETURN to_jsonb(state) || jsonb_build_object(
     'relations', ARRAY(SELECT name FROM portcullis.relations),
@@ -59,7 +60,8 @@ CREATE OR REPLACE FUNCTION portcullis.advance(session uuid, from_step bigint, to
 LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE portcullis.sync_state SET step = to_step
-  WHERE holder = session AND step = from_step AND database_identity = portcullis.database_identity();
+  WHERE holder = session AND step = from_step
+    AND database_identity = portcullis.database_identity() AND server_started = pg_postmaster_start_time();
   IF NOT FOUND THEN
     RAISE 'another process has taken over, or the database has changed';
   END IF;
@@ -281,7 +283,7 @@ CREATE TABLE IF NOT EXISTS portcullis.compared (
 );
 ALTER TABLE portcullis.compared REPLICA IDENTITY FULL;
 
--- Rows that seem `expired` are sent too, because only the cluster's clock may end a ban.
+-- Rows that seem `expired` are sent too, because only the cluster's clock may end a ban. After a day, both clocks agree on that.
 CREATE OR REPLACE FUNCTION portcullis.differences(id uuid, revive boolean, deactivated text[])
 RETURNS TABLE (resource text, relation text, subject text, action text)
 LANGUAGE sql STABLE SET enable_nestloop = off AS $$
@@ -295,13 +297,17 @@ LANGUAGE sql STABLE SET enable_nestloop = off AS $$
   FROM portcullis.desired r
   FULL JOIN (SELECT * FROM portcullis.compared WHERE comparison = id) t USING (resource, relation, subject)
   LEFT JOIN portcullis.drift d USING (resource, relation, subject)
-  WHERE d.suppressed OR (r.resource, r.caveat, r.context, r.expires_ms) IS DISTINCT FROM (t.resource, t.caveat, t.context, t.expires_ms);
+  WHERE d.suppressed OR (
+    (r.resource, r.caveat, r.context, r.expires_ms) IS DISTINCT FROM (t.resource, t.caveat, t.context, t.expires_ms)
+    AND (t.resource IS NULL AND r.expires_ms < extract(epoch FROM now() - interval '1 day') * 1000) IS NOT TRUE);
 $$;
 
+-- Lists every difference that may lift a ban, and the first 100 others of each action.
 CREATE OR REPLACE FUNCTION portcullis.summary(id uuid, revive boolean, taking text[], deactivated text[]) RETURNS json
 LANGUAGE sql STABLE SET enable_nestloop = off AS $$
   WITH found AS (
-    SELECT resource, relation, subject, CASE WHEN u.suppressed AND NOT revive THEN 'undecided' ELSE action END AS action
+    SELECT resource, relation, subject, CASE WHEN u.suppressed AND NOT revive THEN 'undecided' ELSE action END AS action,
+      (action IN ('delete', 'change') OR u.suppressed IS TRUE) AND split_part(resource, ':', 1) || '#' || relation = ANY (taking) AS may_lift
     FROM portcullis.differences(id, revive, deactivated)
     LEFT JOIN portcullis.undecided(taking, deactivated) u USING (resource, relation, subject)
   )
@@ -314,7 +320,10 @@ LANGUAGE sql STABLE SET enable_nestloop = off AS $$
     'examples', ARRAY(
       SELECT json_build_object('action', action, 'relationship', format('%s#%s@%s', resource, relation, subject))
       FROM unnest('{undecided,delete,change,add,suppressed}'::text[]) kind,
-        LATERAL (SELECT * FROM found WHERE action = kind ORDER BY 1, 2, 3 LIMIT 100) listed))
+        LATERAL (
+          (SELECT * FROM found WHERE action = kind AND may_lift ORDER BY 1, 2, 3)
+          UNION ALL (SELECT * FROM found WHERE action = kind AND NOT may_lift ORDER BY 1, 2, 3 LIMIT 100)
+        ) listed))
   FROM found;
 $$;
 
@@ -349,6 +358,6 @@ BEGIN
   DELETE FROM portcullis.drift WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
   DELETE FROM portcullis.relations WHERE name = dropped AND is_new;
   IF NOT FOUND THEN
-    RAISE '`%` is unknown or already synchronised: give the relation that `portcullis sync status` complains of', dropped;
+    RAISE '`%` cannot be dropped: that works only for a new relation that `portcullis sync run` has not accepted', dropped;
   END IF;
 END $$;

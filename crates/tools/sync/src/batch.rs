@@ -144,8 +144,14 @@ impl Session<'_> {
         }
         if batch.entries.iter().any(|entry| self.history.is_affected(entry.key())) {
             batch.unread = Some(Unread::Anything);
+            // An update that would have narrowed a relationship recreates it, if another writer has deleted it.
+            for (at, update) in plan.updates.iter().enumerate() {
+                if !matches!(update, Update::Delete(_)) && self.history.is_affected(keys[plan.keys[at]][0].key()) {
+                    plan.impacts[at] = Impact::Both;
+                }
+            }
         }
-        let blocked = self.write_in_order(&batch, &mut plan).await?;
+        let blocked = self.write_in_order(&batch, &keys, &mut plan).await?;
         if plan.was_refused {
             // The client may have made an earlier attempt, which could still be applied.
             self.acquire_fence().await?;
@@ -264,16 +270,21 @@ impl Session<'_> {
     }
 
     /// Returns why a change that may take access cannot be written, if there is one.
-    async fn write_in_order(&self, batch: &Batch, plan: &mut Plan) -> anyhow::Result<Option<String>> {
+    async fn write_in_order(
+        &self,
+        batch: &Batch,
+        keys: &[&[Entry]],
+        plan: &mut Plan,
+    ) -> anyhow::Result<Option<String>> {
         let whole = Limit { updates: plan.updates_max, ..self.step() };
         let [takes, both, gives] = [Impact::Takes, Impact::Both, Impact::Gives]
             .map(|impact| with_impact(&plan.updates, &plan.impacts, impact));
-        if batch.is_complete() && !batch.needs_repair && plan.blocker().is_none() {
+        if batch.is_complete() && !batch.needs_repair && plan.blocker(keys).is_none() {
             let mut all = [&takes[..], &both[..], &gives[..]].concat();
             if self.sync.faults.has(Fault::SyncUnordered) {
                 all.sort_unstable();
                 self.write_each(plan, all).await?;
-                return Ok(plan.blocker());
+                return Ok(plan.blocker(keys));
             }
             let atomic = if self.sync.step.is_some() { self.step() } else { whole };
             if atomic.split(&plan.updates, all.clone()).len() == 1 && self.write(plan, &all).await?.is_none() {
@@ -284,8 +295,8 @@ impl Session<'_> {
         if batch.needs_repair || batch.unread == Some(Unread::Anything) {
             return Ok(None);
         }
-        if plan.blocker().is_some() {
-            return Ok(plan.blocker());
+        if plan.blocker(keys).is_some() {
+            return Ok(plan.blocker(keys));
         }
         let middle = whole.split(&plan.updates, both);
         if (middle.len() > 1 || !batch.is_complete()) && !batch.may_split {
@@ -294,7 +305,7 @@ impl Session<'_> {
         for write in middle {
             if let Some(error) = self.write(plan, &write).await? {
                 plan.refuse(&write, &error);
-                return Ok(plan.blocker());
+                return Ok(plan.blocker(keys));
             }
         }
         if batch.is_complete() {
@@ -458,9 +469,11 @@ impl Plan {
         }
     }
 
-    fn blocker(&self) -> Option<String> {
-        let refusal =
-            self.outcomes.iter().filter(|outcome| outcome.may_take).find_map(|outcome| outcome.refusal.as_ref());
-        refusal.map(|why| format!("a change that may take access was refused, and must be corrected: {why}"))
+    fn blocker(&self, keys: &[&[Entry]]) -> Option<String> {
+        self.outcomes.iter().zip(keys).find_map(|(outcome, entries)| {
+            let why = outcome.refusal.as_ref().filter(|_| outcome.may_take)?;
+            let [resource, relation, subject] = entries[0].key();
+            Some(format!("`{resource}#{relation}@{subject}` may take access, and must be corrected first: {why}"))
+        })
     }
 }

@@ -19,6 +19,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+const DEFAULT_PORT: u16 = 5432;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Without `row_security`, a policy fails the statement. It would otherwise hide rows, and a hidden ban would count as deleted.
@@ -51,7 +52,8 @@ impl Database {
         let url = url.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
         // The parser's error may quote a part of the password.
         let mut config = url.parse::<Config>().ok().filter(|config| !config.get_hosts().is_empty()).context(
-            "`--database` is not valid: give `postgresql://USER@HOST:PORT/DATABASE`, and `--database-ca-file` for `sslrootcert`",
+            "`--database` is not valid: give `postgresql://USER@HOST:PORT/DATABASE`, without an ORM's additions such as `+psycopg` \
+             or `?schema=`, and with `--database-ca-file` in place of `sslrootcert`",
         )?;
         let is_local = config.get_hostaddrs().iter().all(std::net::IpAddr::is_loopback)
             && config.get_hosts().iter().all(|host| match host {
@@ -81,12 +83,25 @@ impl Database {
             config.password(password.read()?);
         }
         let connected = timeout(CONNECT_TIMEOUT, Box::pin(config.connect(self.tls.clone()))).await;
+        let connected = connected.with_context(|| format!("the database at `{}` does not answer", self.address()))?;
         let (client, connection) =
-            connected.context("the database does not answer")?.context("cannot connect to the database")?;
+            connected.with_context(|| format!("cannot connect to the database at `{}`", self.address()))?;
         let mut task = JoinSet::new();
         // The client's calls report a failure of the connection.
         task.spawn(async move { drop(connection.await) });
         Ok(Connection { client, timeout: MESSAGE_TIMEOUT, _task: task })
+    }
+
+    fn address(&self) -> String {
+        let hosts = self.config.get_hosts().iter().enumerate().map(|(at, host)| {
+            let ports = self.config.get_ports();
+            let port = ports.get(at).or(ports.first()).unwrap_or(&DEFAULT_PORT);
+            match host {
+                Host::Tcp(name) => format!("{name}:{port}"),
+                Host::Unix(folder) => format!("{}:{port}", folder.display()),
+            }
+        });
+        hosts.collect::<Vec<_>>().join(",")
     }
 }
 
@@ -114,8 +129,8 @@ impl Connection {
                 anyhow!("{}: run `portcullis sync init`", refusal.message())
             }
             Some(refusal) if *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE => anyhow!(
-                "{}: the user needs `CREATE` on the database for `init`, and must own the schema `portcullis` or have \
-                 `ALL` on it and its contents, without row-level security",
+                "{}: connect as the sync user, which needs `CREATE` on the database for `init`, and must own the schema \
+                 `portcullis` or have `ALL` on it and its contents, without row-level security",
                 refusal.message()
             ),
             Some(refusal) => anyhow!("{}", refusal.message()),

@@ -116,8 +116,8 @@ impl Session<'_> {
             ensure!(self.watch_until(fenced.revision).await?, "the tenant's history has changed again");
         }
         // `init --print` cannot test this. Ending the session would also stop the removals in other relations.
-        let unownable = self.relations.why_unownable(&self.sync.client, &self.state.new_relations).await?;
-        if let Some(why) = &unownable {
+        let unownable = self.relations.unownable(&self.sync.client, &self.state.new_relations).await?;
+        if let Some(why) = unownable.values().next() {
             self.history.require_repair(why);
         }
         for relation in self.state.new_relations.clone() {
@@ -130,9 +130,10 @@ impl Session<'_> {
         self.store_findings().await?;
         self.store_relations().await?;
         let sql = format!(
-            "UPDATE portcullis.relations SET is_new = {} WHERE is_new; \
-             UPDATE portcullis.sync_state SET fence_created = {created}, {}",
-            unownable.is_some(),
+            "UPDATE portcullis.relations SET is_new = (name = ANY ({})) WHERE is_new; \
+             UPDATE portcullis.sync_state SET cluster = {}, fence_created = {created}, {}",
+            array(unownable.keys()),
+            literal(&self.sync.client.cluster_id().unwrap_or_default()),
             self.watched_sql()
         );
         self.commit(&sql).await

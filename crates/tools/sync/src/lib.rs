@@ -69,7 +69,7 @@ impl Synchronizer {
     /// Installs the tables, if the tenant lets them own the relations. Returns all the relations that they now own.
     pub async fn init(&self, owned: &[OwnedRelation]) -> anyhow::Result<Vec<OwnedRelation>> {
         let relations = Relations::read(&self.client, owned.to_vec()).await?;
-        if let Some(why) = relations.why_unownable(&self.client, owned).await? {
+        if let Some((_, why)) = relations.unownable(&self.client, owned).await?.pop_first() {
             anyhow::bail!(why);
         }
         let sql = format!(

@@ -65,23 +65,30 @@ impl Relations {
         Ok(relations)
     }
 
-    /// Returns why the table cannot own one of the `new` relations, if it cannot.
-    pub(crate) async fn why_unownable(&self, client: &Client, new: &[OwnedRelation]) -> anyhow::Result<Option<String>> {
+    /// Returns those of the `new` relations that the table cannot own, each with the reason.
+    pub(crate) async fn unownable(
+        &self,
+        client: &Client,
+        new: &[OwnedRelation],
+    ) -> anyhow::Result<BTreeMap<OwnedRelation, String>> {
+        let mut unownable = BTreeMap::new();
         if new.is_empty() {
-            return Ok(None);
+            return Ok(unownable);
         }
         let scim = client.get_scim(v1::GetScimRequest::default()).await?.settings.unwrap_or_default();
         for relation in new {
-            if self.subjects(relation).is_empty() {
-                return Ok(Some(format!(
-                    "the schema has no relation `{relation}`: give a relation, not a permission, or write the schema first"
-                )));
-            }
-            if relation.name.as_str() == scim.relation && scim.group.starts_with(&format!("{}:", relation.of)) {
-                return Ok(Some(format!("SCIM writes `{relation}`: give the application a relation of its own")));
-            }
+            let why = if self.subjects(relation).is_empty() {
+                format!(
+                    "the schema has no relation `{relation}`: give a relation that `schema read` shows, not a permission"
+                )
+            } else if relation.name.as_str() == scim.relation && scim.group.starts_with(&format!("{}:", relation.of)) {
+                format!("SCIM writes `{relation}`: give the application a relation of its own")
+            } else {
+                continue;
+            };
+            unownable.insert(relation.clone(), why);
         }
-        Ok(None)
+        Ok(unownable)
     }
 
     /// Returns what a new row like this one does, or `None` if its relation is not owned.

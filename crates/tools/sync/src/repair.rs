@@ -40,7 +40,7 @@ pub struct Difference {
     pub suppressed: u64,
     /// The suppressed rows that may be bans. They stay held, so the repair could not finish.
     pub undecided: u64,
-    /// The first 100 of each action.
+    /// Every difference that may lift a ban, and the first 100 others of each action.
     pub examples: Vec<Example>,
 }
 
@@ -68,7 +68,7 @@ impl Synchronizer {
             let relations = Relations::read(&self.client, owned).await?;
             let new: Vec<OwnedRelation> =
                 database.query("SELECT to_json(ARRAY(SELECT name FROM portcullis.relations WHERE is_new))").await?;
-            if let Some(why) = relations.why_unownable(&self.client, &new).await? {
+            if let Some((_, why)) = relations.unownable(&self.client, &new).await?.pop_first() {
                 bail!("{why}; to drop it with its rows, run `CALL portcullis.drop_relation('TYPE#RELATION')`");
             }
             self.copy_tenant(&database, &relations, &id).await?;

@@ -100,11 +100,18 @@ impl Synchronizer {
         let database = self.database.connect().await?;
         let begin = format!("SELECT portcullis.bind_tenant({}); SELECT to_json(now())", literal(self.tenant.as_str()));
         let sql = format!(
-            "SELECT json_build_array(watched, watched_at > {}) FROM portcullis.sync_state s WHERE portcullis.is_active(s)",
+            "SELECT json_build_array(watched, cluster, watched_at > {}) FROM portcullis.sync_state s \
+             WHERE portcullis.is_active(s)",
             literal(&database.query::<String>(&begin).await?)
         );
         let revision = self.position().await?.revision;
-        while let Some((watched, is_fresh)) = database.query::<Option<(String, bool)>>(&sql).await? {
+        let own = self.client.cluster_id().unwrap_or_default();
+        while let Some((watched, cluster, is_fresh)) = database.query::<Option<(String, String, bool)>>(&sql).await? {
+            ensure!(
+                !is_fresh || cluster == own,
+                "the running process writes to cluster {cluster}, but `--endpoint` leads to cluster {own}: give the endpoint \
+                 that `portcullis sync run` has"
+            );
             if is_fresh && watched.parse::<Token>()?.revision.0 >= revision {
                 return Ok(true);
             }
@@ -129,6 +136,13 @@ impl Synchronizer {
             if let Some(state) = database.query::<Option<Stored>>(&begin).await? {
                 break state;
             }
+            // A standby is ready only if it could take over.
+            let rights = self.client.who_am_i(v1::WhoAmIRequest::default()).await?.rights;
+            ensure!(
+                rights.iter().any(|right| right == "write"),
+                "the caller may not `write` in tenant `{}`: grant it the role `writer`",
+                self.tenant
+            );
             self.activity.is_ready.store(true, Relaxed);
             sleep(STANDBY_POLL).await;
         };
