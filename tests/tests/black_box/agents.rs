@@ -13,6 +13,7 @@ use crate::callers::{key_of, right};
 use crate::credentials::{Issuer, write};
 use crate::curl::post;
 use crate::gateways::{ask, assert_starts, ext_authz, forwarded, rule, run};
+use crate::scim::Provider;
 use crate::shell::{CommandOutput, run_by};
 
 const BY_ACTOR: &str = "agent = { claim = 'act.sub', object = 'agent:{}' }";
@@ -219,6 +220,32 @@ async fn a_shard_restricts_the_user_of_a_forwarded_call() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_a_tenant_restricts_changes_no_right_over_it_through_an_agent() -> anyhow::Result<()> {
+    let mut api = Api::start(1, BY_ACTOR).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "granter", "system")).await?;
+    let check = async |api: &Api, tenant: &str, user: &str, restriction: &str| {
+        let terms = "--role admin --who agent:coder --max 1h --auto-approve-if true";
+        api.administer(&format!("--tenant system entitlement create {user} --scope tenant:{tenant} {terms}")).await?;
+        api.administer(&format!("--tenant system grant user:boss admin tenant:{tenant} --id boss-{user}")).await?;
+        api.administer(&format!("{restriction} user:{user} --reason test")).await?;
+        for line in [format!("request create {user} --reason test"), format!("revoke boss-{user}")] {
+            let line = format!("--tenant system {line}");
+            api.run(&delegated(user, "coder"), &line).await?.assert_refused(&[&format!("`user:{user}`")]);
+            api.must(&delegated("free", "coder"), &line).await?;
+        }
+        anyhow::Ok(())
+    };
+    check(&api, "default", "ann", "lock add").await?;
+    check(&api, "default", "bob", "deactivation add").await?;
+    api.cluster.add_node_without_root(2, "eu-west").await?;
+    api.administer("shard create eu --regions eu-west --voters 1 --timeout 25s").await?;
+    api.administer("tenant create acme --shard eu").await?;
+    check(&api, "acme", "eve", "shard block eu").await?;
+    check(&api, "acme", "ian", "--tenant acme lock add").await?;
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_requires_the_use_of_an_unrestricted_agent() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let cluster = Cluster::start_with(3, &["--gateway-users-file", &trusted(folder.path(), BY_ACTOR)?]).await?;
@@ -371,7 +398,19 @@ async fn an_agent_only_restricts_until_the_cluster_is_upgraded() -> anyhow::Resu
     for line in ["revoke g", "lock add user:bob --id a --reason test", "deactivation add user:bob --reason test"] {
         api.must(&agent, line).await?;
     }
-    api.run(&agent, "lock remove a --reason test").await?.assert_refused(&["version 12", "upgrade every node"]);
+    api.administer(
+        "entitlement create task --role viewer --scope doc:a --who agent:coder --max 1h --auto-approve-if true",
+    )
+    .await?;
+    for line in ["lock remove a --reason test", "request create task --reason test --dry-run"] {
+        api.run(&agent, line).await?.assert_refused(&["version 12", "upgrade every node"]);
+    }
+
+    api.administer("scim enable").await?;
+    let provider = Provider { cluster: &api.cluster, key: &api.admin, tenant: "default" };
+    provider.rename(&provider.create("/Users", json!({"userName": "eve"})).await?, "lee").await?;
+    api.must(&agent, "deactivation add user:eve --reason test").await?;
+    api.administer("deactivation get user:lee").await?;
     api.cluster.finish()
 }
 

@@ -325,9 +325,13 @@ async fn preview(
     };
     let mut objections: Vec<_> = preview.objections.iter().map(objection).collect();
     let command = Box::new(request_access.clone()).proposal().generating_id(call.message.id.is_empty());
-    let write = call.write_request(tenant.clone(), call.message.options.as_ref(), command).await?;
+    let mut write = call.write_request(tenant.clone(), call.message.options.as_ref(), command).await?.untyped();
+    if call.admission.other_party().is_some() {
+        let admitted = call.node.writes().admit(&mut write, &call.admission, call.deadline).await;
+        admitted.map_err(|problem| error::write(&problem))?;
+    }
     let mut request = preview.request.as_ref().map(wire::wire_access_request);
-    match call.node.metering().check_storage(&write.untyped()) {
+    match call.node.metering().check_storage(&write) {
         Ok(()) => {}
         Err(portcullis_node::WriteError::OverQuota(over)) => {
             objections.push(v1::Objection { reason: "QUOTA_EXCEEDED".to_owned(), message: over.to_string() });

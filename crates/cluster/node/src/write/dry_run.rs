@@ -3,6 +3,7 @@
 use portcullis_lease::Fault;
 use portcullis_machine::command::{Adds, Parties, Scope, Update};
 use portcullis_machine::elevation::{Elevation, EndGrant, Ending};
+use portcullis_machine::idp::IdpCommand;
 use portcullis_machine::{Command, Impact, Outcome, Precondition, Refusal, VERSION_SUPPORTED, since};
 use portcullis_model::{Revision, TenantId, Verdict, Verified};
 use tokio::time::Instant;
@@ -100,7 +101,7 @@ fn only_restricts(command: &Command) -> bool {
             | Command::Elevate(
                 Elevation::End(EndGrant { how: Ending::Relinquish, .. }) | Elevation::Close(_) | Elevation::Revoke(_)
             )
-    )
+    ) || matches!(command, Command::Idp(step) if matches!(**step, IdpCommand::DeactivateAlias(_)))
 }
 
 /// Returns the rows on which to test a write that the rules for relays or for emergency access may refuse. A retraction or a
