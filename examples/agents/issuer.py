@@ -25,6 +25,7 @@ def main() -> None:
         "issuer.pem": key.as_pem(private=False).decode(),
         "issuer.json": json.dumps({"keys": [key.as_dict(private=False)]}),
         "alice.jwt": token(key, "alice", "portcullis"),
+        "coder-at-api.jwt": token(key, "alice", "portcullis", "coder"),
         "coder-for-alice.jwt": token(key, "alice", "tools", "coder"),
         "coder-for-bob.jwt": token(key, "bob", "tools", "coder"),
     }

@@ -45,7 +45,7 @@ def may_call(tool: str) -> Check:
 
 
 def denied(tool: str) -> ToolError:
-    return ToolError(f"`{tool}` is not allowed: ask your user for a task")
+    return ToolError(f"`{tool}` is not allowed: there is no task for it, or it is locked")
 
 
 @dataclass

@@ -49,7 +49,7 @@ PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 NUMBERS = itertools.count()
 
 ALLOWED = "deployed"
-DENIED = "`deploy` is not allowed: ask your user for a task"
+DENIED = "`deploy` is not allowed: there is no task for it, or it is locked"
 UNAVAILABLE = "authorization is unavailable: try again"
 
 
@@ -228,6 +228,7 @@ class Guide(unittest.TestCase):
                 printed = site.shell(f"! {command}" if expected.startswith(("DENY", "Error")) else command)
                 pattern = ".*".join(map(re.escape, " ".join(expected.split()).split("…")))
                 self.assertTrue(re.fullmatch(pattern, " ".join(printed.split())), printed)
+        self.assertIn("agent:coder", site.shell("PORTCULLIS_API_KEY_FILE=coder-at-api.jwt portcullis whoami"))
 
     def test_the_guide_quotes_the_example(self):
         for language, name in [("python", "server.py"), ("zed", "schema.zed"), ("toml", "users.toml")]:

@@ -202,7 +202,10 @@ pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> a
             summary(answer.ids.len() as u64 + answer.ids_omitted, answer.position.as_ref())
         });
         if answer.ids.is_empty() {
-            eprintln!("warning: no live grant matches the filter: check its spelling against `grants list --active`");
+            let scope = if revoke.scope.is_some() { "; `--scope` does not match the objects within it" } else { "" };
+            eprintln!(
+                "warning: no live grant matches the filter: check its spelling against `grants list --active`{scope}"
+            );
         }
         Revoked::Filter(filter)
     } else {

@@ -172,7 +172,8 @@ impl<'c> Claims<'c> {
         let Some(AgentClaim { claim, object, except }) = &self.issuer.agent else {
             return Ok(if has_actor { Presenter::Unmapped } else { Presenter::Subject });
         };
-        let invalid = || Error::Agent { claim: claim.clone() };
+        let refusal = |why| Error::Agent { claim: claim.clone(), why };
+        let invalid = || refusal("correct `agent.claim`, or have the issuer put the agent's id there, as a string");
         let is_own = |client: &str| except.iter().any(|own| own == client);
         // An ID token may name no client. But if another claim names an agent, `claim` is probably misspelt.
         let is_by_client = CLIENT_CLAIMS.contains(&claim.as_str()) || !(except.is_empty() || claim.starts_with("act."));
@@ -185,6 +186,12 @@ impl<'c> Claims<'c> {
             // An exception for a client says nothing about an actor that uses it.
             Some(Value::Text(_)) if !has_actor || claim.starts_with("act.") => Ok(Presenter::Subject),
             None if !has_actor && !has_other_client && !self.is_elsewhere(claim) => Ok(Presenter::Subject),
+            Some(Value::Text(_)) | None if has_actor && !claim.starts_with("act.") => {
+                Err(refusal("the token names one in `act`, so set `agent.claim` to `act.sub`"))
+            }
+            None if has_other_client => Err(refusal(
+                "`azp` or `client_id` names a client, so set `agent.claim` to that claim, or add the client to `agent.except`",
+            )),
             Some(_) | None => Err(invalid()),
         }
     }

@@ -124,10 +124,8 @@ pub enum Error {
     #[error("the token has no valid subject")]
     Subject(#[source] FillError),
     /// Accepting the token would give an agent its user's rights.
-    #[error(
-        "the token's claim `{claim}` names no valid agent: correct `agent.claim`, or have the issuer put the agent's id there, as a string"
-    )]
-    Agent { claim: String },
+    #[error("the token's claim `{claim}` names no valid agent: {why}")]
+    Agent { claim: String, why: &'static str },
     /// A group name does not map to a valid object. Skipping it could allow access that is denied to the group's
     /// members.
     #[error("the token has an invalid group name: rename the group at the issuer, or configure the issuer to omit it")]

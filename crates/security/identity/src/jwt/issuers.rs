@@ -131,6 +131,12 @@ impl Issuer {
         if except.len() > ENTRIES_MAX || except.iter().any(String::is_empty) {
             return Err(IssuersError::List { issuer, list: "agent.except", count: except.len() });
         }
+        let prefix = format!("{of_agents}:");
+        if let Some(value) = except.iter().find(|id| *id == "*" || id.starts_with(&prefix)).cloned() {
+            let remedy =
+                "give each client's ID in `except` exactly as its tokens have it, without a type or a wildcard";
+            return Err(IssuersError::Agent { issuer, value, remedy });
+        }
         if let Some(console) = &self.console
             && CLIENT_CLAIMS.contains(&claim.as_str())
             && !except.contains(&console.id)
@@ -333,6 +339,8 @@ mod tests {
             (("agent", r#"{ claim = "", object = "agent:{}" }"#), "names the current actor"),
             (("agent", r#"{ claim = "act.act.sub", object = "agent:{}" }"#), "names the current actor"),
             (("agent", r#"{ claim = "azp", object = "agent:{}", except = [""] }"#), "has 1 `agent.except`"),
+            (("agent", r#"{ claim = "azp", object = "agent:{}", except = ["agent:web"] }"#), "without a type"),
+            (("agent", r#"{ claim = "azp", object = "agent:{}", except = ["*"] }"#), "has `*` in its `agent`"),
             (("leeway", r#""60s""#), "unknown field `leeway`"),
         ] {
             let refused = read(&[(key, value)]).unwrap_err();
