@@ -243,18 +243,13 @@ async fn every_expansion_in_the_log_has_its_alert() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_before_an_erasure_raises_its_alert_or_is_reported() -> anyhow::Result<()> {
     const ROUNDS: u64 = 8;
-    let cluster = Cluster::start_with(1, &["--signals", "mass-revocation=1/1h,self-expansion=off"]).await?;
+    let mut cluster = Cluster::start_with(1, &["--signals", "mass-revocation=1/1h,self-expansion=off"]).await?;
     let client = cluster.client(1);
     make_viewer(client).await?;
     for nth in 0..ROUNDS {
         let subject = format!("user:u{nth}");
         client.create_grant(requests::grant(&format!("g{nth}"), &subject, VIEWER, "document:plan")).await?;
         run(&cluster, &format!("--as user:revoker{nth} revoke g{nth}")).await?;
-        // The first round waits for the replay at startup, during which erasures are not reported.
-        if nth == 0 {
-            until_raised(&cluster, "mass-revocation", 1).await?;
-            until_metric(&cluster, r#"portcullis_detection_lag_seconds{group="1"} 0"#).await?;
-        }
         run(&cluster, &format!("audit erase {subject}")).await?;
     }
     let is_complete = async || {
@@ -264,5 +259,10 @@ async fn a_revocation_before_an_erasure_raises_its_alert_or_is_reported() -> any
         Ok(counts.into_iter().flatten().sum::<u64>() == ROUNDS)
     };
     wait::until_true("an alert or a loss for each revocation", WAIT_TIMEOUT, is_complete).await?;
+    // A new leader cannot know which of them were judged.
+    cluster.kill(1)?;
+    cluster.restart(1).await?;
+    until_metric(&cluster, &format!(r#"portcullis_detection_dropped_total{{group="1",reason="erased"}} {ROUNDS}"#))
+        .await?;
     cluster.finish()
 }

@@ -335,8 +335,9 @@ impl Scanner {
             }
         }
         let may_alert = is_own && change.revision > self.judged;
-        // A replay cannot tell whether the change was judged before the erasure.
-        let is_erased = change.is_altered() && self.replay.is_none();
+        // A new leader cannot tell whether the change was judged before the erasure. An hour's backlog has been counted as overdue.
+        let may_be_unjudged = is_first_visit && change.revision > self.judged && self.is_recent(change);
+        let is_erased = change.is_altered() && (self.replay.is_none() || may_be_unjudged);
         if self.shared.rules.judges_expansions() && is_first_visit && self.triage.passes(node, change) {
             if may_alert {
                 self.backlog.push(change, is_replay);

@@ -88,7 +88,7 @@ impl Turn {
 
     fn judge(&mut self, node: &Node, change: &Change) {
         if change.is_altered() {
-            self.erased += u64::from(!self.key.is_replay);
+            self.erased += 1;
         } else {
             match node.events().expansion(change) {
                 Ok(by) => self.found.extend(by.map(|by| (change.revision, by))),
