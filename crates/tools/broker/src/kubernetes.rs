@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use ureq::tls::{Certificate, ClientCert, PrivateKey};
 
-use self::stalls::Stalls;
+use self::stalls::{Stalls, Turns};
 use crate::access::{Access, Key, Mapping, Rule, access_hash};
 use crate::https::{self, Https};
 use crate::late_writes::LateWrites;
@@ -275,14 +275,24 @@ impl Kubernetes {
         let began = Instant::now();
         let mut keys = Vec::from_iter(std::mem::take(&mut self.unwanted));
         keys.sort_by_key(|key| Some(key) <= self.last_tried.as_ref());
+        let turns = self.turns(&keys);
         for key in keys.into_iter().take_while(|_| began.elapsed() < BATCH_TIME_MAX) {
-            let Some((namespace, uid)) = self.bindings.get(&key).cloned() else { continue };
-            match self.isolate(&namespace, &key, |this| this.delete(&namespace, &key, uid)) {
+            match self.delete_in_turn(&turns, &key) {
                 Ok(()) => tracing::info!(%key, "removed access"),
                 Err(failure) => tracing::debug!(%key, %failure, "cannot confirm a deletion"),
             }
             self.last_tried = Some(key);
         }
+    }
+
+    fn turns(&self, keys: &[Key]) -> Turns {
+        self.stalls.turns(keys.iter().filter_map(|key| Some((self.bindings.get(key)?.0.as_str(), key))))
+    }
+
+    fn delete_in_turn(&mut self, turns: &Turns, key: &Key) -> Result<(), Failure> {
+        let Some((namespace, uid)) = self.bindings.get(key).cloned() else { return Ok(()) };
+        self.stalls.await_turn(turns, &namespace, key)?;
+        self.isolate(&namespace, key, |this| this.delete(&namespace, key, uid))
     }
 }
 
@@ -337,10 +347,8 @@ impl Target for Kubernetes {
     }
 
     fn remove(&mut self, keys: &[Key]) -> Result<Results, Failure> {
-        one_by_one(keys, |key| {
-            let Some((namespace, uid)) = self.bindings.get(key).cloned() else { return Ok(()) };
-            self.isolate(&namespace, key, |this| this.delete(&namespace, key, uid))
-        })
+        let turns = self.turns(keys);
+        one_by_one(keys, |key| self.delete_in_turn(&turns, key))
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Removals {
 enum Priority {
     /// The round in which it became due, and its position among the grants that had ended last.
     Waiting(Reverse<u64>, usize),
-    /// The round in which the target last refused it. Each refusal has its own.
+    /// The round in which the target last refused it.
     Refused(u64),
 }
 
@@ -42,8 +42,6 @@ impl Removals {
     }
 
     pub(super) fn note_refused(&mut self, key: Key, failure: Failure) {
-        // A tie would go to the lower key, which could then hang again and again before the other is tried.
-        self.round += 1;
         self.due.insert(key, Priority::Refused(self.round));
         self.refusal = Some(failure);
     }
@@ -57,26 +55,5 @@ impl Removals {
         let refusal = self.refusal.as_ref()?;
         let is_any_refused = self.due.values().any(|priority| matches!(priority, Priority::Refused(_)));
         if is_any_refused { Some(refusal.clone()) } else { None }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_removal_that_hung_stays_behind_the_others_while_all_are_refused() {
-        let keys = ["e", "s"].map(|kind| Key::parse(&format!("{kind}{}", "0".repeat(Key::CHARS - 1))).unwrap());
-        let mut removals = Removals::default();
-        let mut attempt = |count: usize| {
-            let ordered = removals.order(keys.iter().cloned(), &[]);
-            for key in &ordered[..count] {
-                removals.note_refused(key.clone(), Failure::Refused(String::new()));
-            }
-            ordered[0].clone()
-        };
-        assert_eq!(attempt(1), keys[0]);
-        assert_eq!(attempt(2), keys[1]);
-        assert_eq!(attempt(2), keys[1]);
     }
 }
