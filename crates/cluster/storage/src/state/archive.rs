@@ -66,14 +66,25 @@ impl Reader {
         let key = ARCHIVED.key(reads.keys, Global, ());
         batch.put(key, position.map(|position| row::encode(position.1, &position)));
         let last = originals(reads.keys).number(position.map_or(u64::MAX, |(_, revision)| revision.0));
+        let mut erases = false;
         for row in reads.rows(&originals(reads.keys)) {
             let (key, _) = row?;
             if *key > *last.as_bytes() {
                 break;
             }
             batch.put(Key::read(&key), None);
+            erases = true;
         }
-        Ok(reads.db.write(&batch)?)
+        // A database snapshot that sees the originals would keep them in the tables. A purge may begin as soon as they are deleted,
+        // and a snapshot until then.
+        if erases {
+            reads.db.begin_erasure();
+        }
+        reads.db.write(&batch)?;
+        if erases {
+            reads.db.begin_erasure();
+        }
+        Ok(())
     }
 
     /// Returns whether this replica keeps records until the archive has them.

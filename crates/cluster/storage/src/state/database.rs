@@ -80,7 +80,7 @@ impl Database {
     }
 
     pub(super) fn begin_erasure(&self) {
-        self.before_erasure.store(self.rocks.latest_sequence_number(), Ordering::SeqCst);
+        self.before_erasure.fetch_max(self.rocks.latest_sequence_number(), Ordering::SeqCst);
     }
 
     pub(super) fn has_snapshot_before_erasure(&self) -> Result<bool, rocksdb::Error> {

@@ -107,6 +107,25 @@ fn tables_are_not_rewritten_during_an_older_read_or_without_room() {
 }
 
 #[test]
+fn tables_are_not_rewritten_while_a_read_sees_the_originals_for_the_archive() {
+    let mut bench = Bench::new();
+    let reader = bench.store.reader();
+    reader.mark_archived(Some((portcullis_model::ClusterId([1; 16]), Revision(0)))).unwrap();
+    let default = TenantId::default_tenant();
+    let membership = "group:g#member@user:gone";
+    for update in [touch(membership), Update::Delete(membership.parse().unwrap())] {
+        bench.done(write(&default, vec![update]));
+    }
+    erase(&mut bench, &"user:gone".parse().unwrap());
+    assert!(reader.keeps_originals().unwrap());
+    let older = reader.present().unwrap();
+    reader.mark_archived(None).unwrap();
+    assert!(reader.rewrite_tables(|_| None).unwrap_err().to_string().contains("still running"));
+    drop(older);
+    reader.rewrite_tables(|_| None).unwrap();
+}
+
+#[test]
 fn a_dump_keeps_its_rows_and_postpones_the_purge() {
     let mut bench = Bench::new();
     fill(&mut bench, &mut Commands::new(1), 100);
