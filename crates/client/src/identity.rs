@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use portcullis_wire::v1::StatusRequest;
 use portcullis_wire::v1::cluster_client::ClusterClient;
 use portcullis_wire::{ANY_CLUSTER, CLUSTER_HEADER};
@@ -93,26 +95,28 @@ impl Client {
         if nodes.len() == 1 {
             return Ok(());
         }
-        let probes = nodes.iter().map(|node| {
-            let mut request = self.request(StatusRequest {}, VERIFY_TIMEOUT);
-            // No cluster has this identity, so the node refuses immediately and returns its own.
-            request.metadata_mut().insert(CLUSTER_HEADER, Id::from_static("none"));
-            async move {
-                let mut cluster = ClusterClient::new(node.channel.clone());
-                if let Ok(Err(status)) = tokio::time::timeout(VERIFY_TIMEOUT, cluster.status(request)).await {
-                    self.observe(node, status.metadata());
-                }
-            }
-        });
-        join_all(probes).await;
+        join_all(nodes.iter().map(|node| self.probe(node, VERIFY_TIMEOUT))).await;
         let Some(message) = self.identities.conflict() else { return Ok(()) };
         Err(Error::Answered { kind: Kind::Refused, reason: CLUSTER_MISMATCH.to_owned(), message, retry_after: None })
     }
 
-    /// Returns the identity of the cluster that calls go to, or `None` before a node has reported one. A restored cluster has
-    /// a new identity.
-    pub fn cluster_id(&self) -> Option<String> {
-        self.identities.lock().adopted.as_ref().map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned())
+    /// Asks for the cluster's identity, and returns the first answer. A restored cluster has a new identity.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unreachable`], if no endpoint reports an identity within the client's timeout.
+    pub async fn cluster_id(&self) -> Result<String, Error> {
+        let waited = self.options.timeout;
+        self.endpoints.resolve(waited).await;
+        let nodes = self.endpoints.nodes();
+        let mut probes: FuturesUnordered<_> = nodes.iter().map(|node| self.probe(node, waited)).collect();
+        while let Some(answer) = probes.next().await {
+            if let Some(id) = answer {
+                return Ok(String::from_utf8_lossy(id.as_bytes()).into_owned());
+            }
+        }
+        let endpoints = self.options.endpoints.join(",");
+        Err(Error::Unreachable { endpoints, waited, last: "no node reported its cluster".to_owned() })
     }
 
     /// Returns the endpoints that have reported a cluster identity.
@@ -134,6 +138,16 @@ impl Client {
             let labels: Vec<&str> = nodes.iter().map(|node| node.label.as_str()).collect();
             self.identities.observe(&labels, &node.label, response);
         }
+    }
+
+    async fn probe(&self, node: &Node, timeout: Duration) -> Option<Id> {
+        let mut request = self.request(StatusRequest {}, timeout);
+        // No cluster has this identity, so the node refuses immediately and returns its own.
+        request.metadata_mut().insert(CLUSTER_HEADER, Id::from_static("none"));
+        let mut cluster = ClusterClient::new(node.channel.clone());
+        let status = tokio::time::timeout(timeout, cluster.status(request)).await.ok()?.err()?;
+        self.observe(node, status.metadata());
+        status.metadata().get(CLUSTER_HEADER).cloned()
     }
 
     fn is_verified(&self, endpoint: &str) -> bool {

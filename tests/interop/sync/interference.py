@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from sync.fixtures import (
     new_folder,
     request,
     wait,
+    write,
 )
 from sync.oracle import REFUSED, SCHEMA
 from sync.scenarios import ANN, BAN, BOB, EVE, MEMBER, STAFF_BAN
@@ -408,5 +410,36 @@ class Interference(Case):
         self.server.tool("pg_ctl", "promote", "-D", self.name)
         self.assertRegex(self.outcome(timeout="100ms"), "^PC001")
         [(holder, step)] = self.sql(fresh)
+        [(comparison,)] = self.sql("UPDATE portcullis.sync_state SET comparison = gen_random_uuid() RETURNING comparison")
+        with self.assertRaisesRegex(psycopg.Error, "out of date"):
+            self.sql(f"SELECT portcullis.repair('{comparison}', server_started, false, false, NULL) FROM portcullis.sync_state")
         with self.assertRaisesRegex(psycopg.Error, "the database has changed"):
             self.sql(f"SELECT portcullis.advance('{holder}', {step}, {step})")
+
+    def test_a_crash_of_the_server_ends_the_session(self):
+        self.begin(BOB).stop()
+        [(holder, step)] = self.sql("SELECT holder, step FROM portcullis.sync_state")
+        with self.connect() as connection:
+            os.kill(connection.info.backend_pid, signal.SIGKILL)
+
+        def is_refused():
+            statement = f"\\c {self.name}", f"SELECT portcullis.advance('{holder}', {step}, {step})"
+            environment = os.environ | self.server.environment
+            return "the database has changed" in attempt(*self.server.psql("postgres", *statement), env=environment).stderr
+
+        until("the refusal", is_refused)
+
+    def test_init_waits_for_a_transaction_without_a_deadlock(self):
+        self.begin(ANN)
+        with self.connect() as connection, ThreadPoolExecutor() as pool:
+            with connection.transaction():
+                connection.execute("LOCK TABLE portcullis.relationships IN ROW EXCLUSIVE MODE")
+                init = pool.submit(self.attempt, INIT)
+                until("init to wait", lambda: self.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+                write(connection, f"-{ANN}")
+            self.assertEqual(init.result().returncode, 0, init.result())
+            with connection.transaction():
+                write(connection, BOB)
+                self.assertIn("a long transaction", self.attempt(INIT).stderr)
+        self.apply()
+        self.assert_stored(BOB)

@@ -11,6 +11,22 @@ CREATE TABLE IF NOT EXISTS portcullis.relationships (
   PRIMARY KEY (resource, relation, subject)
 );
 
+-- The application and the sync process lock these tables first. In any other order, this script would deadlock with them.
+DO $$
+DECLARE
+  patience text := current_setting('lock_timeout');
+BEGIN
+  -- The application's removals queue behind a waiting lock.
+  SET LOCAL lock_timeout = '3s';
+  LOCK TABLE portcullis.relationships IN SHARE ROW EXCLUSIVE MODE;
+  IF to_regclass('portcullis.sync_state') IS NOT NULL THEN
+    LOCK TABLE portcullis.sync_state IN EXCLUSIVE MODE;
+  END IF;
+  PERFORM set_config('lock_timeout', patience, true);
+EXCEPTION WHEN lock_not_available THEN
+  RAISE lock_not_available USING MESSAGE = 'a long transaction uses `portcullis.relationships`: try again once it has ended';
+END $$;
+
 -- The owned relations. `subjects` and `is_followed` are copied from the tenant's schema.
 CREATE TABLE IF NOT EXISTS portcullis.relations (
   name text COLLATE "C" PRIMARY KEY,
@@ -81,11 +97,18 @@ BEGIN
     portcullis.is_capturing());
 END $$;
 
+-- Changes at a failover or a crash, which may lose commits and which a pooler may hide. Recovery from a crash resets the statistics.
+CREATE OR REPLACE FUNCTION portcullis.server_started() RETURNS timestamptz
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN greatest(pg_postmaster_start_time(), (SELECT stats_reset FROM pg_stat_bgwriter));
+END $$;
+
 CREATE TABLE IF NOT EXISTS portcullis.sync_state (
   installation uuid PRIMARY KEY DEFAULT gen_random_uuid(),
   tenant text,
   database_identity text,
-  server_started timestamptz,                 -- ends a session at a failover, which a pooler may hide
+  server_started timestamptz,                 -- when the session's server started
   cluster text,                               -- the cluster that the last session wrote to
   fence_created bigint,                       -- identifies the tenant: the revision that created the fencing token's role
   holder uuid,                                -- the only session that may change the queue
@@ -193,7 +216,7 @@ ALTER TABLE portcullis.relationships ENABLE ALWAYS TRIGGER capture, ENABLE ALWAY
 CREATE OR REPLACE FUNCTION portcullis.is_active(state portcullis.sync_state) RETURNS boolean
 LANGUAGE plpgsql AS $$
 BEGIN
-  RETURN (state.watched_at > clock_timestamp() - interval '5s' AND state.server_started = pg_postmaster_start_time()
+  RETURN (state.watched_at > clock_timestamp() - interval '5s' AND state.server_started = portcullis.server_started()
     AND state.database_identity = portcullis.database_identity()) IS TRUE;
 END $$;
 

@@ -36,7 +36,7 @@ BEGIN
     PERFORM portcullis.require_repair('the database was copied or restored from a dump, or its triggers were disabled');
   END IF;
   UPDATE portcullis.sync_state
-  SET holder = session, watched_at = NULL, database_identity = portcullis.database_identity(), server_started = pg_postmaster_start_time()
+  SET holder = session, watched_at = NULL, database_identity = portcullis.database_identity(), server_started = portcullis.server_started()
   RETURNING * INTO STRICT state;
   RETURN to_jsonb(state) || jsonb_build_object(
     'relations', ARRAY(SELECT name FROM portcullis.relations),
@@ -61,7 +61,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE portcullis.sync_state SET step = to_step
   WHERE holder = session AND step = from_step
-    AND database_identity = portcullis.database_identity() AND server_started = pg_postmaster_start_time();
+    AND database_identity = portcullis.database_identity() AND server_started = portcullis.server_started();
   IF NOT FOUND THEN
     RAISE 'another process has taken over, or the database has changed';
   END IF;
@@ -328,7 +328,9 @@ LANGUAGE sql STABLE SET enable_nestloop = off AS $$
 $$;
 
 -- Queues the differences. Whatever has changed since the comparison is in the queue, or has been through it.
-CREATE OR REPLACE FUNCTION portcullis.repair(compared_as uuid, revive boolean, split boolean, deactivated text[]) RETURNS void
+CREATE OR REPLACE FUNCTION portcullis.repair(
+  compared_as uuid, compared_on timestamptz, revive boolean, split boolean, deactivated text[]
+) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
   INSERT INTO portcullis.changes (id, queue, resource, relation, subject)
@@ -339,7 +341,7 @@ BEGIN
   -- A batch that was read before this transaction must not be settled after it.
   UPDATE portcullis.sync_state
   SET needs_repair = NULL, blocked = NULL, is_partial = true, may_split = split, comparison = NULL, holder = NULL
-  WHERE comparison = compared_as;
+  WHERE comparison = compared_as AND compared_on = portcullis.server_started();
   IF NOT FOUND THEN
     RAISE 'the comparison is out of date, so nothing was changed: run `portcullis sync repair` again';
   END IF;

@@ -133,7 +133,7 @@ impl Session<'_> {
             "UPDATE portcullis.relations SET is_new = (name = ANY ({})) WHERE is_new; \
              UPDATE portcullis.sync_state SET cluster = {}, fence_created = {created}, {}",
             array(unownable.keys()),
-            literal(&self.sync.client.cluster_id().unwrap_or_default()),
+            literal(&self.sync.client.cluster_id().await?),
             self.watched_sql()
         );
         self.commit(&sql).await

@@ -61,8 +61,9 @@ impl Synchronizer {
         let mut database = self.database.connect().await?;
         database.timeout = STATEMENT_TIMEOUT;
         let begin = "DELETE FROM portcullis.compared; \
-            UPDATE portcullis.sync_state SET comparison = gen_random_uuid() RETURNING to_json(comparison)";
-        let id = literal(&database.query::<String>(begin).await?);
+            UPDATE portcullis.sync_state SET comparison = gen_random_uuid() \
+            RETURNING json_build_array(comparison, portcullis.server_started())";
+        let [id, server] = database.query::<[String; 2]>(begin).await?.map(|text| literal(&text));
         let result = async {
             let owned = database.query("SELECT json_agg(name) FROM portcullis.relations").await?;
             let relations = Relations::read(&self.client, owned).await?;
@@ -76,7 +77,9 @@ impl Synchronizer {
             let summary = format!("SELECT portcullis.summary({id}, {revive}, {}, {deactivated})", relations.taking());
             if confirm(&database.query(&summary).await?)? {
                 database
-                    .execute(&format!("SELECT portcullis.repair({id}, {revive}, {allow_split}, {deactivated})"))
+                    .execute(&format!(
+                        "SELECT portcullis.repair({id}, {server}, {revive}, {allow_split}, {deactivated})"
+                    ))
                     .await?;
             }
             anyhow::Ok(())

@@ -105,7 +105,7 @@ impl Synchronizer {
             literal(&database.query::<String>(&begin).await?)
         );
         let revision = self.position().await?.revision;
-        let own = self.client.cluster_id().unwrap_or_default();
+        let own = self.client.cluster_id().await?;
         while let Some((watched, cluster, is_fresh)) = database.query::<Option<(String, String, bool)>>(&sql).await? {
             ensure!(
                 !is_fresh || cluster == own,
