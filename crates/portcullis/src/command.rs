@@ -147,9 +147,9 @@ pub(crate) enum Command {
     Review(request::Review),
     /// Extend a requested grant, measured from the current time.
     Renew(own_grant::Renew),
-    /// Send a keepalive for a grant that you hold.
+    /// Keep a grant that you hold from lapsing, if its entitlement has `--keep-alive`.
     Keepalive(own_grant::OwnGrant),
-    /// Relinquish a grant that you hold.
+    /// End a grant that you hold.
     Relinquish(own_grant::OwnGrant),
     /// Consume one use of a grant; the grant ends after its last use.
     Consume(own_grant::OwnGrant),
@@ -159,7 +159,7 @@ pub(crate) enum Command {
     /// Stop the command of an `exec` that has died.
     #[command(hide = true)]
     ExecGuard,
-    /// Mirror grants to Postgres, Kubernetes and AWS; Ctrl-C stops it and leaves the access in place.
+    /// Mirror grants to PostgreSQL, Kubernetes and AWS; Ctrl-C stops it and leaves the access in place.
     Broker(broker::Flags),
     /// Keep relationships in step with a table in PostgreSQL.
     #[command(subcommand)]

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use clap::{Command, CommandFactory};
 
 use crate::command::Cli;
+use crate::synonyms;
 
 /// Every visible command, by task.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -66,7 +67,7 @@ const EXAMPLES: &[&str] = &[
 
 /// Returns the command line parser with its help.
 pub(crate) fn command() -> Command {
-    let cli = Cli::command();
+    let cli = synonyms::with_aliases(Cli::command());
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Options:\n{{options}}\n\nRun `portcullis COMMAND --help` for a command's options.",
         grouped(&cli)

@@ -13,6 +13,7 @@ mod logging;
 mod mutants;
 mod node_credentials;
 mod serve;
+mod synonyms;
 mod unused_flags;
 mod version;
 
@@ -46,7 +47,16 @@ fn main() -> ExitCode {
         eprintln!("error: {misplaced}");
         return ExitCode::from(output::FAILED);
     }
-    let parsed = help::command().try_get_matches().and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let parser = help::command();
+    let arguments = match synonyms::redirect(&parser, std::env::args_os().collect()) {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            eprintln!("error: {error}");
+            return ExitCode::from(output::FAILED);
+        }
+    };
+    let parsed =
+        parser.try_get_matches_from(arguments).and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {

@@ -171,6 +171,10 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
             &["`document:plan#parent@folder:q3` already exists", "touch"],
         ),
         ("role delete viewer", &["role `viewer`", "first"]),
+        // Verbs that are guessed.
+        ("role add viewer --permission document#view", &["role `viewer` already exists"]),
+        ("grant get nosuch", &["grant `nosuch` does not exist"]),
+        ("relationship edit document:plan#parent@folder:q3", &["`relationship touch`", "`relationship replace`"]),
         // Malformed values.
         ("grant bob viewer folder:q3", &["bob", "`type:id`"]),
         ("grant user:bob viewer q3", &["q3", "`type:id`, for example `document:plan`"]),

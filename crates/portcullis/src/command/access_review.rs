@@ -82,7 +82,7 @@ pub(crate) struct GrantSelector {
     /// Subject to match.
     #[arg(long)]
     subject: Option<Subject>,
-    /// All grants of the tenant.
+    /// Review all grants of the tenant.
     #[arg(long, conflicts_with_all = ["role", "scope", "subject"])]
     all: bool,
 }

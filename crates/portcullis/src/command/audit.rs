@@ -41,7 +41,7 @@ pub(crate) enum Command {
     },
     /// Print the public key that signs heads.
     Keys {
-        /// All signing keys, including previous ones.
+        /// Also print the previous keys.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -67,7 +67,7 @@ pub(crate) enum Command {
         /// Reason for the erasure. It is stored, so do not name the person.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Erasure of the subject's not-before time too. Use it only once all of the subject's tokens and certificates
+        /// Also erase the subject's not-before time. Use it only once all of the subject's tokens and certificates
         /// have expired.
         #[arg(long)]
         forget_not_before: bool,

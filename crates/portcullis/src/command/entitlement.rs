@@ -79,7 +79,7 @@ pub(crate) struct Policy {
     /// Break-glass mode: the role is granted immediately, and the approvers review its use afterwards.
     #[arg(long)]
     emergency: bool,
-    /// Action for live grants that an updated entitlement does not cover.
+    /// What happens to live grants that a later, narrower version of the entitlement would not allow.
     #[arg(long, value_name = "WHAT", default_value = "keep")]
     on_narrow: Narrowed,
 }
@@ -103,7 +103,7 @@ pub(crate) struct Edit {
     /// Break-glass mode; `=false` turns it off.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     emergency: Option<bool>,
-    /// Action for live grants that the edited entitlement does not cover.
+    /// What happens to live grants that the edited entitlement would not allow.
     #[arg(long, value_name = "WHAT")]
     on_narrow: Option<Narrowed>,
     /// Setting to remove; repeatable.

@@ -33,7 +33,7 @@ pub(crate) struct Import {
     /// File with one relationship per line, a table with the columns resource, relation and subject, a JSON array, or a
     /// validation file; `-` is standard input.
     file: PathBuf,
-    /// Action for relationships that already exist.
+    /// What to do with a relationship that already exists.
     #[arg(long, value_enum, default_value_t = OnConflict::Skip)]
     on_conflict: OnConflict,
     /// Validate the file against the schema without writing; conflicts are not detected.

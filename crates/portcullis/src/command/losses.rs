@@ -19,7 +19,7 @@ use super::recovery_goal::Goal;
 
 #[derive(Args, Debug)]
 pub(crate) struct LossFlags {
-    /// Go on despite these kinds of losses. Without it, the command lists the losses that it finds, and changes nothing.
+    /// Continue despite these kinds of losses. Without it, the command lists the losses that it finds, and changes nothing.
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     accept_loss: Vec<Kind>,
 }

@@ -87,7 +87,7 @@ pub(crate) enum Command {
     Read {
         /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and
         /// `@user:*` only the wildcard. Append `#*@*` to an id that contains both `@` and `:`.
-        #[arg(value_parser = args::filter)]
+        #[arg(value_parser = args::filter, default_value = "*")]
         filter: TupleFilter,
         #[command(flatten)]
         as_of: AsOf,

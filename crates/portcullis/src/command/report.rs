@@ -53,7 +53,7 @@ pub(crate) struct Access {
     /// Resource to report on.
     #[arg(long)]
     resource: Option<Object>,
-    /// Also the subject's access that a lock or a deactivation holds back, with the state and the path of each permission.
+    /// Also list the subject's access that a lock or a deactivation holds back, with the state and the path of each permission.
     #[arg(long, conflicts_with_all = ["resource", "at"])]
     held_back: bool,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use crate::args::Write;
 /// `portcullis cluster reset-time`.
 #[derive(Debug, Args)]
 pub(crate) struct ResetTime {
-    /// Findings only; nothing is changed.
+    /// Print the list, and change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

@@ -20,7 +20,7 @@ pub(crate) enum Command {
         id: RoleId,
         #[command(flatten)]
         contents: RoleContents,
-        /// Restriction of the role to grants requested through an entitlement.
+        /// Allow only grants that are requested through an entitlement.
         #[arg(long)]
         elevated_only: bool,
         #[command(flatten)]
@@ -44,7 +44,7 @@ pub(crate) enum Command {
         id: RoleId,
         #[command(flatten)]
         contents: RoleContents,
-        /// Restriction of the role to grants requested through an entitlement; `=false` lifts it. Unchanged if omitted.
+        /// Allow only grants that are requested through an entitlement; `=false` lifts it. Unchanged if omitted.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         elevated_only: Option<bool>,
         #[command(flatten)]
@@ -84,10 +84,10 @@ pub(crate) struct Edit {
     /// Inherited roles that replace all current ones.
     #[arg(long, value_name = "ROLE", num_args = 1..)]
     inherits: Vec<RoleId>,
-    /// List to empty; repeatable.
+    /// Remove all permissions, or all inherited roles; repeatable.
     #[arg(long, value_name = "LIST")]
     clear: Vec<List>,
-    /// Restriction of the role to grants requested through an entitlement; `=false` lifts it.
+    /// Allow only grants that are requested through an entitlement; `=false` lifts it.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     elevated_only: Option<bool>,
     #[command(flatten)]

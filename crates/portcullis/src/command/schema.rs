@@ -35,7 +35,7 @@ pub(crate) enum Command {
         /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
     },
-    /// Fail as `schema write` would with the stored relationships, and change nothing. `check --draft` tries a check with the file.
+    /// Test whether `schema write` would accept a file, and change nothing. To try a check with the file, use `check --draft`.
     Check {
         /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     Fmt {
         /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
-        /// In-place rewrite of the file.
+        /// Rewrite the file instead of printing it.
         #[arg(long)]
         write: bool,
     },

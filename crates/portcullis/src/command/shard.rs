@@ -49,7 +49,7 @@ pub(crate) enum Command {
         name: String,
         /// Node id.
         id: u64,
-        /// Replica without a vote.
+        /// Add the node as a learner, which has the data but no vote.
         #[arg(long)]
         learner: bool,
         #[command(flatten)]

@@ -68,7 +68,7 @@ pub(crate) struct Create {
     /// Format of the events. For `slack`, the URL is that of an incoming webhook, and is stored as a secret.
     #[arg(long, value_enum, default_value_t = Format::Cloudevents)]
     format: Format,
-    /// Report a grant as not yet usable in the external system until this endpoint has accepted its event.
+    /// Show a grant as not yet usable until this endpoint has accepted its event.
     #[arg(long)]
     confirm: bool,
     /// File containing the signing secret: `whsec_` followed by 24 to 64 bytes in base64. By default a secret is

@@ -29,7 +29,7 @@ pub(crate) struct Who {
     /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
     #[arg(long, value_name = "JSON", value_parser = values::json)]
     context: Option<String>,
-    /// Also the requests behind the grants on each path, and their approvers.
+    /// Also show the requests behind the grants on each path, and their approvers.
     #[arg(long)]
     approvers: bool,
 }

@@ -45,7 +45,7 @@ pub(crate) struct Flags {
     /// Poll interval.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     every: Duration,
-    /// Single poll, then exit. Exit status 2 if no node responds or a head cannot be published.
+    /// Poll once, then exit. Exit status 2 if no node responds or a head cannot be published.
     #[arg(long)]
     once: bool,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub(crate) struct Flags {
     /// Time that a node or publish target may be unresponsive before an alarm is raised.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
     silence: Duration,
-    /// Restore to accept, as printed by `backup restore` or `cluster force-new`. It clears the alarm that it caused.
+    /// Id of a restore that you expect, as printed by `backup restore` or `cluster force-new`. It clears the alarm that it caused.
     #[arg(long, value_name = "LEAF:CLUSTER")]
     accept_restore: Option<restore::Restore>,
     #[command(flatten)]

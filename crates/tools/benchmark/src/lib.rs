@@ -61,7 +61,7 @@ pub struct Flags {
     /// response.
     #[arg(long, value_name = "R", value_parser = |text: &str| values::positive(text).map(u32::from))]
     rate: Option<u32>,
-    /// New connection for each check, included in the measured time.
+    /// Open a new connection for each check, and include it in the measured time.
     #[arg(long)]
     new_connections: bool,
     /// Reference cluster for checks or single writes, reached without TLS; `neighbour` also floods it. By default,
@@ -74,7 +74,7 @@ pub struct Flags {
     /// Number of pending requests, for `elevation`.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     requests: u32,
-    /// Additional `revoke` scenario with an import running at full speed. The imported relationships remain, in a
+    /// Also measure `revoke` while an import runs at full speed. The imported relationships remain, in a
     /// dedicated tenant.
     #[arg(long)]
     beside_import: bool,

@@ -70,7 +70,7 @@ pub struct Flags {
     /// Bearer token required from `authzed.api.v1` callers; by default any token is accepted.
     #[arg(long, value_name = "KEY")]
     authzed_key: Option<Secret>,
-    /// TLS and authentication of nodes and callers, with generated certificates and a generated API key.
+    /// Use TLS and authenticate nodes and callers, with generated certificates and a generated API key.
     #[arg(long, conflicts_with = "authzed_key")]
     secure: bool,
     /// Load a small example company into the tenant `default`, unless it already has a schema or roles.

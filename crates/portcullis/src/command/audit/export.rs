@@ -27,7 +27,7 @@ pub(crate) struct Export {
     /// Index to stop before; by default the end of the log.
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
-    /// The whole record of each leaf too, with the values before and after the change.
+    /// Also export the whole record of each leaf, with the values before and after the change.
     #[arg(long)]
     records: bool,
     #[command(flatten)]

@@ -49,10 +49,10 @@ pub(crate) struct Tail {
     /// Number of entries, counted from the end. Default: 10, or all that match the options above.
     #[arg(long, short = 'n', value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     last: Option<u32>,
-    /// Whole records, as `audit show` prints them.
+    /// Print whole records, as `audit show` does.
     #[arg(long)]
     records: bool,
-    /// Continuous output of new entries, until Ctrl-C.
+    /// Keep printing new entries, until Ctrl-C.
     #[arg(long, short)]
     follow: bool,
     #[command(flatten)]

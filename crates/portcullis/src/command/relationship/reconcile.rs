@@ -28,7 +28,7 @@ const DELETIONS_DEFAULT: usize = 10;
 pub(crate) struct Reconcile {
     /// File in any format that `import` reads; `-` is standard input.
     file: PathBuf,
-    /// Relationships that the file is the whole of, as `type[:id][#relation][@subject]`; `*` is all.
+    /// Relationships to compare with the file; those that it lacks are deleted. Give `type[:id][#relation][@subject]`; `*` is all.
     #[arg(long, value_parser = args::filter)]
     filter: TupleFilter,
     /// Print the changes without writing.

@@ -1,0 +1,153 @@
+//! Accepts the words that people try first, such as `grant list` and `role add`. The help shows only the usual ones.
+
+use std::ffi::OsString;
+
+use anyhow::bail;
+use clap::Command;
+
+/// Verbs that mean the same, unless a command has both.
+const TWINS: [[&str; 2]; 4] = [["add", "create"], ["edit", "update"], ["delete", "remove"], ["get", "show"]];
+
+/// Commands and their verbs, with the command line that they stand for. `*` repeats the verb.
+const REDIRECTS: &[(&[&str], &[&str], &[&str])] = &[
+    (&["grant"], &["list", "get", "show", "import"], &["grants", "*"]),
+    (&["grant", "grants"], &["add", "create"], &["grant"]),
+    (&["grant", "grants"], &["revoke", "delete", "remove"], &["revoke"]),
+    (&["relationship"], &["list"], &["relationship", "read"]),
+    (&["request"], &["approve", "deny", "retract"], &["review", "*"]),
+    (&["route"], &["create"], &["route", "set"]),
+    (&["schema"], &["get", "show"], &["schema", "read"]),
+    (&["key"], &["delete", "remove"], &["key", "revoke"]),
+];
+
+/// Commands and verbs that could mean two things, or that would replace more than the verb suggests, with the advice to give.
+const AMBIGUOUS: &[(&[&str], &[&str], &str)] = &[
+    (
+        &["relationship"],
+        &["edit", "update"],
+        "`relationship touch` changes a caveat or an expiry, and `relationship replace` changes the subjects",
+    ),
+    (
+        &["grant", "grants"],
+        &["edit", "update"],
+        "`renew` extends a requested grant; otherwise, `revoke` it and `grant` anew",
+    ),
+    (
+        &["review"],
+        &["list"],
+        "use `request list --to-review` for requests, or `access-review list` for periodic reviews",
+    ),
+    (&["schema"], &["add", "create", "edit", "update"], "`schema write` replaces the whole schema"),
+    (&["route"], &["edit", "update"], "`route set` replaces the whole rule"),
+    (&["risk", "transmitter"], &["add", "create", "edit", "update"], "its command `set` creates or replaces"),
+];
+
+/// Gives each subcommand the twin of its verb as a hidden alias: `cluster add-node` is also `cluster create-node`.
+pub(crate) fn with_aliases(command: Command) -> Command {
+    let names: Vec<String> = command.get_subcommands().map(|one| one.get_name().to_owned()).collect();
+    command.mut_subcommands(|subcommand| {
+        let twin = twin(subcommand.get_name())
+            .filter(|twin| !names.contains(twin) && subcommand.get_all_aliases().all(|alias| alias != twin));
+        // Clap takes only static names, and the parser is built once.
+        with_aliases(subcommand).aliases(twin.map(|twin| &*twin.leak()))
+    })
+}
+
+/// Replaces a command that belongs elsewhere, such as `request approve`. The first argument is the program.
+pub(crate) fn redirect(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
+    let Some(first) = next_word(cli, &arguments, 1) else { return Ok(arguments) };
+    let Some(second) = next_word(cli, &arguments, first + 1) else { return Ok(arguments) };
+    let [command, verb] = [first, second].map(|at| arguments[at].to_string_lossy().into_owned());
+    let is_given = |commands: &[&str], verbs: &[&str]| commands.contains(&&*command) && verbs.contains(&&*verb);
+    if let Some((_, _, advice)) = AMBIGUOUS.iter().find(|(commands, verbs, _)| is_given(commands, verbs)) {
+        bail!("`{command}` has no command `{verb}`: {advice}");
+    }
+    if let Some((_, _, words)) = REDIRECTS.iter().find(|(commands, verbs, _)| is_given(commands, verbs)) {
+        arguments.remove(second);
+        arguments.splice(first..=first, words.iter().map(|word| word.replace('*', &verb).into()));
+    }
+    Ok(arguments)
+}
+
+fn twin(name: &str) -> Option<String> {
+    let verb = name.split('-').next()?;
+    let pair = TWINS.iter().find(|pair| pair.contains(&verb))?;
+    Some(name.replacen(verb, pair.iter().find(|other| **other != verb)?, 1))
+}
+
+/// Returns the position of the next argument that is neither a global option nor its value.
+fn next_word(cli: &Command, arguments: &[OsString], mut at: usize) -> Option<usize> {
+    loop {
+        let argument = arguments.get(at)?.to_str()?;
+        if !argument.starts_with('-') {
+            return Some(at);
+        }
+        let is_named = |option: &clap::Arg| {
+            option.get_long().is_some_and(|long| argument.strip_prefix("--") == Some(long))
+                || option.get_short().is_some_and(|short| argument == format!("-{short}"))
+        };
+        // Every global option has a value. In `--tenant=acme` and `-ojson`, it is attached.
+        at += if cli.get_arguments().any(is_named) { 2 } else { 1 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::help;
+
+    /// Returns the command that a line runs, or its error.
+    fn check(line: &str) -> String {
+        let cli = help::command();
+        let arguments = ["portcullis"].into_iter().chain(line.split(' ')).map(OsString::from).collect();
+        let parsed = redirect(&cli, arguments).and_then(|arguments| Ok(cli.try_get_matches_from(arguments)?));
+        match parsed {
+            Ok(matches) => {
+                let path = std::iter::successors(matches.subcommand(), |(_, outer)| outer.subcommand());
+                path.map(|(name, _)| name).collect::<Vec<_>>().join(" ")
+            }
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn the_first_guess_runs_the_command() {
+        for (line, command) in [
+            ("grant list", "grants list"),
+            ("--tenant grant grant -o json list --active", "grants list"),
+            ("--tenant=acme grants create user:a viewer doc:a", "grant"),
+            ("grant user:list viewer doc:a --id list", "grant"),
+            ("grant --id list user:a viewer doc:a", "grant"),
+            ("grant delete g1", "revoke"),
+            ("relationship list", "relationship read"),
+            ("relationship add doc:a#viewer@user:a", "relationship create"),
+            ("request approve r1", "review approve"),
+            ("lock create user:a --reason test", "lock add"),
+            ("role update viewer", "role update"),
+            ("role edit viewer", "role edit"),
+            ("cluster edit-node 1 --region eu", "cluster update-node"),
+            ("cluster join-token add", "cluster join-token create"),
+        ] {
+            assert_eq!(check(line), command, "{line}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_guess_gets_advice() {
+        assert!(check("relationship update doc:a#viewer@user:a").contains("`relationship touch`"));
+        assert!(check("review list").contains("`access-review list`"));
+    }
+
+    #[test]
+    fn no_synonym_hides_a_command() {
+        let cli = help::command();
+        let redirected = REDIRECTS.iter().map(|(commands, verbs, _)| (commands, verbs));
+        for (commands, verbs) in redirected.chain(AMBIGUOUS.iter().map(|(commands, verbs, _)| (commands, verbs))) {
+            for command in *commands {
+                let found = cli.find_subcommand(command).unwrap();
+                assert_eq!(verbs.iter().find(|verb| found.find_subcommand(verb).is_some()), None, "{command}");
+            }
+        }
+        cli.debug_assert();
+    }
+}
