@@ -220,28 +220,21 @@ async fn a_shard_restricts_the_user_of_a_forwarded_call() -> anyhow::Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_that_a_tenant_restricts_changes_no_right_over_it_through_an_agent() -> anyhow::Result<()> {
-    let mut api = Api::start(1, BY_ACTOR).await?;
-    api.cluster.client(1).create_grant(right("agent:coder", "granter", "system")).await?;
-    let check = async |api: &Api, tenant: &str, user: &str, restriction: &str| {
-        let terms = "--role admin --who agent:coder --max 1h --auto-approve-if true";
-        api.administer(&format!("--tenant system entitlement create {user} --scope tenant:{tenant} {terms}")).await?;
-        api.administer(&format!("--tenant system grant user:boss admin tenant:{tenant} --id boss-{user}")).await?;
-        api.administer(&format!("{restriction} user:{user} --reason test")).await?;
-        for line in [format!("request create {user} --reason test"), format!("revoke boss-{user}")] {
-            let line = format!("--tenant system {line}");
-            api.run(&delegated(user, "coder"), &line).await?.assert_refused(&[&format!("`user:{user}`")]);
-            api.must(&delegated("free", "coder"), &line).await?;
-        }
-        anyhow::Ok(())
-    };
-    check(&api, "default", "ann", "lock add").await?;
-    check(&api, "default", "bob", "deactivation add").await?;
-    api.cluster.add_node_without_root(2, "eu-west").await?;
-    api.administer("shard create eu --regions eu-west --voters 1 --timeout 25s").await?;
-    api.administer("tenant create acme --shard eu").await?;
-    check(&api, "acme", "eve", "shard block eu").await?;
-    check(&api, "acme", "ian", "--tenant acme lock add").await?;
+async fn an_agent_requests_and_extends_no_right_in_system() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    let agent = delegated("ann", "coder");
+    let terms = "--role admin --scope tenant:default --who agent:coder --max 1h --max-total 4h --keep-alive 10m";
+    api.administer(&format!("--tenant system entitlement create task {terms} --auto-approve-if true")).await?;
+    api.administer("--tenant system request create task --id first --beneficiary agent:coder --reason test").await?;
+    for line in [
+        "request create task --reason test",
+        "request create task --reason test --dry-run",
+        "renew first --reason test",
+        "keepalive first",
+    ] {
+        api.run(&agent, &format!("--tenant system {line}")).await?.assert_refused(&["rights in `system`"]);
+    }
+    api.must(&agent, "--tenant system relinquish first").await?;
     api.cluster.finish()
 }
 

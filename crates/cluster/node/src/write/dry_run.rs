@@ -54,6 +54,14 @@ impl Writes<'_> {
         }
         let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
         if let Some(user) = caller.other_party() {
+            // All its users would share the right, and `system` does not see that a tenant or a shard restricts this user.
+            if request.tenant == TenantId::system() && is_self_service(request.proposal.command()) {
+                return Err(WriteError::RightLost(
+                    "a token that a user delegated to an agent may not request or extend rights in `system`: let a \
+                     person request them, with the agent as `--beneficiary`"
+                        .to_owned(),
+                ));
+            }
             if version >= since::AGENT_USERS {
                 request.preconditions.push(Precondition::AgentUser(Box::new(user.clone())));
             } else if !only_restricts(request.proposal.command()) {
@@ -87,6 +95,13 @@ impl Writes<'_> {
         let refusal = refusal.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         refusal.map_or(Ok(()), |refusal| Err(WriteError::Refused { revision, refusal }))
     }
+}
+
+fn is_self_service(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Elevate(Elevation::Request(_) | Elevation::RequestWithKeepAlive(_) | Elevation::Extend(_))
+    )
 }
 
 /// Returns whether a command can neither give access nor lift a restriction, so that it is safe without an agent's user.

@@ -2,9 +2,6 @@
 //!
 //! Only the shard knows its blocks, so the node that authorizes it asks each shard that a write to `system` may affect. The cluster's administrators
 //! are exempt, and a write that only ends access goes ahead without the answer of a shard that is unreachable.
-//!
-//! The same holds for the user of a delegated token, and also if the tenant has locked or deactivated that user. All users of an agent
-//! share its rights, so a restriction on one user would not suspend the rights that the agent gained.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +11,7 @@ use futures::future::{BoxFuture, try_join_all};
 use portcullis_machine::command::Adds;
 use portcullis_machine::elevation::{Elevation, Extension, RequestAccess};
 use portcullis_machine::{Command, key_object, key_of_secret};
-use portcullis_model::{GroupId, Object, Revision, Subject, TenantId, limit};
+use portcullis_model::{Actor, GroupId, Object, Revision, Subject, TenantId, limit};
 use tokio::time::Instant;
 
 use super::suspension::key_of;
@@ -46,8 +43,7 @@ impl<'n> Auth<'n> {
             let is_over_rights = request.needs.iter().any(|right| OVER_RIGHTS.contains(right));
             if !(command.waits_for_shards(&write.tenant)
                 && (is_over_rights || request.needs.is_empty())
-                && (admission.other_party().is_some()
-                    || self.node.shards().exist().await.map_err(WriteError::Unreachable)?))
+                && self.node.shards().exist().await.map_err(WriteError::Unreachable)?)
             {
                 return Ok(());
             }
@@ -55,15 +51,9 @@ impl<'n> Auth<'n> {
             let over = if is_over_rights {
                 Some(Right::scope(&request.tenant))
             } else {
-                self.scope_of_another(admission, command, deadline).await?
+                self.scope_of_another(&admission.actor, command, deadline).await?
             };
             let Some(over) = over else { return Ok(()) };
-            if admission.other_party().is_some() {
-                let source = self.node.reads().tenant_rows(&system, deadline).await?.into();
-                for tenant in self.affected_scopes(&source, &over, command)?.iter().filter_map(tenant_of) {
-                    ask_shard(write, deadline, |until| self.check_party(admission, &tenant, until)).await?;
-                }
-            }
             let other = request.on_behalf_of.iter().map(|other| (other, [].as_slice()));
             let user = admission.other_party().map(|user| (&user.subject, user.groups.as_slice()));
             for holder in std::iter::once((caller, admission.token_groups())).chain(other).chain(user) {
@@ -87,19 +77,17 @@ impl<'n> Auth<'n> {
     }
 
     /// For a write that needs no right, returns the scope in which it changes the access of another subject or API key. A block
-    /// follows the caller and its key, so what it does to its own access needs no answer from a shard. An agent's access is not its
-    /// user's own.
+    /// follows the caller and its key, so what it does to its own access needs no answer from a shard.
     async fn scope_of_another(
         self,
-        admission: &Admission,
+        actor: &Actor,
         command: &Command,
         deadline: Instant,
     ) -> Result<Option<Object>, ViewError> {
         let system = TenantId::system();
-        let actor = &admission.actor;
         let of_another = |subject: &Subject, scope: &Object| match key_of_secret(subject) {
             Some(key) => key_of(actor).is_some_and(|own| key_object(own) != key).then(|| Right::scope(&system)),
-            None => (*subject != actor.caller || admission.other_party().is_some()).then(|| scope.clone()),
+            None => (*subject != actor.caller).then(|| scope.clone()),
         };
         let requested = |it: &RequestAccess| of_another(&Subject::Object(it.beneficiary.clone()), &it.scope);
         #[expect(clippy::wildcard_enum_match_arm, reason = "every other command needs a right, or changes no grant")]
@@ -120,8 +108,13 @@ impl<'n> Auth<'n> {
         Ok(self.node.reads().grant(&source, &system, id)?.found.and_then(|it| of_another(&it.subject, &it.scope)))
     }
 
-    /// Returns the scopes in which a write may change rights. `over` is the scope that authorized it.
-    fn affected_scopes(self, source: &Source, over: &Object, command: &Command) -> Result<Vec<Object>, ViewError> {
+    /// Returns the shards whose tenants a write may affect, each with one of those. `over` is the scope that authorized it.
+    fn affected_shards(
+        self,
+        source: &Source,
+        over: &Object,
+        command: &Command,
+    ) -> Result<BTreeMap<GroupId, TenantId>, ViewError> {
         let (reads, system) = (self.node.reads(), TenantId::system());
         let mut scopes = Vec::new();
         if let Command::RevokeGrants(revoke) = command {
@@ -136,21 +129,15 @@ impl<'n> Auth<'n> {
         }
         scopes.sort_unstable();
         scopes.dedup();
-        Ok(scopes)
-    }
-
-    /// Returns the shards whose tenants a write may affect, each with one of those tenants.
-    fn affected_shards(
-        self,
-        source: &Source,
-        over: &Object,
-        command: &Command,
-    ) -> Result<BTreeMap<GroupId, TenantId>, ViewError> {
         let directory = self.node.process.directory();
         let mut shards = BTreeMap::new();
-        for scope in self.affected_scopes(source, over, command)? {
-            match tenant_of(&scope) {
-                Some(tenant) if !self.node.shards().has_children(source, &tenant)? => {
+        for Object { object_type, key } in scopes {
+            match key.as_str().parse::<TenantId>() {
+                Ok(tenant)
+                    if object_type == Right::object_type()
+                        && tenant != system
+                        && !self.node.shards().has_children(source, &tenant)? =>
+                {
                     let shard = if self.node.is_root() {
                         self.node.shards().placement(&tenant)?.map(|placed| placed.shard)
                     } else {
@@ -158,7 +145,7 @@ impl<'n> Auth<'n> {
                     };
                     shards.extend(shard.map(|shard| (shard, tenant)));
                 }
-                Some(_) | None => {
+                Ok(_) | Err(_) => {
                     return Ok(directory.tenants.iter().map(|(tenant, shard)| (*shard, tenant.clone())).collect());
                 }
             }
@@ -174,6 +161,11 @@ impl<'n> Auth<'n> {
         (shard, tenant): (GroupId, TenantId),
         deadline: Instant,
     ) -> Result<(), WriteError> {
+        // A command that adds no rows can still give access, as the lifting of a lock does.
+        let only_ends =
+            write.adds() == Adds::Not && write.proposal.command().write_set(&write.tenant).may_add.is_empty();
+        let now = Instant::now();
+        let soon = now + REVOCATION_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
         // Without rights to suspend, only a block makes the answer positive.
         let suspect = Suspect {
             tenant,
@@ -184,34 +176,14 @@ impl<'n> Auth<'n> {
             key: key_of(&admission.actor).map(key_object),
             location: Location { epoch: Revision::default(), shard },
         };
-        if ask_shard(write, deadline, |until| self.ask_owner(suspect, until)).await? == Some(true) {
-            return Err(WriteError::RightLost(format!(
+        match self.ask_owner(suspect, if only_ends { soon } else { deadline }).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(WriteError::RightLost(format!(
                 "`{subject}` is blocked in shard `{}`, so it may not change the rights over its tenants: see `shard status`",
                 self.node.process.directory().name_of(shard)
-            )));
+            ))),
+            Err(RightsError::Shard(_)) if only_ends => Ok(()),
+            Err(error) => Err(error.into()),
         }
-        Ok(())
-    }
-}
-
-/// Returns the tenant that a scope in `system` stands for, unless that is `system` itself.
-fn tenant_of(scope: &Object) -> Option<TenantId> {
-    let tenant = scope.key.as_str().parse().ok()?;
-    (scope.object_type == Right::object_type() && tenant != TenantId::system()).then_some(tenant)
-}
-
-/// Runs a test that may need another shard. Returns `None` if that shard is unreachable, and the write only ends access.
-async fn ask_shard<T, F: Future<Output = Result<T, RightsError>>>(
-    write: &WriteRequest,
-    deadline: Instant,
-    ask: impl FnOnce(Instant) -> F,
-) -> Result<Option<T>, RightsError> {
-    // A command that adds no rows can still give access, as the lifting of a lock does.
-    let only_ends = write.adds() == Adds::Not && write.proposal.command().write_set(&write.tenant).may_add.is_empty();
-    let now = Instant::now();
-    let soon = now + REVOCATION_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
-    match ask(if only_ends { soon } else { deadline }).await {
-        Err(RightsError::Shard(_)) if only_ends => Ok(None),
-        answer => answer.map(Some),
     }
 }

@@ -167,19 +167,6 @@ impl<'n> Auth<'n> {
         })
     }
 
-    /// Fails if `tenant` would refuse a delegated token because its user is locked or deactivated there.
-    pub(super) async fn check_party(
-        self,
-        admission: &Admission,
-        tenant: &TenantId,
-        deadline: Instant,
-    ) -> Result<(), RightsError> {
-        if let (Some(decided), Some(party)) = (&admission.decided, admission.other_party()) {
-            self.check_holder(&Holder::of_party(party), tenant, &decided.served, deadline).await?;
-        }
-        Ok(())
-    }
-
     /// Fails if a lock or a deactivation suspends a right that the request needs. Returns whether one covers a holder that is
     /// exempt from it. `served` is the version that authorized the request.
     pub(super) async fn check_suspension(
