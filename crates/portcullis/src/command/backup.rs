@@ -250,7 +250,9 @@ fn list(output: Output, location: &str) -> anyhow::Result<()> {
     for listed in catalog::list(&store)? {
         let shard = shards.entry(listed.cluster).or_insert_with(|| catalog::shard_of(&store, &listed)).clone();
         let created_at = portcullis_wire::wire_timestamp(listed.created_at);
-        let (cluster_id, location, bytes) = (listed.cluster.to_string(), store.locate(&listed.name), listed.bytes);
+        let cluster_id = listed.cluster.to_string();
+        let location = store.locate(&listed.name);
+        let bytes = listed.bytes;
         let revision = listed.revision.0;
         if output == Output::Json {
             let backup = v1::Backup { cluster_id, revision, created_at: Some(created_at), size_bytes: bytes, location };

@@ -296,7 +296,9 @@ fn edit_request(edit: Edit) -> anyhow::Result<v1::EditEntitlementRequest> {
     for (flag, field, is_set) in flags {
         let is_cleared = edit.clear.iter().any(|cleared| cleared == flag);
         anyhow::ensure!(!(is_set && is_cleared), "--clear: `{flag}` is also given a value: choose one");
-        paths.extend((is_set || is_cleared).then(|| field.to_owned()));
+        if is_set || is_cleared {
+            paths.push(field.to_owned());
+        }
     }
     anyhow::ensure!(!paths.is_empty(), "there is nothing to change: give at least one setting, or `--clear`");
     let entitlement = v1::Entitlement {

@@ -151,7 +151,9 @@ impl End {
 fn permissions(answer: &v1::LookupPermissionsResponse) -> String {
     let mut names = answer.permissions.clone();
     names.extend(answer.conditional.iter().map(|one| with_missing(&one.permission, &one.missing)));
-    names.extend(answer.all.then(|| "*".to_owned()));
+    if answer.all {
+        names.push("*".to_owned());
+    }
     if names.is_empty() { "nothing".to_owned() } else { names.join("\n") }
 }
 
@@ -165,7 +167,7 @@ pub(super) fn subject(found: &v1::FoundSubject) -> String {
 }
 
 pub(super) fn with_missing(name: &str, missing: &[String]) -> String {
-    match missing.iter().find_map(|parameter| parameter.strip_prefix("error:")) {
+    match portcullis_wire::failure_reason(missing) {
         Some(reason) => format!("{name} (the check fails: {reason})"),
         None if missing.is_empty() => name.to_owned(),
         None => format!("{name} (missing: {})", missing.join(", ")),

@@ -136,9 +136,13 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             Ok(())
         }
         Command::Replace { resource, relation, subjects, none: _, write } => {
-            let (resource, relation, options) =
-                (resource.to_string(), relation.to_string(), Some(write_options(write)));
-            let request = v1::ReplaceSubjectsRequest { tenant: String::new(), resource, relation, subjects, options };
+            let request = v1::ReplaceSubjectsRequest {
+                tenant: String::new(),
+                resource: resource.to_string(),
+                relation: relation.to_string(),
+                subjects,
+                options: Some(write_options(write)),
+            };
             output::one(output, &client.replace_subjects(request).await.map_err(in_steps)?, |answer| {
                 counts(answer.created, answer.deleted, answer.position.as_ref())
             });

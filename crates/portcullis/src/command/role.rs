@@ -170,7 +170,9 @@ fn edit_request(edit: Edit) -> anyhow::Result<v1::EditRoleRequest> {
     for (name, list, is_set) in lists {
         let is_cleared = edit.clear.contains(&list);
         anyhow::ensure!(!(is_set && is_cleared), "--clear: `{name}` is also given a value: choose one");
-        paths.extend((is_set || is_cleared).then(|| name.to_owned()));
+        if is_set || is_cleared {
+            paths.push(name.to_owned());
+        }
     }
     paths.extend(edit.elevated_only.map(|_| "elevated_only".to_owned()));
     Ok(v1::EditRoleRequest {

@@ -199,7 +199,9 @@ async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomi
         (old.schema != new.schema, "access through contextual relationships, such as the groups in a token"),
         (has_older_models, "checks that are pinned to an older model"),
     ] {
-        comparison.not_compared.extend(is_left_out.then_some(what));
+        if is_left_out {
+            comparison.not_compared.push(what);
+        }
     }
     Ok(comparison)
 }

@@ -47,7 +47,9 @@ impl Preview {
         }
         let after = self.sandbox.snapshot()?;
         let mut comparison = self.universe.compare([&*self.before, &*after], values::now());
-        comparison.not_compared.extend(self.has_older_models.then_some("checks that are pinned to an older model"));
+        if self.has_older_models {
+            comparison.not_compared.push("checks that are pinned to an older model");
+        }
         Ok(comparison)
     }
 }

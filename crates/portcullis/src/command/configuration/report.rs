@@ -128,11 +128,15 @@ pub(in crate::command) fn access_lines(
             lines.push(format!("  {sign} {subject} {permission} {resource}{note}"));
         }
         let more = changes.len().saturating_sub(ACCESS_LINES_MAX);
-        lines.extend((more > 0).then(|| format!("  {sign} {more} more: `--output json` lists all")));
+        if more > 0 {
+            lines.push(format!("  {sign} {more} more: `--output json` lists all"));
+        }
     }
-    let note =
-        || format!("  {conditional} results depend on a caveat before and after, and may differ for some contexts");
-    lines.extend((*conditional > 0).then(note));
+    if *conditional > 0 {
+        lines.push(format!(
+            "  {conditional} results depend on a caveat before and after, and may differ for some contexts"
+        ));
+    }
     lines.extend(not_compared.iter().map(|what| format!("  not compared: {what}")));
     lines.extend(incomplete.iter().map(|reason| format!("  the comparison is incomplete: {reason}")));
     lines

@@ -220,21 +220,26 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     async fn send(&mut self, write: Write) -> Result<(), portcullis_client::Error> {
-        let (client, tenant, options) = (self.client, String::new(), Some(self.options.clone()));
+        let client = self.client;
+        let tenant = String::new();
+        let options = Some(self.options.clone());
         match write {
             Write::Schema(schema) => {
                 client.write_schema(v1::WriteSchemaRequest { tenant, schema, options }).await.map(drop)
             }
             Write::CreateRole(id, role) => {
-                let (id, permissions, inherits) = (id.to_string(), texts(&role.permissions), texts(&role.inherits));
+                let id = id.to_string();
+                let permissions = texts(&role.permissions);
+                let inherits = texts(&role.inherits);
                 let elevated_only = role.elevated_only;
                 let request = v1::CreateRoleRequest { tenant, id, permissions, inherits, options, elevated_only };
                 client.create_role(request).await.map(drop)
             }
             Write::UpdateRole(role_id, role) => {
                 let options = Some(self.if_unchanged(&role_id));
-                let (id, permissions, inherits) =
-                    (role_id.to_string(), texts(&role.permissions), texts(&role.inherits));
+                let id = role_id.to_string();
+                let permissions = texts(&role.permissions);
+                let inherits = texts(&role.inherits);
                 let elevated_only = Some(role.elevated_only);
                 let request = v1::UpdateRoleRequest { tenant, id, permissions, inherits, options, elevated_only };
                 let written = client.update_role(request).await?.role.unwrap_or_default();

@@ -80,11 +80,20 @@ impl<'a> Copy<'a> {
         source: &'a Source,
         flags: &super::Import,
     ) -> anyhow::Result<Self> {
-        let (models, tuples, token, start_time) = Default::default();
         let skipped = Skipped { allows_tuples: flags.skip_tuples, named: RefCell::default() };
         let mut global = global.clone();
         global.tenant.clone_from(&source.store.id);
-        let mut copy = Self { client, source, global, models, tuples, changes: 0, token, start_time, skipped };
+        let mut copy = Self {
+            client,
+            source,
+            global,
+            models: <_>::default(),
+            tuples: Tuples::new(),
+            changes: 0,
+            token: <_>::default(),
+            start_time: <_>::default(),
+            skipped,
+        };
         copy.new_models().await?.last().map(translated).transpose()?;
         let v1::GetStoreResponse { id, name, .. } = &source.store;
         let existing = client.openfga().get_store(v1::GetStoreRequest { store_id: id.clone() }).await;

@@ -99,7 +99,10 @@ impl Source {
         loop {
             attempts += 1;
             let token = self.token_file.as_deref().map(token).transpose()?;
-            let (agent, to, query, body) = (self.agent.clone(), url.clone(), query.clone(), body.clone());
+            let agent = self.agent.clone();
+            let to = url.clone();
+            let query = query.clone();
+            let body = body.clone();
             let answer = tokio::task::spawn_blocking(move || exchange(&agent, &to, &query, token, body)).await?;
             match answer {
                 Ok((200, text)) => {
@@ -144,7 +147,8 @@ fn exchange(
     let mut post = agent.post(url).content_type("application/json");
     if let Some(token) = token {
         let header = format!("Bearer {token}");
-        (request, post) = (request.header("authorization", &header), post.header("authorization", &header));
+        request = request.header("authorization", &header);
+        post = post.header("authorization", &header);
     }
     let mut response = body.map_or_else(|| request.call(), |body| post.send(body))?;
     Ok((response.status().as_u16(), response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?))

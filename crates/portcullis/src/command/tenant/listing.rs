@@ -53,7 +53,9 @@ pub(super) async fn list(client: &Client, output: Output) -> anyhow::Result<()> 
     if output == Output::Json {
         tenants.iter().try_for_each(|tenant| print_json(tenant, shards.get(&tenant.id), None))?;
     } else {
-        header.extend((!shards.is_empty()).then_some("shard"));
+        if !shards.is_empty() {
+            header.push("shard");
+        }
         output::many(output, tenants, &header, |tenant| {
             let known = |text: String| if tenant.usage.is_some() { text } else { "-".to_owned() };
             let measures = measures(tenant).map(|(_, measure)| known(measure));
@@ -111,7 +113,9 @@ fn print_json(tenant: &v1::Tenant, shard: Option<&String>, moving: Option<&v1::T
 /// Reads the usage and quotas of tenants outside the root, for which the list has zeros. Returns the shards that did not give
 /// them, and clears their tenants' zeros.
 async fn measure(client: &Client, tenants: &mut [v1::Tenant], shards: &BTreeMap<String, String>) -> BTreeSet<String> {
-    let (mut failed, mut down, mut problems) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut failed = BTreeSet::new();
+    let mut down = BTreeSet::new();
+    let mut problems = BTreeSet::new();
     let shard_of = |tenant: &v1::Tenant| shards.get(&tenant.id).filter(|shard| *shard != ROOT_NAME);
     let mut placed: Vec<_> = tenants.iter_mut().filter_map(|tenant| Some((shard_of(tenant)?, tenant))).collect();
     for batch in placed.chunks_mut(CALLS_MAX) {
@@ -130,7 +134,9 @@ async fn measure(client: &Client, tenants: &mut [v1::Tenant], shards: &BTreeMap<
                     tenant.id
                 ),
                 Err(error) => {
-                    down.extend((error.kind() == Kind::Unavailable).then_some(*shard));
+                    if error.kind() == Kind::Unavailable {
+                        down.insert(*shard);
+                    }
                     failed.insert(String::clone(shard));
                     problems.insert(error.to_string());
                 }

@@ -30,8 +30,9 @@ pub(super) fn facts(configuration: &Configuration, file: &ValidationFile, now: T
     }
     let mut facts: Vec<Fact> = configuration.model_roles().map(Fact::Role).collect();
     for (number, grant) in (1..).zip(&file.grants) {
-        let Grant { subject, role, scope } = &grant.value;
-        let (subject, role, scope) = (subject.0.clone(), role.0.clone(), scope.0.clone());
+        let subject = grant.value.subject.0.clone();
+        let role = grant.value.role.0.clone();
+        let scope = grant.value.scope.0.clone();
         let name = format!("line {}: grant of `{role}` on `{scope}` to `{subject}`", grant.referenced.line());
         let grant =
             CreateGrant { id: format!("grant-{number}").parse()?, subject, role, scope, start: None, end: End::Never };
