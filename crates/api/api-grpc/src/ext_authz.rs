@@ -134,7 +134,9 @@ fn denied(rejection: &Rejection) -> CheckResponse {
         HeaderValueOption::overwrite("x-content-type-options", "nosniff"),
         HeaderValueOption::overwrite("cache-control", "no-store"),
     ];
-    headers.extend(is_unauthenticated.then(|| HeaderValueOption::overwrite("www-authenticate", "Bearer")));
+    if is_unauthenticated {
+        headers.push(HeaderValueOption::overwrite("www-authenticate", "Bearer"));
+    }
     let code = if is_unauthenticated { tonic::Code::Unauthenticated } else { tonic::Code::PermissionDenied };
     let status = Some(envoy::Status { code: rejection.status.as_u16().into(), message: String::new() });
     CheckResponse {

@@ -174,10 +174,11 @@ impl CallContext {
         &self,
         tenant: TenantId,
         freshness: Freshness,
-        permission: (&Object, &PermissionName),
+        resource: &Object,
+        permission: &PermissionName,
         respond: impl FnOnce(Basis<'_>, Option<&Expanded>) -> Result<R, Error>,
     ) -> Result<Guarded<R>, Error> {
-        let expanded = self.node.checks().expand(freshness, &tenant, permission, self.deadline).await;
+        let expanded = self.node.checks().expand(freshness, &tenant, resource, permission, self.deadline).await;
         let (expanded, served) = expanded.map_err(|error| self.undecided(&tenant, &error))?;
         let response = respond(self.basis(&tenant, &served), expanded.as_ref())?;
         Ok(self.guard(response, move |node, _| node.checks().revalidate_expansion(&served, &tenant)))

@@ -189,14 +189,7 @@ impl Reach<'_> {
     }
 
     fn grants(self, filter: &GrantFilter) -> Result<usize, Error> {
-        Ok(self
-            .call
-            .node
-            .reads()
-            .grants(self.source, self.tenant, (filter, true), None, COUNTED_MAX)?
-            .found
-            .items
-            .len())
+        Ok(self.call.node.reads().grants(self.source, self.tenant, filter, true, None, COUNTED_MAX)?.found.items.len())
     }
 
     fn relationships(self, filter: &TupleFilter) -> Result<Vec<Tuple>, Error> {

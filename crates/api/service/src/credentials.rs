@@ -66,7 +66,7 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(None).await?;
         let filter = GrantFilter { scope, ..GrantFilter::default() };
-        let read = call.node.reads().grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), max)?;
+        let read = call.node.reads().grants(&source, &TenantId::system(), &filter, true, after.as_deref(), max)?;
         let uses = call.node.auth().key_uses().await;
         let mut api_keys: Vec<v1::ApiKey> = read.found.items.iter().filter_map(to_message).collect();
         for key in &mut api_keys {

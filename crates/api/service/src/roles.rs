@@ -148,7 +148,7 @@ async fn unused_writer(
     let entitlements = source.read_latest(|rows| rows.entitlements(tenant, None, usize::MAX))?.items;
     let is_used = roles.iter().any(|role| role.inherits.contains(id))
         || entitlements.iter().any(|entitlement| entitlement.policy.role == *id)
-        || !reads.grants(&source, tenant, (&of_role, true), None, 1)?.found.items.is_empty();
+        || !reads.grants(&source, tenant, &of_role, true, None, 1)?.found.items.is_empty();
     let is_default = |role: &Role| {
         role.created == role.modified
             && role.inherits.is_empty()

@@ -369,7 +369,8 @@ impl Session {
             let next = move |directory: &Directory<'_>| {
                 Ok(directory.rows.scim_members(
                     directory.tenant,
-                    (&object, &relation),
+                    &object,
+                    &relation,
                     after.as_deref(),
                     limit::UPDATES_MAX,
                 )?)

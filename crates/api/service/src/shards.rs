@@ -235,7 +235,7 @@ impl CallContext {
         }
         self.node.shards().catch_up(self.deadline).await?;
         let source = self.source_in(&TenantId::system(), None).await?;
-        Ok(!self.node.reads().grants(&source, &TenantId::system(), (filter, true), None, 1)?.found.items.is_empty())
+        Ok(!self.node.reads().grants(&source, &TenantId::system(), filter, true, None, 1)?.found.items.is_empty())
     }
 
     /// Waits for all shards if the rights over a tenant extend to others, which any shard may own, or it has just moved. It follows the revocation of such
@@ -337,8 +337,8 @@ impl CallContext {
     /// Fails for a key that the shard does not accept, because blocking a mistyped id would stop nobody.
     async fn require_key(&self, key: KeyId) -> Result<(), Error> {
         let source = self.source_in(&TenantId::system(), None).await?;
-        let live = (&GrantFilter::default(), true);
-        let grants = self.node.reads().grants(&source, &TenantId::system(), live, None, usize::MAX)?.found.items;
+        let all = GrantFilter::default();
+        let grants = self.node.reads().grants(&source, &TenantId::system(), &all, true, None, usize::MAX)?.found.items;
         let prefix = format!("{}.", api_key::object_of_id(key));
         if grants.iter().any(|grant| grant.subject.to_string().starts_with(&prefix)) {
             return Ok(());

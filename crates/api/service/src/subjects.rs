@@ -59,7 +59,7 @@ impl Service {
                 break;
             }
             let filter = GrantFilter { subject: Some((*group).clone()), ..GrantFilter::default() };
-            found.extend(reads.grants(&source, &tenant, (&filter, true), None, max + 1 - found.len())?.found.items);
+            found.extend(reads.grants(&source, &tenant, &filter, true, None, max + 1 - found.len())?.found.items);
         }
         let has_more_grants = found.len() > max;
         found.truncate(max);

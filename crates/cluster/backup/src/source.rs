@@ -191,7 +191,9 @@ impl Clusters {
                     receipt => receipt?.map(|receipt| receipt.revision).unwrap_or_default(),
                 };
                 let reached = backed_up.max(Archive::new(store.clone(), cluster).end()?);
-                ids.extend((reached > newest && reached >= RESTORED_REVISION_MIN).then_some(cluster));
+                if reached > newest && reached >= RESTORED_REVISION_MIN {
+                    ids.insert(cluster);
+                }
             }
         }
         // A successor has higher revisions and names its predecessors, whose files then need not be readable.

@@ -139,7 +139,9 @@ impl RaftLogStorage<Types> for LogStore {
         let mut awaited = Vec::new();
         let stored = |entry: Entry| {
             let id = stored_id(&entry.log_id());
-            registered.extend((id.index > 0).then(|| (leased(id), command(&entry))));
+            if id.index > 0 {
+                registered.push((leased(id), command(&entry)));
+            }
             if let EntryPayload::Normal(Proposal { appended: Some(appended), .. }) = &entry.payload {
                 awaited.push((Arc::clone(appended), leased(id)));
             }

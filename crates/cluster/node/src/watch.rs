@@ -307,7 +307,8 @@ impl Watcher {
     /// Processes buffered records until one matches the filter.
     fn next_buffered(&mut self) -> Result<Option<Commit>, WatchError> {
         if !self.read.is_empty() && self.erasures != self.permit.node.reader.erasure_count() {
-            (self.read, self.reached) = (VecDeque::new(), self.position);
+            self.read = VecDeque::new();
+            self.reached = self.position;
         }
         while let Some(change) = self.read.pop_front() {
             let follows = change.revision.0 == self.position.0 + 1;

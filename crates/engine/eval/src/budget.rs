@@ -140,7 +140,8 @@ impl<'a> Meter<'a> {
     /// Gives back the budget that was used since there were `visited` visits, for another way to evaluate.
     pub(crate) fn restart(&mut self, visited: u64) {
         self.abandoned = Some(self.visited - visited);
-        (self.visited, self.expressions) = (visited, 0);
+        self.visited = visited;
+        self.expressions = 0;
     }
 
     #[inline]

@@ -164,7 +164,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     /// Switches to another resource and resets the visit budget. Cached results for the subject are kept, so the caller
     /// must keep passing the same scratch.
     pub(crate) fn switch_resource(&mut self, resource: &'a Object, hint: Hint) {
-        (self.resource, self.object) = (resource, self.snapshot.object_with_hint(resource, hint.key));
+        self.resource = resource;
+        self.object = self.snapshot.object_with_hint(resource, hint.key);
         self.is_proven = hint.is_proven;
         match &mut self.side {
             Side::Plain(meter) => meter.reset(),

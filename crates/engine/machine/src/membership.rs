@@ -259,7 +259,9 @@ impl<'a, S: GraphSource> Graph<'a, S> {
     pub fn ancestors(&self, inner: &Object) -> Read<BTreeSet<Object>> {
         let found = std::cell::RefCell::new(BTreeSet::new());
         let visit = |object: &Object| {
-            found.borrow_mut().extend((object != inner).then(|| object.clone()));
+            if object != inner {
+                found.borrow_mut().insert(object.clone());
+            }
             false
         };
         self.is_within(inner, &visit, Bound::Upper)?;

@@ -121,17 +121,16 @@ fn removed_object(command: &Command) -> Option<&Object> {
 impl Removals {
     /// Starts at the restore point.
     pub fn new(survey: Survey) -> Self {
-        let (roles, exclusions, locks, latest, deleted) = Default::default();
         Self {
             survey,
             early: Arc::default(),
-            roles,
-            exclusions,
-            locks,
-            deleted,
+            roles: BTreeMap::new(),
+            exclusions: BTreeMap::new(),
+            locks: BTreeMap::new(),
+            deleted: BTreeSet::new(),
             touched: BTreeSet::new(),
             dropped: BTreeSet::new(),
-            latest,
+            latest: BTreeMap::new(),
         }
     }
 

@@ -201,7 +201,7 @@ impl<'a> Addresses<'a> {
         if is_thorough && let Some(bootstrap) = self.bootstrap {
             hints.extend(bootstrap.peer_addresses().await);
         }
-        let replies = self.node.admin().announce((address, is_agreed), &hints, is_thorough).await;
+        let replies = self.node.admin().announce(address, is_agreed, &hints, is_thorough).await;
         self.learned = replies.routes();
         replies.occupied().map(str::to_owned).map_or(Ok(replies), |address| Err(AlreadyRunning { address }))
     }

@@ -163,7 +163,8 @@ impl Scheduler {
             finding => finding,
         };
         if let Ok(LocationFinding::Forked { why, .. }) = finding {
-            (term.failure, term.retry_at) = (None, term.examine_at);
+            term.failure = None;
+            term.retry_at = term.examine_at;
             return Err(why.into());
         }
         if matches!(finding, Ok(LocationFinding::Defect(_))) {
@@ -206,8 +207,8 @@ impl Scheduler {
         };
         count_backup("schedule", true);
         node.shards().set_backed_up(receipt.revision);
-        (term.failure, term.examine_at) =
-            (None, term.examine_at.min(began + if left.is_zero() { every } else { left }));
+        term.failure = None;
+        term.examine_at = term.examine_at.min(began + if left.is_zero() { every } else { left });
         let finding = self.examine(node, location, if is_due { Depth::Names } else { Depth::Contents }).await?;
         if finding != LocationFinding::Restorable {
             term.mend_at = Instant::now() + MEND_AGAIN_AFTER;

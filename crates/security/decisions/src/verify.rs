@@ -173,7 +173,8 @@ impl Verifier {
         let mut line = Vec::new();
         if self.position == Position::Within {
             self.chain.append(time, Kind::Seal {}, &mut line);
-            (self.position, self.found.entries) = (Position::Sealed, self.found.entries + 1);
+            self.position = Position::Sealed;
+            self.found.entries += 1;
         }
         line
     }

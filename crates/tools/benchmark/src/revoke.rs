@@ -77,7 +77,9 @@ struct Measured {
 /// Measures each scenario at each endpoint, and prints the results.
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
     let mut scenarios = vec![Scenario::Alone, Scenario::BackToBack];
-    scenarios.extend(flags.beside_import.then_some(Scenario::BesideImport));
+    if flags.beside_import {
+        scenarios.push(Scenario::BesideImport);
+    }
     let mut rows = Vec::new();
     for endpoint in &global.endpoint {
         let endpoint = std::slice::from_ref(endpoint);

@@ -153,7 +153,9 @@ impl Worker {
     fn round(&mut self, plan: &Plan) -> Instant {
         let now = plan.now.0;
         if self.reconcile_at.is_none_or(|at| at <= now) {
-            (self.actual, self.record, self.reconcile_at) = (None, None, Some(now + self.timing.reconcile_every));
+            self.actual = None;
+            self.record = None;
+            self.reconcile_at = Some(now + self.timing.reconcile_every);
             if now >= self.started + late_writes::DELAY_MAX {
                 self.interrupted.clear();
             }

@@ -27,8 +27,9 @@ pub(super) async fn resources(
         context: field(wire::context("context", message.context.as_ref()))?,
         contextual: Contextual::default(),
     };
-    let from = (message.consistency.as_ref(), message.optional_cursor.as_ref());
-    let under = begin(&call, service.cursor_key(), tenant, sought, from, message.optional_limit).await?;
+    let consistency = message.consistency.as_ref();
+    let cursor = message.optional_cursor.as_ref();
+    let under = begin(&call, service.cursor_key(), tenant, sought, consistency, cursor, message.optional_limit).await?;
     let looked_up_at = token(under.basis().token());
     Ok(under.each(move |under, found| {
         let id = found.who.one()?;
@@ -64,8 +65,11 @@ pub(super) async fn subjects(
         return Err(native::invalid("wildcard_option", &problem));
     };
     let with_wildcards = wildcards != WildcardOption::ExcludeWildcards;
-    let from = (message.consistency.as_ref(), message.optional_cursor.as_ref());
-    let under = begin(&call, service.cursor_key(), tenant, sought, from, message.optional_concrete_limit).await?;
+    let consistency = message.consistency.as_ref();
+    let cursor = message.optional_cursor.as_ref();
+    let under =
+        begin(&call, service.cursor_key(), tenant, sought, consistency, cursor, message.optional_concrete_limit)
+            .await?;
     Ok(under.each(move |under, found| match &found.who {
         Who::One(id) => Some(subject(under, resolved(id.as_str(), found.missing.iter()), Vec::new(), Some(id))),
         Who::Anyone { .. } if !with_wildcards => None,
@@ -116,7 +120,8 @@ async fn begin(
     key: CursorKey,
     tenant: TenantId,
     sought: LookupQuery,
-    (consistency, cursor): (Option<&v1::Consistency>, Option<&v1::Cursor>),
+    consistency: Option<&v1::Consistency>,
+    cursor: Option<&v1::Cursor>,
     max: u32,
 ) -> Result<ActiveLookup, Error> {
     let beginning = match cursor {

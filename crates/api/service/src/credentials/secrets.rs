@@ -62,7 +62,8 @@ impl Secrets {
             let page = node.reads().grants(
                 &source,
                 &TenantId::system(),
-                (&of_owner, true),
+                &of_owner,
+                true,
                 after.as_deref(),
                 limit::PAGE_MAX,
             )?;
@@ -84,7 +85,7 @@ impl Secrets {
 /// `system` may lack ended grants, and so may a root that adopted one.
 pub(crate) fn stored_secrets(node: &Node, source: &Source, id: KeyId, max: usize) -> Result<Vec<Grant>, ViewError> {
     let (all, prefix) = (GrantFilter::default(), format!("{OBJECT_TYPE}.{id}."));
-    let page = node.reads().grants(source, &TenantId::system(), (&all, false), Some(prefix.as_bytes()), max)?;
+    let page = node.reads().grants(source, &TenantId::system(), &all, false, Some(prefix.as_bytes()), max)?;
     let mut secrets: Vec<Grant> = page.found.items.into_iter().filter(|grant| is_secret(grant, id)).collect();
     // Before 0.3.0, other grants could take ids with this prefix, and they may fill the page.
     if secrets.is_empty() {

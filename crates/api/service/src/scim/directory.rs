@@ -62,8 +62,8 @@ impl<'a> Directory<'a> {
         let Some(relation) = &group.relation else { return Ok(()) };
         let mut after = None;
         loop {
-            let of = (&group.object, relation);
-            let page = self.rows.scim_members(self.tenant, of, after.as_deref(), limit::PAGE_DEFAULT)?;
+            let page =
+                self.rows.scim_members(self.tenant, &group.object, relation, after.as_deref(), limit::PAGE_DEFAULT)?;
             for subject in page.items {
                 if let Some((kind, id)) = self.identify(&subject)? {
                     visit(kind, id, subject)?;

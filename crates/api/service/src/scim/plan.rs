@@ -206,7 +206,7 @@ impl Directory<'_> {
             let mut after: Option<Vec<u8>> = None;
             loop {
                 let page =
-                    self.rows.scim_members(self.tenant, (object, relation), after.as_deref(), limit::UPDATES_MAX)?;
+                    self.rows.scim_members(self.tenant, object, relation, after.as_deref(), limit::UPDATES_MAX)?;
                 pending.extend(page.items);
                 after = page.next;
                 if after.is_none() {

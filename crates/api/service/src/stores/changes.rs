@@ -94,7 +94,8 @@ impl CallContext {
         loop {
             let revisions = source.read_latest(|rows| rows.store_changes(store, reached, REVISIONS_PER_STEP))?;
             let Some(&(last, last_time)) = revisions.last() else { return page(found, scanned) };
-            (reached, scanned) = (last, Some(last));
+            reached = last;
+            scanned = Some(last);
             for (revision, time) in
                 revisions.into_iter().filter(|(_, time)| query.start.is_none_or(|start| start <= *time))
             {

@@ -146,7 +146,9 @@ impl Later {
         let mut tenants = BTreeSet::new();
         self.each(&mut |change| {
             let is_arrival = |effect: &Effect| matches!(effect, Effect::Move { put: Put::Arrival(_), .. });
-            tenants.extend(change.effects.iter().any(is_arrival).then(|| change.tenant.clone()));
+            if change.effects.iter().any(is_arrival) {
+                tenants.insert(change.tenant.clone());
+            }
             Ok(())
         })?;
         Ok(tenants)

@@ -126,7 +126,8 @@ impl<'n> Admin<'n> {
     /// Unless `waits_for_all`, returns as soon as a majority calls this node there.
     pub fn announce(
         self,
-        (address, is_agreed): (&'n str, bool),
+        address: &'n str,
+        is_agreed: bool,
         hints: &'n [(NodeId, String)],
         waits_for_all: bool,
     ) -> BoxFuture<'n, Replies> {

@@ -150,8 +150,7 @@ impl Admin<'_> {
             role: Some(BuiltInRole::Admin.id()),
             scope: Some(Right::scope(&TenantId::system())),
         };
-        let grants =
-            self.node.reads().grants(&source, &TenantId::system(), (&filter, true), None, 1).map_err(unknown)?;
+        let grants = self.node.reads().grants(&source, &TenantId::system(), &filter, true, None, 1).map_err(unknown)?;
         Ok(!grants.found.items.is_empty())
     }
 

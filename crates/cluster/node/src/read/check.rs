@@ -322,14 +322,15 @@ impl Checks<'_> {
         let evaluate = |read_context: &ReadContext<'_>| {
             let is_late = || Instant::now() >= deadline;
             let rows = read_context.tenant(tenant).ok();
-            let at = (read_context.now(self.node), &Budget::new(&is_late));
+            let now = read_context.now(self.node);
+            let budget = Budget::new(&is_late);
             let mut answers = Vec::with_capacity(questions.len());
             for questions in questions.chunks(PREFETCH / 2) {
                 if let Some((Stored::Resident(index), _)) = rows {
                     index.prefetch(questions.iter().flat_map(CheckQuery::objects));
                 }
                 answers.extend(questions.iter().map(|question| match rows {
-                    Some(rows) => evaluate_rows(read_context, rows, question, at),
+                    Some(rows) => evaluate_rows(read_context, rows, question, now, &budget),
                     None => self.evaluate_on(read_context, tenant, question, deadline),
                 }));
             }
@@ -499,7 +500,8 @@ impl Checks<'_> {
             read_context,
             read_context.tenant_for(tenant, &question.contextual)?,
             question,
-            (read_context.now(self.node), &budget),
+            read_context.now(self.node),
+            &budget,
         )
     }
 }
@@ -509,7 +511,8 @@ fn evaluate_rows(
     read_context: &ReadContext<'_>,
     (stored, overlay): (Stored<'_>, Option<&TenantOverlay>),
     question: &CheckQuery,
-    (now, budget): (Clock, &Budget<'_>),
+    now: Clock,
+    budget: &Budget<'_>,
 ) -> Result<Answer, CheckError> {
     let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
     let overlay = extended.as_deref().or(overlay);

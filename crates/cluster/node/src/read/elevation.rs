@@ -259,7 +259,7 @@ impl Reads<'_> {
             |request: &AccessRequest| reviewer.is_none_or(|reviewer| reviewer.may_read(request)) && predicate(request);
         source.read(
             |past| past.access_requests(tenant, filter, &predicate, after, max),
-            |present| present.access_requests(tenant, (filter, groups), &predicate, after, max),
+            |present| present.access_requests(tenant, filter, groups, &predicate, after, max),
         )
     }
 

@@ -17,7 +17,8 @@ impl Checks<'_> {
         self,
         freshness: Freshness,
         tenant: &TenantId,
-        (resource, permission): (&Object, &PermissionName),
+        resource: &Object,
+        permission: &PermissionName,
         deadline: Instant,
     ) -> Result<(Option<Expanded>, Served), DecideError> {
         self.node.metering().charge(tenant, Load::Checks(1))?;

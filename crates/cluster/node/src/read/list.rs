@@ -184,7 +184,8 @@ impl<'n> Reads<'n> {
         self,
         source: &Source,
         tenant: &TenantId,
-        (filter, live_only): (&GrantFilter, bool),
+        filter: &GrantFilter,
+        live_only: bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Listed<Page<Grant>>, ViewError> {

@@ -45,7 +45,7 @@ impl Checks<'_> {
             let mut suspended = BTreeMap::new();
             for Grant { id, subject, scope, .. } in active {
                 let is_locked = |holder: &Subject| -> Result<_, CheckError> {
-                    over!(stored, None, |snapshot| eval::grant_locked(snapshot, (holder, &scope), now, budget))
+                    over!(stored, None, |snapshot| eval::grant_locked(snapshot, holder, &scope, now, budget))
                 };
                 let mut locked = is_locked(&subject);
                 // The grant of an API key names one of its secrets, and a lock names the key.

@@ -249,7 +249,8 @@ impl<'n> Shards<'n> {
     /// Reads what a copy lacks from this replica of the root, which holds only visible changes (S1).
     pub(super) async fn supply(
         self,
-        (shard, incarnation): (GroupId, Revision),
+        shard: GroupId,
+        incarnation: Revision,
         after: Revision,
         at_least: Revision,
         deadline: Instant,

@@ -235,7 +235,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         }
         Request::Rights => return shards.own_rights().await,
         Request::Supply { shard, incarnation, after, at_least } => {
-            return shards.supply((shard, incarnation), after, at_least, deadline).await.map(Reply::Supply);
+            return shards.supply(shard, incarnation, after, at_least, deadline).await.map(Reply::Supply);
         }
         Request::Write(request, in_force) => return shards.write_for_shard(*request, in_force, deadline).await,
         Request::Head => {

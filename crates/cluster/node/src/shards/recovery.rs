@@ -289,7 +289,9 @@ impl Shards<'_> {
         if evidence.copies.is_empty() {
             return Ok(evidence);
         }
-        let (reader, newest, first) = (self.node.reader.clone(), round.newest(&evidence), round.restored_at(&evidence));
+        let reader = self.node.reader.clone();
+        let newest = round.newest(&evidence);
+        let first = round.restored_at(&evidence);
         read(self.node, move || {
             reader.add_fresh(&mut evidence, first)?;
             newest.map_or(Ok(()), |(_, position)| reader.add_own(&mut evidence, position)).map(|()| evidence)

@@ -111,7 +111,8 @@ impl Reader {
     pub fn transfer(
         &self,
         tenant: &TenantId,
-        (since, upto): (Revision, Revision),
+        since: Revision,
+        upto: Revision,
         cursor: Option<Cursor>,
         rows_max: usize,
     ) -> Result<Batch, HistoryError> {

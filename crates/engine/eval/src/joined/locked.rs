@@ -37,7 +37,8 @@ pub fn locked<'a, S: Snapshot>(
 /// a wildcard, not about the set as the subject of a check.
 pub fn grant_locked<S: Snapshot>(
     snapshot: &S,
-    (holder, scope): (&Subject, &Object),
+    holder: &Subject,
+    scope: &Object,
     clock: portcullis_model::Clock,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {

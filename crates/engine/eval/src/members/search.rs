@@ -146,7 +146,9 @@ impl<S: Snapshot> Members<'_, '_, S> {
         if self.meter.has_restarted() {
             return self.breadth_first((object, key));
         }
-        let (depth, extent, visited) = (self.depth, self.extent, self.meter.visited);
+        let depth = self.depth;
+        let extent = self.extent;
+        let visited = self.meter.visited;
         self.has_looped = false;
         match self.meter.descend(depth).and_then(|()| self.item(object, key)) {
             Err(Error::DepthExceeded { .. } | Error::NestingExceeded { .. }) => {}
@@ -155,7 +157,10 @@ impl<S: Snapshot> Members<'_, '_, S> {
             done => return done,
         }
         self.memory.path.clear();
-        (self.depth, self.extent, self.depends_on, self.excluded_at) = (depth, extent, usize::MAX, 0);
+        self.depth = depth;
+        self.extent = extent;
+        self.depends_on = usize::MAX;
+        self.excluded_at = 0;
         self.meter.frames = 0;
         self.breadth_first((object, key))
     }
@@ -175,7 +180,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
         self.meter.lift_model_depth();
         self.depth = 1;
         let value = self.decide(node.object, key);
-        (self.depth, self.meter.depth_max) = (0, depth_max);
+        self.depth = 0;
+        self.meter.depth_max = depth_max;
         value
     }
 
@@ -185,7 +191,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let extent = self.extent;
         self.search = Some(Box::default());
         let value = self.solve(question);
-        (self.search, self.extent) = (None, extent);
+        self.search = None;
+        self.extent = extent;
         value
     }
 
@@ -207,7 +214,9 @@ impl<S: Snapshot> Members<'_, '_, S> {
 
     /// Returns the final value of a subproblem at the current depth.
     fn solve(&mut self, question: Subproblem) -> Result<Value, Error> {
-        let (depth, excluded_at, depth_max) = (self.depth, self.excluded_at, self.meter.depth_max);
+        let depth = self.depth;
+        let excluded_at = self.excluded_at;
+        let depth_max = self.meter.depth_max;
         if let Some(value) = self.state().undecided.get(&(question, depth)) {
             return Ok(value.clone());
         }
@@ -215,14 +224,16 @@ impl<S: Snapshot> Members<'_, '_, S> {
         self.state().table.read(question, depth);
         self.state().table.entries[0].readers.clear();
         while let Some((next, depth)) = self.state().table.next(depth_max) {
-            (self.depth, self.excluded_at) = (depth, 0);
+            self.depth = depth;
+            self.excluded_at = 0;
             self.memory.path.push(next);
             let value = self.step(next)?;
             self.memory.path.pop();
             let table = &mut self.state().table;
             table.raise(table.current, value);
         }
-        (self.depth, self.excluded_at) = (depth, excluded_at);
+        self.depth = depth;
+        self.excluded_at = excluded_at;
         Ok(self.state().finish(*outer))
     }
 

@@ -33,7 +33,7 @@ pub const ITEMS_MAX: usize = 10_000;
 const PATTERNS_MAX: usize = 100;
 
 /// Sets the named items, and deletes those that map to `None`. An item that is already as given stays untouched.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyConfiguration {
     /// The [`digest`] of the configuration that the change was planned against. Empty for any.
     pub expected: Vec<u8>,
@@ -80,14 +80,6 @@ pub fn digest<S: State>(state: &S, tenant: &TenantId) -> Read<[u8; 32]> {
     add(bincode::serde::encode_to_vec(stored_entitlements(state, tenant)?, config));
     add(bincode::serde::encode_to_vec(stored_separations(state, tenant)?, config));
     Ok(hash.finalize().into())
-}
-
-impl Default for ApplyConfiguration {
-    fn default() -> Self {
-        let (expected, schema, roles, entitlements, separations, deleted_separations) = Default::default();
-        let routes = WriteRoutes { put: Vec::new(), delete: BTreeSet::new(), replaces_all: false };
-        Self { expected, schema, roles, entitlements, separations, deleted_separations, routes }
-    }
 }
 
 impl ApplyConfiguration {

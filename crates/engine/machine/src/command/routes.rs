@@ -9,7 +9,7 @@ use crate::command::{Context, Decided, Stop};
 use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Writes and deletes route rules in one step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRoutes {
     /// The rules to create or replace. Their IDs differ from each other and from those in `delete`.
     pub put: Vec<Route>,

@@ -213,9 +213,18 @@ impl StampTime {
 impl Shard {
     /// Returns a forming shard without members.
     fn new(id: GroupId, name: String, regions: BTreeSet<Region>, founder: NodeId) -> Self {
-        let (members, removed, replacements, former) = Default::default();
-        let (state, incarnation) = (Phase::Forming, Revision::default());
-        Self { id, name, regions, founder, members, removed, state, replacements, incarnation, former }
+        Self {
+            id,
+            name,
+            regions,
+            founder,
+            members: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            state: Phase::Forming,
+            replacements: BTreeMap::new(),
+            incarnation: Revision::default(),
+            former: BTreeSet::new(),
+        }
     }
 
     fn without_members(self) -> Self {

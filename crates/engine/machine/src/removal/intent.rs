@@ -38,8 +38,11 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
     let mut effects = named(&context, change)?;
     effects.extend(decided_again(&context, change)?);
     effects.extend(implied(&context, change)?);
-    let (mut grants, mut relationships): (BTreeSet<GrantId>, BTreeSet<Relationship>) = Default::default();
-    let (mut requests, mut terms, mut entitlements) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut grants: BTreeSet<GrantId> = BTreeSet::new();
+    let mut relationships: BTreeSet<Relationship> = BTreeSet::new();
+    let mut requests = BTreeSet::new();
+    let mut terms = BTreeSet::new();
+    let mut entitlements = BTreeSet::new();
     let mut is_new = |effect: &Effect| match effect {
         Effect::Elevation { put: Put::Request(request), .. } => requests.insert(request.id.clone()),
         Effect::Elevation { put: Put::Terms(new), .. } => terms.insert(new.grant.clone()),

@@ -3,6 +3,7 @@
 //! A removal is reapplied as far as it concerns what exists there, without the additions that came with it. Schemas,
 //! entitlements, route rules, risk scores and the conditions of a relationship have no smaller part, and are replaced whole.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use portcullis_model::{
@@ -284,8 +285,8 @@ impl Reapplication {
             && let Some(restored) = state.role(tenant, role)?
         {
             // Its users may end in this very change, so it stays, and gives nothing.
-            let (permissions, inherits) = Default::default();
-            let role = Role { permissions, inherits, modified: self.revision, ..restored };
+            let role =
+                Role { permissions: BTreeSet::new(), inherits: BTreeSet::new(), modified: self.revision, ..restored };
             return Ok(Some(vec![Effect::PutRole { tenant: tenant.clone(), role }]));
         }
         if let Effect::Elevation { tenant, put: Put::Separation(later) } = effect

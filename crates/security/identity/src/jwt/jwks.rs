@@ -133,7 +133,9 @@ impl KeySet {
             keys.retain(|key| key.id.as_ref() != same.first());
             defects.push(SetError::Twice { key: KeyName::Id(Sanitized::new(&same[0])) });
         }
-        defects.extend(keys.is_empty().then_some(SetError::Useless));
+        if keys.is_empty() {
+            defects.push(SetError::Useless);
+        }
         Ok((Self(keys), defects))
     }
 

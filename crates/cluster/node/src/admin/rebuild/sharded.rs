@@ -172,13 +172,12 @@ impl Rebuild {
             return Ok(());
         }
         self.raise_to(since::SHARDS)?;
-        let (running, former) = Default::default();
         let awaited = AwaitShards {
             known: before.committed.max(self.reviewed_upto),
-            running,
+            running: BTreeSet::new(),
             lost: lost.clone(),
             nodes: None,
-            former,
+            former: BTreeSet::new(),
         };
         self.apply_step(ShardCommand::AwaitShards(awaited), None)
     }

@@ -67,7 +67,9 @@ impl<'n> Auth<'n> {
                 if !is_exempt {
                     let source = self.node.reads().tenant_rows(&system, deadline).await?.into();
                     let shards = self.affected_shards(&source, &over, command)?;
-                    let asked = shards.into_iter().map(|of| self.ask_about(holder.0, admission, write, of, deadline));
+                    let asked = shards
+                        .into_iter()
+                        .map(|(shard, tenant)| self.ask_about(holder.0, admission, write, shard, tenant, deadline));
                     try_join_all(asked).await?;
                 }
             }
@@ -122,7 +124,7 @@ impl<'n> Auth<'n> {
                 scopes.extend(reads.grant(source, &system, id)?.found.map(|grant| grant.scope));
             }
         } else if let Command::RevokeByFilter(revoke) = command {
-            let grants = reads.grants(source, &system, (&revoke.filter, true), None, limit::ENDED_BY_FILTER_MAX)?;
+            let grants = reads.grants(source, &system, &revoke.filter, true, None, limit::ENDED_BY_FILTER_MAX)?;
             scopes.extend(grants.found.items.into_iter().map(|grant| grant.scope));
         } else {
             scopes.push(over.clone());
@@ -158,7 +160,8 @@ impl<'n> Auth<'n> {
         subject: &Object,
         admission: &Admission,
         write: &WriteRequest,
-        (shard, tenant): (GroupId, TenantId),
+        shard: GroupId,
+        tenant: TenantId,
         deadline: Instant,
     ) -> Result<(), WriteError> {
         // A command that adds no rows can still give access, as the lifting of a lock does.

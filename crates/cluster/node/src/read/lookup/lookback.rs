@@ -397,7 +397,9 @@ impl Checks<'_> {
                 let why =
                     lookup.evaluate(move |sought, stored, now, budget| explain(sought, stored, &subjects, now, budget));
                 for ((subject, Access { mut missing, excluded, .. }), why) in found.into_iter().zip(why.await?) {
-                    missing.extend((index >= asked).then(|| TOKEN_GROUPS.into()));
+                    if index >= asked {
+                        missing.insert(TOKEN_GROUPS.into());
+                    }
                     holders.insert(subject, Access { missing, excluded, ..why });
                 }
             }

@@ -71,7 +71,7 @@ impl Shards<'_> {
             return Ok(MoveReply::Status(self.own_status(&tenant_move)));
         }
         let (reader, rows_max) = (self.node.reader.clone(), self.node.process.config.databases.move_batch_rows);
-        let batch = blocking(move || reader.transfer(&tenant_move.tenant, (since, upto), cursor, rows_max)).await;
+        let batch = blocking(move || reader.transfer(&tenant_move.tenant, since, upto, cursor, rows_max)).await;
         let batch = batch.map_err(|error| ShardError::failed(&error))?;
         Ok(MoveReply::Rows(RowBatch { batch, upto, position: self.position(), stage }))
     }
@@ -140,7 +140,8 @@ impl OutboxReader {
                     }
                 }
             }
-            (outbox.reached, outbox.is_complete) = (read.reached, read.reached >= upto);
+            outbox.reached = read.reached;
+            outbox.is_complete = read.reached >= upto;
         }
         if outbox.is_complete {
             let places: BTreeSet<EventPlace> =

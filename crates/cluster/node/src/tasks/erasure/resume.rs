@@ -70,7 +70,8 @@ pub(crate) async fn resume_erasures(node: Weak<Node>) {
         let history = node.history();
         let count = Some(history.erasure_count());
         if std::mem::replace(&mut seen, count) != count || node.leader() != Some(node.id()) {
-            (pause, retry_at) = (PAUSE_MIN, Instant::now());
+            pause = PAUSE_MIN;
+            retry_at = Instant::now();
         } else if Instant::now() >= retry_at && !history.resume_all().await {
             seen = Some(history.erasure_count());
             retry_at = Instant::now() + pause;

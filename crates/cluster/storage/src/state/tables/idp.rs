@@ -111,7 +111,8 @@ impl LatestReader {
     pub fn scim_members(
         &self,
         tenant: &TenantId,
-        (group, relation): (&Object, &RelationName),
+        group: &Object,
+        relation: &RelationName,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Page<Subject>, StoreError> {

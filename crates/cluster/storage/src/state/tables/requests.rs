@@ -187,7 +187,8 @@ impl LatestReader {
     pub fn access_requests(
         &self,
         tenant: &TenantId,
-        (filter, reviewers): (&RequestFilter, Option<&BTreeSet<Subject>>),
+        filter: &RequestFilter,
+        reviewers: Option<&BTreeSet<Subject>>,
         predicate: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
         max: usize,

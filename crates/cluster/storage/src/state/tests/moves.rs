@@ -76,7 +76,7 @@ impl Moving {
     fn copy(&mut self, since: Revision) -> Envelope {
         let (reader, transfer) = (self.source.store.reader(), self.transfer());
         let batch =
-            reader.transfer(&self.tenant_move.tenant, (since, reader.view().revision), transfer.cursor, 1_000).unwrap();
+            reader.transfer(&self.tenant_move.tenant, since, reader.view().revision, transfer.cursor, 1_000).unwrap();
         let receive = self.envelope(ShardCommand::ReceiveRows(ReceiveRows {
             id: self.tenant_move.id,
             continues: transfer.batches,

@@ -84,14 +84,14 @@ fn filled() -> Bench {
 fn compare(store: &Store) {
     let (here, present) = (TenantId::default_tenant(), store.reader().present().unwrap());
     let (everything, open) = (RequestFilter::default(), RequestFilter { open: true, ..RequestFilter::default() });
-    let all = present.access_requests(&here, (&everything, None), &|_| true, None, 100).unwrap().items;
+    let all = present.access_requests(&here, &everything, None, &|_| true, None, 100).unwrap().items;
     for max in [1, 2, 100] {
         for of in [None, Some("user:a"), Some("user:b"), Some("user:x")] {
             for (entitlement, open) in [(None, false), (None, true), (Some("one"), false), (Some("one"), true)] {
                 let (of, entitlement) = (of.map(|of| of.parse().unwrap()), entitlement.map(|id| id.parse().unwrap()));
                 let filter = RequestFilter { entitlement, of, open };
                 let list =
-                    |after: Option<&[u8]>, max| present.access_requests(&here, (&filter, None), &|_| true, after, max);
+                    |after: Option<&[u8]>, max| present.access_requests(&here, &filter, None, &|_| true, after, max);
                 let expected = all.iter().filter(|request| filter.matches(request));
                 assert!(all_pages(max, list).iter().eq(expected.clone()), "{filter:?}");
                 let past = store.reader().past(present.revision());
@@ -109,8 +109,9 @@ fn compare(store: &Store) {
                 current_reviewers(request, entitlement.as_ref(), terms.as_ref())
                     .any(|reviewer| reviewers.contains(reviewer))
             };
-            let wanted = (&open, Some(&reviewers));
-            let list = |after: Option<&[u8]>, max| present.access_requests(&here, wanted, &is_asked, after, max);
+            let list = |after: Option<&[u8]>, max| {
+                present.access_requests(&here, &open, Some(&reviewers), &is_asked, after, max)
+            };
             let expected = all.iter().filter(|request| is_asked(request));
             assert!(all_pages(max, list).iter().eq(expected), "{reviewers:?}");
         }
@@ -154,7 +155,7 @@ fn page_is_filled_even_when_few_items_match() {
     let filter = RequestFilter { of: Some("user:m".parse().unwrap()), ..RequestFilter::default() };
     let is_wanted = |request: &AccessRequest| request.id.as_str().ends_with("49");
     for max in [1, 2, 3, 4, 5] {
-        let list = |after: Option<&[u8]>, max| present.access_requests(&here, (&filter, None), &is_wanted, after, max);
+        let list = |after: Option<&[u8]>, max| present.access_requests(&here, &filter, None, &is_wanted, after, max);
         let found: Vec<String> = all_pages(max, list).iter().map(|request| request.id.to_string()).collect();
         assert_eq!(found, ["m049", "m149", "m249", "m349", "m449"]);
     }
@@ -170,7 +171,7 @@ fn request_lists(size: usize) -> Costs {
     for open in [false, true] {
         for (of, entitlement) in [(Some(subject.clone()), None), (None, "rare".parse().ok())] {
             let filter = RequestFilter { entitlement, of, open };
-            let now = || present.access_requests(&here, (&filter, None), &|_| true, None, 20).unwrap();
+            let now = || present.access_requests(&here, &filter, None, &|_| true, None, 20).unwrap();
             let past = || reader.past(present.revision()).access_requests(&here, &filter, &|_| true, None, 20).unwrap();
             let name = format!("{filter:?}");
             assert_eq!([costs.of(&name, now).items.len(), costs.of(&name, past).items.len()], [1, 1], "{name}");

@@ -195,7 +195,8 @@ impl ReviewRequest {
         let mut step_index = current;
         let mut counts_for = matching_rules(context, &who, steps.get(current))?;
         if counts_for.is_empty() && awaited != current {
-            (step_index, counts_for) = (awaited, matching_rules(context, &who, steps.get(awaited))?);
+            step_index = awaited;
+            counts_for = matching_rules(context, &who, steps.get(awaited))?;
         }
         if let Some(step) = steps.get(current)
             && counts_for.is_empty()

@@ -291,11 +291,13 @@ impl Row {
         effects: &mut Vec<Effect>,
     ) -> Read<()> {
         if let Self::Version(version) = self {
-            effects.extend((*version > context.state.active_version()?).then_some(Effect::ActiveVersion(*version)));
+            if *version > context.state.active_version()? {
+                effects.push(Effect::ActiveVersion(*version));
+            }
         } else if let Self::Tenant(id, generation) = self
             && !withheld.contains(id)
         {
-            write_tenant(context, (id, *generation), progress.shard, effects)?;
+            write_tenant(context, id, *generation, progress.shard, effects)?;
         } else if let Self::Owner(tenant, owner) = self {
             effects.push(Effect::Shard(Put::Owner(tenant.clone(), *owner)));
         } else if let Self::Recoveries(recoveries) = self {
@@ -387,7 +389,8 @@ impl Row {
 /// Creates a tenant once for each generation. The shard deletes a tenant before the root hears of it, and it must stay deleted.
 fn write_tenant<S: State>(
     context: &Context<'_, S>,
-    (id, generation): (&TenantId, Option<Revision>),
+    id: &TenantId,
+    generation: Option<Revision>,
     shard: GroupId,
     effects: &mut Vec<Effect>,
 ) -> Read<()> {
@@ -514,7 +517,9 @@ impl CopySystem {
             row.write(context, &mut progress, &withheld, &mut effects)?;
         }
         // S4: writes that were authorized before this entry must be authorized again.
-        effects.extend(self.reduces_rights.then_some(Effect::RightsReduced(context.revision)));
+        if self.reduces_rights {
+            effects.push(Effect::RightsReduced(context.revision));
+        }
         effects.push(Effect::Shard(Put::Progress(progress)));
         Ok(((), effects))
     }

@@ -169,7 +169,9 @@ impl ChangeShard {
                 shard = Shard { state: Phase::Deleted, ..shard.without_members() };
             }
         }
-        effects.extend((shard != before).then(|| shard.put()));
+        if shard != before {
+            effects.push(shard.put());
+        }
         Ok(((), effects))
     }
 }

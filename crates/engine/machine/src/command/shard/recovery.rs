@@ -289,7 +289,9 @@ pub(super) fn require_decided<S: State>(state: &S, tenant: &TenantId) -> Result<
 fn end_moves<S: State>(state: &S) -> Read<Vec<Effect>> {
     let mut effects = Vec::new();
     for transit in state.transits()?.into_iter().filter(|transit| !transit.stage.is_finished()) {
-        effects.extend(matches!(transit.stage, Stage::Arriving(_)).then(|| transit.tenant_move.deletion()));
+        if matches!(transit.stage, Stage::Arriving(_)) {
+            effects.push(transit.tenant_move.deletion());
+        }
         let last_stage = if transit.stage == Stage::Arrived { Stage::Settled } else { Stage::Cancelled };
         effects.push(transit.tenant_move.at(last_stage));
     }

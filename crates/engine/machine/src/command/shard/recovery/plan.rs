@@ -223,7 +223,9 @@ impl Round {
         }
         let skipped = self.skipped(evidence, decision.known);
 
-        let (mut discards, mut losses, mut generations) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut discards = Vec::new();
+        let mut losses = Vec::new();
+        let mut generations = BTreeMap::new();
         for tenant in self.tenants(evidence, directory.as_ref()) {
             let before = self.listed.get(tenant).cloned().unwrap_or_default();
             let tenant_evidence = tenant::TenantEvidence::new(self, evidence, &skipped, tenant, &before);

@@ -155,11 +155,14 @@ impl Reconcile {
             Self::Serve(incarnations) => effects = serve(state, incarnations)?,
             Self::Decision(decision) => {
                 effects = decision.effects(context)?;
-                (recovery.known, recovery.adopted) = (decision.known, decision.adopted);
+                recovery.known = decision.known;
+                recovery.adopted = decision.adopted;
                 recovery.note_reported(&decision.owners.reported);
             }
         }
-        effects.extend((recovery != before).then(|| recovery.put()));
+        if recovery != before {
+            effects.push(recovery.put());
+        }
         Ok(((), effects))
     }
 
@@ -280,7 +283,9 @@ impl Assignment {
         }
         let stays = after.owner.is_some_and(|(shard, _)| shard == GroupId::FIRST)
             || state.transit(tenant)?.is_some_and(|transit| transit.stage.is_held());
-        effects.extend((!stays && state.has_tenant(tenant)?).then(|| Effect::DropTenant(tenant.clone())));
+        if !stays && state.has_tenant(tenant)? {
+            effects.push(Effect::DropTenant(tenant.clone()));
+        }
         Ok(())
     }
 }

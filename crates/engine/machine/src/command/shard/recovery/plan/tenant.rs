@@ -125,7 +125,7 @@ impl<'a> TenantEvidence<'a> {
         }
         let listed = self.listing(owner, holder).or_else(|| self.before.listed.clone());
         if let Some((shard, generation)) = owner {
-            let rollback = self.rollback((shard, generation), holder, expected, listed.as_ref());
+            let rollback = self.rollback(shard, generation, holder, expected, listed.as_ref());
             // A copy that is being served stays, even if a shard that was not named has one from a later move.
             let is_later =
                 |copy: &TenantCopy| copy.generation == generation && holder.is_some_and(|it| it.rank < copy.rank);
@@ -329,7 +329,8 @@ impl<'a> TenantEvidence<'a> {
     /// grant, so `eu` must refuse the revocation's token, although that names another shard.
     fn rollback(
         &self,
-        (shard, generation): (GroupId, Revision),
+        shard: GroupId,
+        generation: Revision,
         holder: Option<Holder>,
         expected: Option<GroupId>,
         listed: Option<&ListedMove>,
