@@ -19,9 +19,9 @@ use openraft::alias::SnapshotOf;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use portcullis_fault::{Point, Points};
-use portcullis_lease::Fault as Broken;
+use portcullis_lease::Fault;
 use portcullis_machine::command::{Update, WriteTuples};
-use portcullis_machine::{Command, Effect, Envelope, Fault, Precondition, Target, VERSION_SUPPORTED};
+use portcullis_machine::{Command, Effect, Envelope, Fatal, Precondition, Target, VERSION_SUPPORTED};
 use portcullis_storage::codec;
 use portcullis_storage::state::{Reader, Received, Snapshot, Store};
 use tokio::sync::watch;
@@ -181,7 +181,7 @@ impl StateMachine {
     /// Applies entries as they become visible, until none is left or the next one must be deferred. Takes and returns
     /// the index up to which entries are known to be visible.
     async fn apply_visible(&mut self, mut upto: u64, replies: &mut Vec<Answered>) -> io::Result<u64> {
-        let freezes_early = self.leases.faults().has(Broken::SnapshotAboveVisible);
+        let freezes_early = self.leases.faults().has(Fault::SnapshotAboveVisible);
         while let Some((entry, responder)) = self.unapplied.pop_front() {
             let index = entry.log_id.index;
             if index > upto && !freezes_early {
@@ -321,7 +321,7 @@ pub(crate) fn configured(reader: &Reader) -> io::Result<Configured> {
 pub(crate) fn envelope(bytes: &[u8]) -> io::Result<Envelope> {
     let version: u32 = codec::decode_first(bytes).map_err(io::Error::other)?;
     if version > VERSION_SUPPORTED {
-        return Err(io::Error::other(Fault::VersionUnsupported { version }));
+        return Err(io::Error::other(Fatal::VersionUnsupported { version }));
     }
     codec::decode(bytes).map_err(io::Error::other)
 }

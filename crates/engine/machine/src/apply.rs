@@ -29,7 +29,7 @@ pub struct Applied {
 
 /// A fatal error while applying. The node must stop, or its replica would diverge.
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub enum Fatal {
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
     #[error(
@@ -40,10 +40,10 @@ pub enum Fault {
 }
 
 /// Applies the command at `revision` to `state`. The result is the same on every node.
-pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
     // This comes first, and stops the node: a refusal would diverge from the newer builds that apply the command.
     if envelope.version > VERSION_SUPPORTED {
-        return Err(Fault::VersionUnsupported { version: envelope.version });
+        return Err(Fatal::VersionUnsupported { version: envelope.version });
     }
     let clock = clamped(state, envelope.stamp.into())?;
 

@@ -215,7 +215,7 @@ mod tests {
     use crate::memory::Memory;
     use crate::script::{Machine, play};
     use crate::tests::scripts::scripts;
-    use crate::{Applied, Effect, Envelope, Fault};
+    use crate::{Applied, Effect, Envelope, Fatal};
 
     fn erasure(subject: &str) -> Erasure {
         let subject: Object = subject.parse().unwrap();
@@ -307,7 +307,7 @@ mod tests {
     impl Machine for Forgetful {
         type State = Memory;
 
-        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
             let applied = Machine::apply(&mut self.0, revision, envelope)?;
             let name = format!("{:?}", self.1.subject().key);
             let has = |text: String| text.contains(&name);

@@ -81,7 +81,7 @@ mod webhook;
 use portcullis_model::{Actor, NameError, Reason, Revision, Subject, TenantId, Timestamp, TupleError, Verified};
 
 use crate::memory::Memory;
-use crate::{Applied, Envelope, Fault, Stamp, State, Unreadable, VERSION_SUPPORTED, apply};
+use crate::{Applied, Envelope, Fatal, Stamp, State, Unreadable, VERSION_SUPPORTED, apply};
 use request::{Own, Request};
 
 /// Longer lists are abbreviated to their first and last items.
@@ -99,7 +99,7 @@ pub trait Machine {
     type State: State;
 
     /// Applies the command at `revision`, which follows that of the last command that did not fault.
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault>;
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal>;
 
     /// The state as of the last command.
     fn state(&self) -> &Self::State;
@@ -108,7 +108,7 @@ pub trait Machine {
 impl Machine for Memory {
     type State = Self;
 
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         let applied = apply(self, revision, envelope)?;
         self.apply_change(&applied.change);
         Ok(applied)
@@ -298,10 +298,10 @@ impl<M: Machine> Runner<M> {
         let applied = match self.machine.apply(revision, envelope) {
             Ok(applied) => applied,
             // An upgraded node would resume here, so the revision is not consumed.
-            Err(fault @ Fault::VersionUnsupported { .. }) => {
+            Err(fault @ Fatal::VersionUnsupported { .. }) => {
                 return Ok(Answer { revision: None, output: format!("FAULT {fault}"), effects: Vec::new() });
             }
-            Err(Fault::Unreadable(source)) => return Err(source.into()),
+            Err(Fatal::Unreadable(source)) => return Err(source.into()),
         };
         self.next = Revision(revision.0 + 1);
         let effects = if self.moment.lists_effects { &*applied.change.effects } else { &[] };

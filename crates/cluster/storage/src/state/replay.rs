@@ -43,7 +43,7 @@ impl Store {
     ///
     /// If the change is not after the last applied entry.
     pub fn replay(&mut self, record: &ArchivedChange) -> Result<(), ApplyError> {
-        let active = self.reads.active_version().map_err(portcullis_machine::Fault::from)?;
+        let active = self.reads.active_version().map_err(portcullis_machine::Fatal::from)?;
         let id = LogId { term: self.applied.map_or(0, |id| id.term), index: record.change.revision.0 };
         self.record(id, &record.change, record.version.unwrap_or(active))
     }

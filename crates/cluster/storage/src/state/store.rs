@@ -8,8 +8,8 @@ use std::time::Duration;
 use std::{fs, io};
 
 use arc_swap::ArcSwap;
-use portcullis_fault::{Fault as Broken, Point};
-use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fault, Refusal, since};
+use portcullis_fault::{Fault, Point};
+use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, since};
 use portcullis_model::{Revision, Timestamp};
 use rocksdb::checkpoint::Checkpoint;
 
@@ -51,7 +51,7 @@ const PENDING_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
     #[error(transparent)]
-    Fault(#[from] Fault),
+    Fatal(#[from] Fatal),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -153,10 +153,10 @@ impl Store {
     /// If `id` is not after the last applied entry, which is a bug in the caller.
     pub fn apply(&mut self, id: LogId, mut envelope: Envelope) -> Result<Applied, ApplyError> {
         let version = envelope.version;
-        if self.options.faults.has(Broken::CopyOfAnyPosition) {
+        if self.options.faults.has(Fault::CopyOfAnyPosition) {
             self.reads.make_copy_fit(&mut envelope.command);
         }
-        if self.options.faults.has(Broken::MoveWritesAfterFence)
+        if self.options.faults.has(Fault::MoveWritesAfterFence)
             && self.resident().is_held(&envelope.tenant)
             && !matches!(envelope.command, Command::Shard(_))
         {
@@ -164,9 +164,9 @@ impl Store {
             envelope.version = since::SHARDS - 1;
         }
         let is_fatal = |command: &Command| matches!(command, Command::DeleteRole(_));
-        assert!(!(self.options.faults.has(Broken::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
+        assert!(!(self.options.faults.has(Fault::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
         let mut applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
-        if self.options.faults.has(Broken::CopyReducesNothing) && applied.change.command.name() == "CopySystem" {
+        if self.options.faults.has(Fault::CopyReducesNothing) && applied.change.command.name() == "CopySystem" {
             applied.change.effects.retain(|effect| !matches!(effect, Effect::RightsReduced(_)));
         }
         if let Change { result: Err(refusal @ Refusal::InvariantBroken(_)), repeats: None, .. } = &applied.change {
@@ -406,7 +406,7 @@ impl Store {
         if let Some((change, version)) = change {
             batch.change(change)?;
             batch.keep_if_irregular(change, version)?;
-            if self.options.faults.has(Broken::LeafOutsideBatch) {
+            if self.options.faults.has(Fault::LeafOutsideBatch) {
                 if let Some(before) = self.leafless.replace(Box::new(change.clone())) {
                     batch.evidence(&before, version)?;
                 }
@@ -419,7 +419,7 @@ impl Store {
             self.membership = Some(membership);
         }
         self.sum = batch.finish();
-        if self.options.faults.has(Broken::HashByBatch) && !is_first {
+        if self.options.faults.has(Fault::HashByBatch) && !is_first {
             self.sum = self.sum.plus(Sum::of_row(b"batch", b""));
         }
         self.whole = true;

@@ -10,7 +10,7 @@ use super::*;
 use crate::memory::Memory;
 use crate::script::{Machine, play};
 use crate::tests::histories::runner;
-use crate::{Applied, Envelope, Fault, State};
+use crate::{Applied, Envelope, Fatal, State};
 
 const START: &str = "in system
 initialise 00112233445566778899aabbccddeeff 1
@@ -76,7 +76,7 @@ struct Noting<'a> {
 impl Machine for Noting<'_> {
     type State = Memory;
 
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         let before = self.memory.clone();
         let applied = self.memory.apply(revision, envelope)?;
         let [before, after] = [&before, &self.memory].map(Counted);

@@ -10,7 +10,7 @@ use super::histories::runner;
 use crate::elevation::{Elevation, Put};
 use crate::memory::Memory;
 use crate::script::{Machine, play};
-use crate::{Applied, Command, Effect, Envelope, Fault, State};
+use crate::{Applied, Command, Effect, Envelope, Fatal, State};
 
 const SETUP: &str = "clock 2026-11-01T12:00:00Z 250
 in system
@@ -49,7 +49,7 @@ struct Checked<'a>(Memory, &'a Coverage);
 impl Machine for Checked<'_> {
     type State = Memory;
 
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         let (system, lena): (_, Object) = (TenantId::system(), "user:lena".parse().unwrap());
         let is_suspended = envelope.actor.caller == Subject::Object(lena.clone())
             && (!self.0.locks(&system)?.is_empty() || self.0.deactivation(&system, &lena)?.is_some());

@@ -8,7 +8,7 @@ use serde_content::{Data, Serializer, Value};
 use super::scripts::scripts;
 use crate::memory::Memory;
 use crate::script::{Machine, play};
-use crate::{Applied, Effect, Envelope, Fault, Refusal, since};
+use crate::{Applied, Effect, Envelope, Fatal, Refusal, since};
 
 /// A machine that keeps the version and the result of every command.
 struct Recording<'a>(Memory, &'a mut Vec<(u32, Applied)>);
@@ -16,7 +16,7 @@ struct Recording<'a>(Memory, &'a mut Vec<(u32, Applied)>);
 impl Machine for Recording<'_> {
     type State = Memory;
 
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         let version = envelope.version;
         let applied = Machine::apply(&mut self.0, revision, envelope)?;
         if applied.result.is_err() {

@@ -10,7 +10,7 @@ use super::histories::runner;
 use crate::elevation::approved_renewals;
 use crate::memory::Memory;
 use crate::script::{Machine, play};
-use crate::{Applied, Envelope, Fault, State};
+use crate::{Applied, Envelope, Fatal, State};
 
 const GRANT: &str = "user:olga ops server:db";
 const CONDITION: &str = "approve-if reason=='auto'&&subject_risk<50";
@@ -29,7 +29,7 @@ struct History {
 impl Machine for &mut History {
     type State = Memory;
 
-    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         self.revision += 1;
         self.state.apply(Revision(self.revision), envelope)
     }

@@ -6,7 +6,7 @@ use portcullis_model::Revision;
 
 use crate::memory::Memory;
 use crate::script::{Machine, play};
-use crate::{Applied, Change, Envelope, Fault};
+use crate::{Applied, Change, Envelope, Fatal};
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 /// The elevation commands, except those that the leader issues.
@@ -91,7 +91,7 @@ pub(super) fn state_after(script: &str) -> Memory {
     impl Machine for Borrowed<'_> {
         type State = Memory;
 
-        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
             self.0.apply(revision, envelope)
         }
 
@@ -113,7 +113,7 @@ pub(super) fn last_change(state: &Memory, script: &str) -> (Envelope, Change) {
     impl Machine for Recorder<'_> {
         type State = Memory;
 
-        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
             let applied = self.0.apply(Revision(revision.0 + 10), envelope.clone())?;
             *self.1 = Some((envelope, applied.change.clone()));
             Ok(applied)

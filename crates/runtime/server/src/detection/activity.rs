@@ -55,7 +55,7 @@ mod tests {
 
     use portcullis_machine::memory::Memory;
     use portcullis_machine::script::{Machine, play};
-    use portcullis_machine::{Applied, Envelope, Fault};
+    use portcullis_machine::{Applied, Envelope, Fatal};
     use portcullis_model::Revision;
 
     use super::*;
@@ -66,7 +66,7 @@ mod tests {
     impl Machine for Noting<'_> {
         type State = Memory;
 
-        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
             let applied = self.0.apply(revision, envelope)?;
             for Activity { by, what, .. } in activities(&applied.change) {
                 let what = match what {

@@ -146,7 +146,7 @@ struct Pending<'a>(Bench, &'a std::cell::RefCell<Vec<Vec<&'static str>>>);
 impl portcullis_machine::script::Machine for Pending<'_> {
     type State = crate::state::reads::Reads;
 
-    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, portcullis_machine::Fault> {
+    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, portcullis_machine::Fatal> {
         let (tenant, write_set) = (TenantId::default_tenant(), envelope.command.write_set(&envelope.tenant));
         // The spilled store also rebuilds its index from the rows before the last command.
         if self.0.store.options.memory_budget_bytes == 0 && self.0.next == 10 {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use portcullis_machine::removal::{Conflict, Removals, Survey};
 use portcullis_machine::script::{Machine, play};
-use portcullis_machine::{Effect, Fault, State, VERSION_SUPPORTED};
+use portcullis_machine::{Effect, Fatal, State, VERSION_SUPPORTED};
 use portcullis_model::GrantState;
 
 use super::erasures::erase;
@@ -22,7 +22,7 @@ struct Recording<'a>(&'a mut Bench, &'a mut BTreeMap<Revision, ArchivedChange>);
 impl Machine for Recording<'_> {
     type State = Reads;
 
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         let version = envelope.version;
         let applied = Machine::apply(self.0, revision, Envelope { salt: [7; 16], ..envelope })?;
         self.1.insert(

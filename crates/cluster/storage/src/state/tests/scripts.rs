@@ -6,7 +6,7 @@ use std::sync::Arc;
 use portcullis_eval::memory::Fact;
 use portcullis_eval::script::play;
 use portcullis_machine::script::{self as machine_script, Machine};
-use portcullis_machine::{Change, Effect, Fault, Outcome, StoredSchema};
+use portcullis_machine::{Change, Effect, Fatal, Outcome, StoredSchema};
 use portcullis_model::Tenant;
 
 use super::*;
@@ -77,13 +77,13 @@ pub(super) fn apply_change(bench: &mut Bench, effects: Vec<Effect>) {
 impl Machine for Bench {
     type State = Reads;
 
-    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         match self.store.apply(at(revision.0), envelope) {
             Ok(applied) => {
                 requests::assert_listed(&self.store.reads);
                 Ok(applied)
             }
-            Err(ApplyError::Fault(fault)) => Err(fault),
+            Err(ApplyError::Fatal(fatal)) => Err(fatal),
             Err(ApplyError::Store(error)) => panic!("{error}"),
         }
     }

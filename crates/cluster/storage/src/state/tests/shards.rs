@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use portcullis_machine::command::{CompactHistory, ExpireGrants, ExpireLocks, PruneChanges};
 use portcullis_machine::script::{Machine, play};
-use portcullis_machine::{Fault, State, VERSION_SUPPORTED};
+use portcullis_machine::{Fatal, State, VERSION_SUPPORTED};
 
 use super::*;
 use crate::rng::{self, TestRng};
@@ -100,7 +100,7 @@ fn run(bench: &mut Bench, now: Timestamp, lines: &str) -> bool {
     impl Machine for Borrowed<'_> {
         type State = Reads;
 
-        fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+        fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
             let applied = self.0.apply(Envelope { salt: [7; 16], ..envelope });
             *self.1 = applied.result.is_ok();
             Ok(applied)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_machine::command::DeleteTuples;
 use portcullis_machine::outcome::Deleted;
 use portcullis_machine::script::{Machine, play};
-use portcullis_machine::{Fault, Impact, Output, State, VERSION_SUPPORTED, since};
+use portcullis_machine::{Fatal, Impact, Output, State, VERSION_SUPPORTED, since};
 use portcullis_model::{GrantFilter, Tuple, TupleFilter};
 
 use super::commands::stores::model_id;
@@ -210,7 +210,7 @@ impl<'a> World<'a> {
 impl Machine for &mut World<'_> {
     type State = Reads;
 
-    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, Fatal> {
         Ok(Bench::apply(self.bench, envelope))
     }
 

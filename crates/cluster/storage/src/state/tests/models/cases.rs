@@ -14,7 +14,7 @@ fn after(script: &str) -> std::sync::Arc<View> {
     impl portcullis_machine::script::Machine for Borrowed<'_> {
         type State = crate::state::reads::Reads;
 
-        fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, portcullis_machine::Fault> {
+        fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, portcullis_machine::Fatal> {
             Ok(self.0.apply(envelope))
         }
 

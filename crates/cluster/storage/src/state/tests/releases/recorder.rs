@@ -11,7 +11,7 @@ use std::time::Duration;
 use portcullis_audit::tree;
 use portcullis_machine::memory::Memory;
 use portcullis_machine::script::{Machine, play};
-use portcullis_machine::{Applied, Command, Envelope, Fault, Refusal};
+use portcullis_machine::{Applied, Command, Envelope, Fatal, Refusal};
 use portcullis_model::{GroupId, Revision};
 
 use super::{codec, log, state};
@@ -83,7 +83,7 @@ struct Collector<'a> {
 impl Machine for Collector<'_> {
     type State = Memory;
 
-    fn apply(&mut self, revision: Revision, mut envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, revision: Revision, mut envelope: Envelope) -> Result<Applied, Fatal> {
         if let Command::WriteSchema(write) = &mut envelope.command
             && let Some(file) = write.text.strip_prefix('@')
         {
