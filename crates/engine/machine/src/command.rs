@@ -284,18 +284,15 @@ impl Command {
     }
 
     /// Returns whether [`Command::blank_secrets`] may change the command. Much cheaper than copying it.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the table says whether any other command has secrets")]
     pub fn has_secrets(&self) -> bool {
-        if let Self::ImportRecords(import) = self {
+        match self {
             // A batch ends at a webhook.
-            matches!(import.records.last(), Some(Record::Webhook(_)))
-        } else if let Self::Elevate(step) = self {
-            step.declares_secrets()
-        } else if let Self::Idp(step) = self {
-            step.declares_secrets()
-        } else if let Self::Shard(step) = self {
-            step.declares_secrets()
-        } else {
-            self.declares_secrets()
+            Self::ImportRecords(import) => matches!(import.records.last(), Some(Record::Webhook(_))),
+            Self::Elevate(step) => step.declares_secrets(),
+            Self::Idp(step) => step.declares_secrets(),
+            Self::Shard(step) => step.declares_secrets(),
+            _ => self.declares_secrets(),
         }
     }
 
@@ -321,15 +318,13 @@ impl Command {
     }
 
     /// Returns the command's name in the audit log. Names must never change.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a command without steps has the name of its variant")]
     pub fn name(&self) -> &'static str {
-        if let Self::Elevate(step) = self {
-            step.into()
-        } else if let Self::Idp(step) = self {
-            (&**step).into()
-        } else if let Self::Shard(step) = self {
-            (&**step).into()
-        } else {
-            self.into()
+        match self {
+            Self::Elevate(step) => step.into(),
+            Self::Idp(step) => (&**step).into(),
+            Self::Shard(step) => (&**step).into(),
+            _ => self.into(),
         }
     }
 

@@ -83,20 +83,28 @@ pub struct Removals {
 }
 
 impl Survey {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other effect counts only if it writes a relationship")]
     pub fn add(&mut self, change: &Change) {
         let is_ignored = is_left_out(&change.command);
         for effect in &change.effects {
-            if let Effect::PutSchema { tenant, schema } = effect {
-                let compiled = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
-                self.schemas.entry(tenant.clone()).or_default().extend(compiled);
-            } else if let Effect::PutLock { tenant, lock } = effect {
-                self.locks.entry(tenant.clone()).or_default().push(Lock::clone(lock));
-            } else if let Effect::EraseSubject { subject, .. } = effect {
-                self.erased.insert(subject.clone(), change.revision);
-            } else if let Some((tenant, relationship)) = effect.written()
-                && !is_ignored
-            {
-                self.added.entry(tenant.clone()).or_default().insert(relationship);
+            match effect {
+                Effect::PutSchema { tenant, schema } => {
+                    let compiled = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
+                    self.schemas.entry(tenant.clone()).or_default().extend(compiled);
+                }
+                Effect::PutLock { tenant, lock } => {
+                    self.locks.entry(tenant.clone()).or_default().push(Lock::clone(lock));
+                }
+                Effect::EraseSubject { subject, .. } => {
+                    self.erased.insert(subject.clone(), change.revision);
+                }
+                _ => {
+                    if let Some((tenant, relationship)) = effect.written()
+                        && !is_ignored
+                    {
+                        self.added.entry(tenant.clone()).or_default().insert(relationship);
+                    }
+                }
             }
         }
     }

@@ -188,20 +188,20 @@ impl Effect {
     }
 
     /// Clears encrypted keys and hashes of tokens. Audit leaves hash the result, so it cannot change after a release.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "every effect declares its secrets, which is asserted")]
     pub fn blank_secrets(&mut self) {
-        if let Self::Trust(trust) = self {
-            for authority in &mut trust.authorities {
-                authority.sealed_key.clear();
+        match self {
+            Self::Trust(trust) => {
+                for authority in &mut trust.authorities {
+                    authority.sealed_key.clear();
+                }
+                for token in trust.join_tokens.values_mut() {
+                    token.proof = [0; 32];
+                }
             }
-            for token in trust.join_tokens.values_mut() {
-                token.proof = [0; 32];
-            }
-        } else if let Self::SigningKeys(keys) = self {
-            keys.sealed.clear();
-        } else if let Self::Webhook { effect: WebhookEffect::Put(webhook), .. } = self {
-            webhook.sealed_secret.clear();
-        } else {
-            debug_assert!(!self.describe().has_secrets, "an effect with secrets needs a branch here");
+            Self::SigningKeys(keys) => keys.sealed.clear(),
+            Self::Webhook { effect: WebhookEffect::Put(webhook), .. } => webhook.sealed_secret.clear(),
+            _ => debug_assert!(!self.describe().has_secrets, "an effect with secrets needs a branch here"),
         }
     }
 }

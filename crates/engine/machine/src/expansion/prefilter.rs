@@ -168,13 +168,18 @@ fn types_above(schema: &Schema, object_type: &TypeName) -> BTreeSet<TypeName> {
     types
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other effect writes a relationship")]
 fn has_joined_any<S: Holdings>(search: &mut GroupSearch<'_, S>, groups: &[Subject], effects: &[Effect]) -> Read<bool> {
     let mut written = BTreeSet::new();
     for effect in effects {
-        if let Effect::PutRelationship { relationship, .. } = effect {
-            written.insert((&relationship.resource, &relationship.relation));
-        } else if let Effect::PutTuple { tuple, .. } = effect {
-            written.insert((&tuple.relationship.resource, &tuple.relationship.relation));
+        match effect {
+            Effect::PutRelationship { relationship, .. } => {
+                written.insert((&relationship.resource, &relationship.relation));
+            }
+            Effect::PutTuple { tuple, .. } => {
+                written.insert((&tuple.relationship.resource, &tuple.relationship.relation));
+            }
+            _ => {}
         }
     }
     for group in groups {

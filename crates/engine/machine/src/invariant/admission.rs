@@ -74,18 +74,24 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, parties: Parties, effect
 }
 
 /// Refuses effects that create, extend or consume a grant whose holder is restricted.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other effect creates, extends or consumes a grant")]
 fn check_holders<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Stop> {
     for effect in effects {
-        if let Effect::PutGrant { tenant, grant } = effect
-            && (matches!(grant.state, GrantState::Consumed { .. })
-                || context.state.grant(tenant, &grant.id)?.is_none_or(|old| old.window.end < grant.window.end))
-        {
-            check_holder(context, &grant.subject)?;
-        } else if let Effect::Elevation { tenant, put: Put::Terms(terms) } = effect
-            && context.state.terms(tenant, &terms.grant)?.is_some_and(|old| terms.uses_left < old.uses_left)
-            && let Some(grant) = context.state.grant(tenant, &terms.grant)?
-        {
-            check_holder(context, &grant.subject)?;
+        match effect {
+            Effect::PutGrant { tenant, grant }
+                if matches!(grant.state, GrantState::Consumed { .. })
+                    || context.state.grant(tenant, &grant.id)?.is_none_or(|old| old.window.end < grant.window.end) =>
+            {
+                check_holder(context, &grant.subject)?;
+            }
+            Effect::Elevation { tenant, put: Put::Terms(terms) } => {
+                if context.state.terms(tenant, &terms.grant)?.is_some_and(|old| terms.uses_left < old.uses_left)
+                    && let Some(grant) = context.state.grant(tenant, &terms.grant)?
+                {
+                    check_holder(context, &grant.subject)?;
+                }
+            }
+            _ => {}
         }
     }
     Ok(())

@@ -111,6 +111,7 @@ impl<'n> Auth<'n> {
     }
 
     /// Returns the shards whose tenants a write may affect, each with one of those. `over` is the scope that authorized it.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other write counts for the scope that authorized it")]
     fn affected_shards(
         self,
         source: &Source,
@@ -119,15 +120,17 @@ impl<'n> Auth<'n> {
     ) -> Result<BTreeMap<GroupId, TenantId>, ViewError> {
         let (reads, system) = (self.node.reads(), TenantId::system());
         let mut scopes = Vec::new();
-        if let Command::RevokeGrants(revoke) = command {
-            for id in &revoke.ids {
-                scopes.extend(reads.grant(source, &system, id)?.found.map(|grant| grant.scope));
+        match command {
+            Command::RevokeGrants(revoke) => {
+                for id in &revoke.ids {
+                    scopes.extend(reads.grant(source, &system, id)?.found.map(|grant| grant.scope));
+                }
             }
-        } else if let Command::RevokeByFilter(revoke) = command {
-            let grants = reads.grants(source, &system, &revoke.filter, true, None, limit::ENDED_BY_FILTER_MAX)?;
-            scopes.extend(grants.found.items.into_iter().map(|grant| grant.scope));
-        } else {
-            scopes.push(over.clone());
+            Command::RevokeByFilter(revoke) => {
+                let grants = reads.grants(source, &system, &revoke.filter, true, None, limit::ENDED_BY_FILTER_MAX)?;
+                scopes.extend(grants.found.items.into_iter().map(|grant| grant.scope));
+            }
+            _ => scopes.push(over.clone()),
         }
         scopes.sort_unstable();
         scopes.dedup();

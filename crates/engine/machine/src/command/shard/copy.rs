@@ -145,9 +145,10 @@ pub fn listed_tenant(effect: &Effect) -> Option<&TenantId> {
 
 impl Row {
     /// Returns what an effect of the root means for a shard.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other effect is classified by its description")]
     pub fn of(effect: &Effect, shard: GroupId) -> Option<Self> {
-        if let Effect::Shard(put) = effect {
-            match put {
+        match effect {
+            Effect::Shard(put) => match put {
                 Put::Shard(listed) => (listed.id == shard && listed.state == Phase::Serving).then_some(Self::Serving),
                 Put::Placement(placed) => {
                     (placed.shard == shard).then(|| Self::Tenant(placed.tenant.clone(), Some(placed.generation)))
@@ -163,13 +164,10 @@ impl Row {
                 | Put::Move(_)
                 | Put::Incarnation(_)
                 | Put::Recovery(_) => None,
-            }
-        } else if let Effect::ActiveVersion(version) = effect {
-            Some(Self::Version(*version))
-        } else if let Effect::PutNotBefore { subject, time } = effect {
-            Some(Self::NotBefore(subject.clone(), *time))
-        } else {
-            Self::of_system(effect)
+            },
+            Effect::ActiveVersion(version) => Some(Self::Version(*version)),
+            Effect::PutNotBefore { subject, time } => Some(Self::NotBefore(subject.clone(), *time)),
+            _ => Self::of_system(effect),
         }
     }
 
@@ -290,20 +288,26 @@ impl Row {
         withheld: &BTreeSet<&TenantId>,
         effects: &mut Vec<Effect>,
     ) -> Read<()> {
-        if let Self::Version(version) = self {
-            if *version > context.state.active_version()? {
+        match self {
+            Self::Version(version) if *version > context.state.active_version()? => {
                 effects.push(Effect::ActiveVersion(*version));
             }
-        } else if let Self::Tenant(id, generation) = self
-            && !withheld.contains(id)
-        {
-            write_tenant(context, id, *generation, progress.shard, effects)?;
-        } else if let Self::Owner(tenant, owner) = self {
-            effects.push(Effect::Shard(Put::Owner(tenant.clone(), *owner)));
-        } else if let Self::Recoveries(recoveries) = self {
-            effects.push(Effect::Shard(Put::Recoveries(recoveries.clone())));
-        } else if let Self::History(history) = self {
-            effects.push(Effect::Shard(Put::History(*history)));
+            Self::Tenant(id, generation) if !withheld.contains(id) => {
+                write_tenant(context, id, *generation, progress.shard, effects)?;
+            }
+            Self::Owner(tenant, owner) => effects.push(Effect::Shard(Put::Owner(tenant.clone(), *owner))),
+            Self::Recoveries(recoveries) => effects.push(Effect::Shard(Put::Recoveries(recoveries.clone()))),
+            Self::History(history) => effects.push(Effect::Shard(Put::History(*history))),
+            Self::Version(_)
+            | Self::Serving
+            | Self::Tenant(..)
+            | Self::Role(..)
+            | Self::Grant(..)
+            | Self::Terms(_)
+            | Self::Relationship(..)
+            | Self::Lock(..)
+            | Self::Deactivation(..)
+            | Self::NotBefore(..) => {}
         }
         progress.is_serving |= *self == Self::Serving;
         self.write_right(context, effects)

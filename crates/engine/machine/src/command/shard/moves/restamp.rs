@@ -43,14 +43,15 @@ impl Effect {
     /// Returns the revisions that its record compares with those of other records, as thresholds. A grant belongs to an entitlement
     /// or a webhook if it was created after it, and a request is current if it has its entitlement's last revision. A
     /// request that was closed at that revision was closed by that change.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other record's revision is compared with another's")]
     pub fn thresholds(&self) -> Vec<Revision> {
         let after = |revision: Revision| Revision(revision.0.saturating_add(1));
-        if let Self::Elevation { put: Put::Entitlement(entitlement), .. } = self {
-            vec![after(entitlement.created), entitlement.modified, after(entitlement.modified)]
-        } else if let Self::Webhook { effect: WebhookEffect::Put(webhook), .. } = self {
-            vec![after(webhook.created)]
-        } else {
-            Vec::new()
+        match self {
+            Self::Elevation { put: Put::Entitlement(entitlement), .. } => {
+                vec![after(entitlement.created), entitlement.modified, after(entitlement.modified)]
+            }
+            Self::Webhook { effect: WebhookEffect::Put(webhook), .. } => vec![after(webhook.created)],
+            _ => Vec::new(),
         }
     }
 }

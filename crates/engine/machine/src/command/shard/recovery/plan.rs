@@ -426,17 +426,19 @@ impl Evidence {
     /// Notes what a command asks for even if that changed nothing in the root's older state.
     ///
     /// Back up at 10, add Ann to a group at 12, restore, and remove her. That has no effect, but a copy of 12 must not bring her back.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other command counts by its effects alone")]
     fn add_intent(&mut self, command: &Command) {
-        if let Command::RevokeByFilter(revoke) = command {
-            self.filters.push(revoke.filter.clone());
-        } else if let Command::RevokeGrants(revoke) = command {
-            self.revoked.extend(revoke.ids.iter().cloned());
-        } else if let Command::WriteRelationships(write) = command {
-            // A membership may put its subject under a lock. But a reapplied write keeps additions that were not repeated.
-            let deletes = |update: &Update| matches!(update, Update::Delete(_));
-            let only_adds = !write.updates.iter().any(deletes);
-            let updates = write.updates.iter().filter(|update| only_adds || deletes(update));
-            self.later.extend(updates.map(|update| Row::Relationship(update.relationship().clone(), only_adds)));
+        match command {
+            Command::RevokeByFilter(revoke) => self.filters.push(revoke.filter.clone()),
+            Command::RevokeGrants(revoke) => self.revoked.extend(revoke.ids.iter().cloned()),
+            Command::WriteRelationships(write) => {
+                // A membership may put its subject under a lock. But a reapplied write keeps additions that were not repeated.
+                let deletes = |update: &Update| matches!(update, Update::Delete(_));
+                let only_adds = !write.updates.iter().any(deletes);
+                let updates = write.updates.iter().filter(|update| only_adds || deletes(update));
+                self.later.extend(updates.map(|update| Row::Relationship(update.relationship().clone(), only_adds)));
+            }
+            _ => {}
         }
     }
 }
