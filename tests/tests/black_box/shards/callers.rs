@@ -291,10 +291,13 @@ mod slow {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_caller_can_be_blocked_when_system_has_no_lock_left() -> anyhow::Result<()> {
         let sharded = Sharded::start(1, 0, &[]).await?;
+        let key = sharded.holder("service:web", "reader").await?;
         let system = sharded.cluster.node(ROOT).client_within(WAIT_TIMEOUT)?.for_tenant("system");
         let lock = async |nth| system.create_lock(requests::lock("", &format!("user:u{nth}"))).await;
         stream::iter(0..limit::LOCKS_MAX).map(lock).buffer_unordered(4).try_collect::<Vec<_>>().await?;
+        assert_eq!(sharded.refusal(&key.key, HOST).await?, "");
         sharded.must(HOST, "shard block eu service:web").await?;
+        assert_eq!(sharded.refusal(&key.key, HOST).await?, "PERMISSION_DENIED");
         sharded.cluster.finish()
     }
 }
