@@ -19,6 +19,7 @@ mod deactivation;
 mod entitlement;
 mod escape;
 mod external;
+mod failure;
 mod filter;
 mod grant;
 mod key_id;
@@ -60,6 +61,7 @@ pub use entitlement::{
 };
 pub use escape::escape_id;
 pub use external::External;
+pub use failure::{failure_parameter, failure_reason};
 pub use filter::{Prefix, RelationshipFilter, SubjectFilter, TupleFilter, Which};
 pub use grant::{Grant, GrantFilter, GrantId, GrantState};
 pub use key_id::{KeyId, KeyIdError};

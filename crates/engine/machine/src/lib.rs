@@ -40,9 +40,6 @@ mod state;
 mod write_set;
 
 pub use apply::{Applied, Fatal, admit, apply, dry_run};
-// Only the tests of `update_plan` in the `portcullis` crate still use this name.
-#[doc(hidden)]
-pub use apply::Fatal as Fault;
 pub use change::Change;
 pub use command::webhooks::event;
 pub use command::{Command, configuration, elevation, idp, import, openfga, shard, witnessed};

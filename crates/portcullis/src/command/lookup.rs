@@ -167,7 +167,7 @@ pub(super) fn subject(found: &v1::FoundSubject) -> String {
 }
 
 pub(super) fn with_missing(name: &str, missing: &[String]) -> String {
-    match portcullis_wire::failure_reason(missing) {
+    match portcullis_model::failure_reason(missing) {
         Some(reason) => format!("{name} (the check fails: {reason})"),
         None if missing.is_empty() => name.to_owned(),
         None => format!("{name} (missing: {})", missing.join(", ")),

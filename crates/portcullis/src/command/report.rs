@@ -131,7 +131,7 @@ async fn held(client: &Client, output: Output, subject: &Subject) -> anyhow::Res
         let state = match (one.held_back, one.missing.is_empty()) {
             (true, _) => "HELD BACK".to_owned(),
             (false, true) => "ALLOWED".to_owned(),
-            (false, false) if portcullis_wire::failure_reason(&one.missing).is_some() => {
+            (false, false) if portcullis_model::failure_reason(&one.missing).is_some() => {
                 with_missing("UNKNOWN", &one.missing)
             }
             (false, false) => with_missing("CONDITIONAL", &one.missing),

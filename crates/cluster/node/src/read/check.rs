@@ -223,7 +223,7 @@ impl CheckError {
 
     /// Turns a [local](Self::is_local) error into the missing parameters of a row of a report, which then claims no access.
     pub(crate) fn into_mark(self) -> Result<BTreeSet<Arc<str>>, Self> {
-        if self.is_local() { Ok([format!("error:{}", self.reason()).into()].into()) } else { Err(self) }
+        if self.is_local() { Ok([portcullis_model::failure_parameter(self.reason()).into()].into()) } else { Err(self) }
     }
 
     /// Returns the answer for an evaluation that failed. A pending write may remove the cause, or be the cause, so the error stands

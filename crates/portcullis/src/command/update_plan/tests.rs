@@ -9,7 +9,7 @@ use std::sync::Arc;
 use portcullis_eval::{Budget, Query, check};
 use portcullis_machine::memory::Memory;
 use portcullis_machine::script::{Machine, play};
-use portcullis_machine::{Applied, Classifier, Envelope, Fault, VERSION_SUPPORTED};
+use portcullis_machine::{Applied, Classifier, Envelope, Fatal, VERSION_SUPPORTED};
 use portcullis_model::{Clock, Relationship, Revision, Timestamp, Tuple};
 use portcullis_storage::resident::{IndexedSnapshot, TenantOverlay};
 use portcullis_storage::state::View;
@@ -209,7 +209,7 @@ impl World {
 impl Machine for &mut World {
     type State = Memory;
 
-    fn apply(&mut self, _: Revision, mut envelope: Envelope) -> Result<Applied, Fault> {
+    fn apply(&mut self, _: Revision, mut envelope: Envelope) -> Result<Applied, Fatal> {
         if let Command::WriteRelationships(write) = &mut envelope.command {
             write.updates = std::mem::take(&mut self.updates);
         }

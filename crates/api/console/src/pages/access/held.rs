@@ -63,9 +63,10 @@ fn row(cx: &Context, who: &str, permission: &str, access: &HeldAccess) -> Markup
                 }
             }
             td {
+                @let missing: Vec<String> = access.missing.iter().map(ToString::to_string).collect();
                 @if access.is_locked { (ui::badge(Tone::Warn, "Held back")) }
-                @else if access.missing.is_empty() { (ui::badge(Tone::Good, "Allowed")) }
-                @else if let Some(reason) = access.missing.iter().find_map(|name| name.strip_prefix("error:")) {
+                @else if missing.is_empty() { (ui::badge(Tone::Good, "Allowed")) }
+                @else if let Some(reason) = portcullis_model::failure_reason(&missing) {
                     (ui::badge(Tone::Bad, "Check fails")) div.small.muted { (reason) }
                 }
                 @else { (ui::badge(Tone::Info, "Conditional")) }
