@@ -8,7 +8,7 @@ use portcullis_model::Timestamp;
 
 use crate::command::configuration::sandbox::Sandbox;
 use crate::command::configuration::{Configuration, change};
-use crate::command::validation_file::{Grant, ValidationFile};
+use crate::command::validation_file::ValidationFile;
 
 /// Writes the configuration, the grants and the locks as a cluster would, and returns them for the evaluator.
 pub(super) fn facts(configuration: &Configuration, file: &ValidationFile, now: Timestamp) -> anyhow::Result<Vec<Fact>> {
