@@ -438,8 +438,9 @@ class Interference(Case):
                 until("init to wait", lambda: self.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
                 write(connection, f"-{ANN}")
             self.assertEqual(init.result().returncode, 0, init.result())
-            with connection.transaction():
-                write(connection, BOB)
+            # A dump holds such a lock.
+            with self.connect("sync") as reader, reader.transaction():
+                reader.execute("SELECT FROM portcullis.desired")
                 self.assertIn("a long transaction", self.attempt(INIT).stderr)
-        self.apply()
+        self.apply(BOB)
         self.assert_stored(BOB)

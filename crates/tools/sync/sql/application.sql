@@ -13,18 +13,13 @@ CREATE TABLE IF NOT EXISTS portcullis.relationships (
 
 -- The application and the sync process lock these tables first. In any other order, this script would deadlock with them.
 DO $$
-DECLARE
-  patience text := current_setting('lock_timeout');
 BEGIN
-  -- The application's removals queue behind a waiting lock.
+  -- The application's removals wait until this transaction ends, so none of its statements may wait for long.
   SET LOCAL lock_timeout = '3s';
   LOCK TABLE portcullis.relationships IN SHARE ROW EXCLUSIVE MODE;
   IF to_regclass('portcullis.sync_state') IS NOT NULL THEN
     LOCK TABLE portcullis.sync_state IN EXCLUSIVE MODE;
   END IF;
-  PERFORM set_config('lock_timeout', patience, true);
-EXCEPTION WHEN lock_not_available THEN
-  RAISE lock_not_available USING MESSAGE = 'a long transaction uses `portcullis.relationships`: try again once it has ended';
 END $$;
 
 -- The owned relations. `subjects` and `is_followed` are copied from the tenant's schema.

@@ -133,6 +133,9 @@ impl Connection {
                  `portcullis` or have `ALL` on it and its contents, without row-level security",
                 refusal.message()
             ),
+            Some(refusal) if *refusal.code() == SqlState::LOCK_NOT_AVAILABLE => {
+                anyhow!("a long transaction or a dump uses the schema `portcullis`: try again once it has ended")
+            }
             Some(refusal) => anyhow!("{}", refusal.message()),
             None => anyhow!("the connection to the database failed: {error}"),
         })
