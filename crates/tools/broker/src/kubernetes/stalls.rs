@@ -16,7 +16,7 @@ const PAUSE_REPEATED: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(super) struct Stalls {
-    /// When and how each namespace's last write hung, if it did.
+    /// When and how a write last hung in each namespace.
     namespaces: BTreeMap<String, (Instant, String)>,
     /// When each binding's last write hung, if it did.
     keys: BTreeMap<Key, Instant>,
@@ -64,7 +64,6 @@ impl Stalls {
             self.namespaces.insert(namespace.to_owned(), (Instant::now(), error.clone()));
             self.keys.insert(key.clone(), Instant::now());
         } else {
-            self.namespaces.remove(namespace);
             self.keys.remove(key);
         }
     }
@@ -76,7 +75,8 @@ mod tests {
 
     #[test]
     fn the_binding_that_hung_longest_ago_goes_first_in_each_namespace() {
-        let [a, b, c] = ["a", "b", "c"].map(|digit| Key::parse(&format!("e{}", digit.repeat(Key::CHARS - 1))).unwrap());
+        let [a, b, c, other] =
+            ["a", "b", "c", "d"].map(|digit| Key::parse(&format!("e{}", digit.repeat(Key::CHARS - 1))).unwrap());
         let pending = [("first", &a), ("first", &b), ("second", &c)];
         let began = Instant::now().checked_sub(STALL_MIN).unwrap();
         let hang = Err(Failure::Uncertain("timeout".to_owned()));
@@ -90,6 +90,7 @@ mod tests {
         };
         assert_eq!(admitted(&stalls), [true, false, true]);
         stalls.note("first", &a, began, &hang);
+        stalls.note("first", &other, began, &Ok(()));
         assert_eq!(admitted(&stalls), [false, true, true]);
         stalls.note("first", &b, began, &Ok(()));
         assert_eq!(admitted(&stalls), [true, true, true]);
