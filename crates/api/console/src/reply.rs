@@ -53,8 +53,14 @@ impl Reply {
 
 impl Page {
     pub(crate) fn new(title: impl Into<String>, body: Markup) -> Self {
-        let (lead, actions) = Default::default();
-        Self { title: title.into(), body, lead, actions, back: None, status: StatusCode::OK }
+        Self {
+            title: title.into(),
+            body,
+            lead: String::new(),
+            actions: Markup::default(),
+            back: None,
+            status: StatusCode::OK,
+        }
     }
 
     /// Adds a sentence under the title.

@@ -93,7 +93,8 @@ fn refusal(mut value: &Value) -> String {
     while let Some((key, inner)) = value.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next())
         && key.starts_with(char::is_uppercase)
     {
-        (name, value) = (key.as_str(), inner);
+        name = key.as_str();
+        value = inner;
     }
     let values = match value {
         Value::Object(fields) => {

@@ -166,7 +166,9 @@ fn relationship(step: &NestedStep<'_>) -> Option<Vertex> {
     } else {
         Vertex { children: members(&step.below), ..vertex(edge, name) }
     };
-    found.notes.extend((!qualifier.is_empty()).then(|| qualifier.trim_start_matches(", ").to_owned()));
+    if !qualifier.is_empty() {
+        found.notes.push(qualifier.trim_start_matches(", ").to_owned());
+    }
     Some(found)
 }
 

@@ -56,7 +56,9 @@ pub(super) fn fields(cx: &Context, rows: &[ReviewRow]) -> Markup {
 }
 
 pub(super) fn matching<'a>(cx: &Context, rows: &'a [ReviewRow]) -> Result<Vec<Entry<'a>>, Error> {
-    let (show, sort, role) = (choice(cx, "show", &SHOW)?, choice(cx, "sort", &SORT)?, cx.param("role"));
+    let show = choice(cx, "show", &SHOW)?;
+    let sort = choice(cx, "sort", &SORT)?;
+    let role = cx.param("role");
     let [subject, scope] = ["subject", "scope"].map(|name| cx.param(name).to_lowercase());
     let matches = |entry: &Entry<'_>| {
         let Entry { row, grant } = entry;
