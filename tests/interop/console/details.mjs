@@ -103,11 +103,38 @@ async function layout(t) {
   await t.inspect(dana, 'detail-who');
 }
 
+async function graph(t, page) {
+  const folder = 'folder:reports-of-the-finance-department-for-the-third-quarter';
+  await t.cli('relationship', 'create', `document:forecast-2090#parent@${folder}`);
+  await page.goto(t.url('/ui/explain?subject=user:nina-the-new-hire&permission=view&resource=document:forecast-2090'));
+  for (const width of [390, 1024, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    // A range has one rectangle for each line.
+    const broken = await page.locator('.graph').evaluate((graph) => {
+      const texts = document.createTreeWalker(graph, NodeFilter.SHOW_TEXT);
+      const found = [];
+      while (texts.nextNode()) {
+        for (const { 0: word, index } of texts.currentNode.data.matchAll(/\S+/g)) {
+          const range = new Range();
+          range.setStart(texts.currentNode, index);
+          range.setEnd(texts.currentNode, index + word.length);
+          if (range.getClientRects().length > 1) found.push(word);
+        }
+      }
+      return found;
+    });
+    assert.deepEqual(broken, [], `at ${width} pixels`);
+    assert.equal(await overflows(page.locator('.vertex')), false);
+  }
+  await t.inspect(page, 'detail-graph');
+}
+
 export default async function (t) {
   const page = await t.signInWithKey(t.adminKey);
   await t.step('a denial shows the grants that could apply', () => denial(t, page));
   await t.step("an administrator's page names its rights over tenants", () => administrator(t, page));
   await t.step('a cancelled request, a renewal without effect and a refusal are explained', () => renewal(t, page));
   await t.step('the audit log includes the second of Until, and the export keeps its form', () => audit(t, page));
+  await t.step('the graph breaks no name', () => graph(t, page));
   await t.step('times and paths fit their boxes', () => layout(t));
 }
