@@ -144,6 +144,32 @@ async function cluster(t, page) {
   await shows(page, '3 of 3');
 }
 
+async function relationships(t, page) {
+  await page.goto(t.url('/ui/access?q=document:roadmap'));
+  assert.equal(await link(page, 'Offboard').count(), 0);
+  await link(page, 'Add a relationship').click();
+  await page.getByLabel('Relation', { exact: true }).fill('ownr');
+  await page.getByLabel('Subject').fill('user:yan');
+  await button(page, 'Preview').click();
+  await page.getByRole('alert').getByText('ownr').waitFor();
+  await page.getByLabel('Relation', { exact: true }).fill('owner');
+  await button(page, 'Preview').click();
+  await shows(page, 'can give access');
+  await t.inspect(page, 'access-new-relationship');
+  await button(page, 'Add relationship').dblclick();
+  await shows(page, 'Added document:roadmap#owner@user:yan');
+  assert.equal(await t.check(0, 'user:yan', 'edit', 'document:roadmap'), 'ALLOW');
+
+  await link(page, 'user:yan').click();
+  await link(page, 'Offboard').waitFor();
+  await link(page, 'Delete document:roadmap#owner@user:yan').click();
+  await shows(page, 'can take access away');
+  await t.inspect(page, 'access-delete-relationship');
+  await button(page, 'Delete relationship').click();
+  await shows(page, 'Deleted document:roadmap#owner@user:yan');
+  assert.equal(await t.check(0, 'user:yan', 'edit', 'document:roadmap'), 'DENY');
+}
+
 async function reader(t) {
   const page = await t.signInWithKey(t.readerKey);
   for (const path of ['/ui/access', '/ui/access?q=user:frank', '/ui/access/role?id=viewer', '/ui/access/entitlement?id=production-read', '/ui/schema']) {
@@ -165,6 +191,7 @@ async function reader(t) {
 export default async function (t) {
   const page = await t.signInWithKey(t.adminKey);
   await t.step('grants, locks, roles and entitlements are managed', () => access(t, page));
+  await t.step('a relationship is added and deleted', () => relationships(t, page));
   await t.step('a schema is checked, reviewed and written', () => schema(t, page));
   await t.step('audit records are filtered, compared and exported', () => audit(t, page));
   await t.step('every other view is accessible', async () => {

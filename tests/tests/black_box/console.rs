@@ -4,6 +4,7 @@ pub(crate) mod browser;
 mod exports;
 mod jobs;
 mod pages;
+mod relationships;
 mod truth;
 
 use anyhow::Context;

@@ -14,15 +14,8 @@ use crate::{Context, Reply};
 
 /// Returns the warnings about a change under the stored schema. A page works without them, so this does not fail.
 pub(crate) async fn find(cx: &Context, change: Change<'_>) -> Vec<String> {
-    // A refused call would be recorded.
-    if cx.may("read")
-        && let Ok(stored) = Box::pin(schema::stored(cx)).await
-        && stored.version > 0
-        && let Ok(Ok(schema)) = schema::compile(&stored.schema).await
-    {
-        return under(cx, &schema, change).await;
-    }
-    Vec::new()
+    let Some(schema) = schema::current(cx).await else { return Vec::new() };
+    under(cx, &schema, change).await
 }
 
 /// Returns the warnings under a schema. A large one takes long to search, so the worker's other tasks move to another thread.

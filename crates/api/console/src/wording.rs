@@ -89,6 +89,10 @@ pub(crate) fn reworded(text: &str) -> String {
     let text = text.replace("as by `portcullis id escape`", "as in a URL");
     let text = text
         .replace("0 s 0 ns is not a positive duration: give at least one millisecond", "it must be longer than zero");
+    let text = text.replace(
+        "use `touch` to create or replace it",
+        "to change its caveat or expiration, run `portcullis relationship touch`",
+    );
     let mut result = String::new();
     // Where the last remedy began. Text in backticks is the user's, and begins none.
     let mut remedy = None;

@@ -1,4 +1,4 @@
-//! The Access page: grants, roles, entitlements and locks, and everything about one subject or resource.
+//! The Access page: grants, relationships, roles, entitlements and locks, and everything about one subject or resource.
 
 mod coverage;
 mod entitlement_form;
@@ -7,8 +7,10 @@ mod grants;
 mod held;
 mod keys;
 mod locks;
+mod object_kind;
 mod offboard;
 mod related;
+mod relationships;
 mod revoke;
 mod roles;
 mod search;
@@ -37,6 +39,10 @@ pub(super) const ROUTES: &[Route] = &[
     Route::post("/ui/access/grant/new", |cx| Box::pin(grants::create(cx))),
     Route::get("/ui/access/revoke", |cx| Box::pin(revoke::preview(cx))),
     Route::post("/ui/access/revoke", |cx| Box::pin(revoke::revoke(cx))),
+    Route::get(relationships::ADD, |cx| Box::pin(relationships::preview_addition(cx))),
+    Route::post(relationships::ADD, |cx| Box::pin(relationships::add(cx))),
+    Route::get(relationships::DELETE, |cx| Box::pin(relationships::preview_deletion(cx))),
+    Route::post(relationships::DELETE, |cx| Box::pin(relationships::delete(cx))),
     Route::get(ROLES, |cx| Box::pin(roles::list(cx))),
     Route::get("/ui/access/role", |cx| Box::pin(roles::show(cx))),
     Route::post("/ui/access/role", |cx| Box::pin(roles::save(cx))),

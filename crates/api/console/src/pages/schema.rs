@@ -40,6 +40,16 @@ pub(crate) async fn stored(cx: &Context) -> Result<v1::ReadSchemaResponse, Error
     }
 }
 
+/// Returns the stored schema, compiled, if there is one and the user can read it.
+pub(crate) async fn current(cx: &Context) -> Option<Schema> {
+    // A refused call would be recorded.
+    if !cx.may("read") {
+        return None;
+    }
+    let stored = Box::pin(stored(cx)).await.ok().filter(|stored| stored.version > 0)?;
+    compile(&stored.schema).await.ok()?.ok()
+}
+
 /// Compiles on another thread, because a large schema takes seconds.
 pub(crate) async fn compile(text: &str) -> Result<Result<Schema, Problems>, Error> {
     let text = text.to_owned();
@@ -152,7 +162,7 @@ fn refusal(cx: &Context, error: &Error) -> Markup {
     };
     let body = html! {
         (ui::notice(Tone::Bad, &html! { "The new schema does not allow these relationships. Delete them first, or allow them." }))
-        (relationship_table(cx, "Relationships in the way", in_the_way))
+        (relationship_table(cx, "Relationships in the way", in_the_way, false))
         @if *more { p.muted { "There are more than these." } }
     };
     ui::card("Stored relationships in the way", &body)

@@ -7,7 +7,7 @@ use portcullis_wire::{v1, wire_timestamp};
 use v1::create_grant_request::Until;
 use v1::grant::State;
 
-use super::{GRANTS, listing, name_link, names, reason_field, record_link, record_url, written};
+use super::{GRANTS, listing, name_link, names, reason_field, record_link, record_url, relationships, written};
 use crate::pages::approvals::card;
 use crate::ui::{self, Tone};
 use crate::warnings::{self, Change};
@@ -37,6 +37,7 @@ pub(super) async fn list(cx: &Context) -> Outcome {
         @if cx.may("revoke") && !role.is_empty() {
             a.button href=(cx.url("/ui/access/revoke", &[("role", role)])) { "Revoke all of this role" }
         }
+        @if relationships::may_write(cx) { a.button href=(cx.url(relationships::ADD, &[])) { "New relationship" } }
         @if cx.may("grant") { a.button.primary href=(cx.url("/ui/access/grant/new", &[])) { "New grant" } }
     };
     Ok(listing(cx, &body).actions(actions).into())

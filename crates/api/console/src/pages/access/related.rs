@@ -5,7 +5,7 @@ use portcullis_model::{Subject, Tuple};
 use portcullis_service::{Code, Error, error};
 use portcullis_wire::{self as wire, v1};
 
-use super::{grants, name_link};
+use super::{grants, name_link, relationships};
 use crate::{Context, ui};
 
 /// Lists the grants and relationships that name the subject, unless there are none. Each list is paged on its own.
@@ -36,9 +36,9 @@ pub(super) async fn cards(cx: &Context, subject: &Subject, has_actions: bool) ->
         }
         Subject::Wildcard(_) => (v1::RelationshipFilter { subject: name, ..none }, None),
     };
-    cards.push(relationship_card(cx, "Relationships as a subject", as_subject, "in").await?);
+    cards.push(relationship_card(cx, "Relationships as a subject", as_subject, "in", has_actions).await?);
     if let Some(filter) = as_resource {
-        cards.push(relationship_card(cx, "Relationships as a resource", filter, "has").await?);
+        cards.push(relationship_card(cx, "Relationships as a resource", filter, "has", has_actions).await?);
     }
     Ok(cards.iter().any(Option::is_some).then(|| html! { @for card in cards.iter().flatten() { (card) } }))
 }
@@ -74,6 +74,7 @@ async fn relationship_card(
     title: &str,
     filter: v1::RelationshipFilter,
     page: &str,
+    has_actions: bool,
 ) -> Result<Option<Markup>, Error> {
     let message = v1::ReadRelationshipsRequest {
         tenant: cx.tenant.clone(),
@@ -95,7 +96,8 @@ async fn relationship_card(
     let tuples: Result<Vec<Tuple>, _> =
         found.relationships.iter().map(|text| wire::field("relationship", text)).collect();
     let tuples = tuples.map_err(error::field)?;
-    let body = html! { (relationship_table(cx, title, &tuples)) (ui::pager(cx, page, &found.next_page_token)) };
+    let table = relationship_table(cx, title, &tuples, has_actions && relationships::may_write(cx));
+    let body = html! { (table) (ui::pager(cx, page, &found.next_page_token)) };
     let is_shown = !tuples.is_empty() || !found.next_page_token.is_empty() || !cx.param(page).is_empty();
     Ok(is_shown.then(|| ui::card(title, &body)))
 }
@@ -104,7 +106,7 @@ fn is_unknown_name(reason: &str) -> bool {
     matches!(reason, "TYPE_NOT_FOUND" | "RELATION_NOT_FOUND" | "NOT_A_RELATION")
 }
 
-pub(in crate::pages) fn relationship_table(cx: &Context, label: &str, tuples: &[Tuple]) -> Markup {
+pub(in crate::pages) fn relationship_table(cx: &Context, label: &str, tuples: &[Tuple], has_actions: bool) -> Markup {
     let rows = html! {
         @for Tuple { relationship, qualifier } in tuples {
             tr {
@@ -114,8 +116,13 @@ pub(in crate::pages) fn relationship_table(cx: &Context, label: &str, tuples: &[
                     (name_link(cx, &relationship.subject.to_string()))
                     @if !qualifier.is_none() { " " span.muted { (ui::id(&qualifier.to_string())) } }
                 }
+                @if has_actions { td { (relationships::delete_link(cx, &relationship.to_string())) } }
             }
         }
     };
-    ui::table(label, &["Resource", "Relation", "Subject"], &rows)
+    let mut headings = vec!["Resource", "Relation", "Subject"];
+    if has_actions {
+        headings.push("");
+    }
+    ui::table(label, &headings, &rows)
 }

@@ -5,7 +5,10 @@ use portcullis_model::{Object, Subject, limit};
 use portcullis_service::{Error, Groups, RequestOrder};
 use portcullis_wire::v1;
 
-use super::{GRANTS, grants, held, keys, locks, name_link, offboard, record_link, related, search_field};
+use super::{
+    GRANTS, grants, held, keys, locks, name_link, object_kind, offboard, record_link, related, relationships,
+    search_field,
+};
 use crate::pages::approvals::card;
 use crate::pages::parameters::page;
 use crate::{Context, Outcome, Page, ui};
@@ -21,7 +24,6 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
         let body = html! { div.stack { (search_field(cx, name)) (matches(cx, name).await?.unwrap_or_else(none)) } };
         return Ok(Page::new("Access", body).back("Grants", cx.url(GRANTS, &[])).into());
     };
-    let is_object = matches!(subject, Subject::Object(_));
     let (covering, as_subject) = match &subject {
         Subject::Object(object) => {
             let groups = groups(cx, object).await?;
@@ -45,13 +47,21 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
             (similar.unwrap_or_default())
         }
     };
+    let may_write = relationships::may_write(cx);
+    // Only the buttons that need `write` depend on this, so a reader is spared the calls.
+    let is_resource = match &subject {
+        Subject::Object(object) => may_write && !Box::pin(object_kind::is_subject(cx, object)).await,
+        Subject::Userset { .. } | Subject::Wildcard(_) => false,
+    };
+    let new_relationship = cx.url(relationships::ADD, &[(if is_resource { "resource" } else { "subject" }, name)]);
     let actions = html! {
         @if cx.may("audit") { a.button href=(cx.url("/ui/audit", &[("subject", name)])) { "History" } }
         @if cx.may("grant") { a.button href=(cx.url("/ui/access/grant/new", &[("subject", name)])) { "Grant a role" } }
+        @if may_write { a.button href=(new_relationship) { "Add a relationship" } }
         @if cx.may("revoke") && !matches!(subject, Subject::Wildcard(_)) {
             a.button href=(cx.url("/ui/access/lock", &[("target", name)])) { "Lock" }
         }
-        @if cx.may("revoke") && cx.may("write") && is_object {
+        @if cx.may("revoke") && may_write && matches!(subject, Subject::Object(_)) && !is_resource {
             a.button href=(cx.url("/ui/access/offboard", &[("subject", name)])) { "Offboard" }
         }
     };
