@@ -223,7 +223,7 @@ async fn a_shard_restricts_the_user_of_a_forwarded_call() -> anyhow::Result<()> 
 async fn an_agent_requests_and_extends_no_right_in_system() -> anyhow::Result<()> {
     let api = Api::start(1, BY_ACTOR).await?;
     let agent = delegated("ann", "coder");
-    let terms = "--role admin --scope tenant:default --who agent:coder --max 1h --max-total 4h --keep-alive 10m";
+    let terms = "--role admin --scope tenant:default --who agent:coder --who user:root --max 1h --max-total 4h --keep-alive 10m";
     api.administer(&format!("--tenant system entitlement create task {terms} --auto-approve-if true")).await?;
     api.administer("--tenant system request create task --id first --beneficiary agent:coder --reason test").await?;
     for line in [
