@@ -75,19 +75,18 @@ fn twin(name: &str) -> Option<String> {
     Some(name.replacen(verb, pair.iter().find(|other| **other != verb)?, 1))
 }
 
-/// Returns the position of the next argument that is neither a global option nor its value.
+/// Returns the position of the next argument that is neither a global option nor its value. Another option ends the search,
+/// because its value may look like a verb, as in `grant --id list`.
 fn next_word(cli: &Command, arguments: &[OsString], mut at: usize) -> Option<usize> {
     loop {
         let argument = arguments.get(at)?.to_str()?;
-        if !argument.starts_with('-') {
-            return Some(at);
-        }
-        let is_named = |option: &clap::Arg| {
-            option.get_long().is_some_and(|long| argument.strip_prefix("--") == Some(long))
-                || option.get_short().is_some_and(|short| argument == format!("-{short}"))
-        };
+        let Some(option) = argument.strip_prefix('-') else { return Some(at) };
         // Every global option has a value. In `--tenant=acme` and `-ojson`, it is attached.
-        at += if cli.get_arguments().any(is_named) { 2 } else { 1 };
+        let attached = cli.get_arguments().find_map(|global| match option.strip_prefix('-') {
+            Some(long) => long.strip_prefix(global.get_long()?).filter(|rest| rest.is_empty() || rest.starts_with('=')),
+            None => option.strip_prefix(global.get_short()?),
+        })?;
+        at += if attached.is_empty() { 2 } else { 1 };
     }
 }
 
