@@ -30,7 +30,7 @@ const AMBIGUOUS: &[(&[&str], &[&str], &str)] = &[
     (
         &["grant", "grants"],
         &["edit", "update"],
-        "`renew` extends a requested grant; otherwise, `revoke` it and `grant` anew",
+        "`renew` extends a requested grant; otherwise, `revoke` it and create a new grant",
     ),
     (
         &["review"],
