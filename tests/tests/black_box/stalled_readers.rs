@@ -27,6 +27,8 @@ use crate::methods::Bytes;
 
 /// The size of the request ID. Each response repeats it, so that few of them fill the kernel's buffers.
 const ID_BYTES: usize = 12_000;
+/// The size of a stalled client's receive buffer. Linux doubles the size that is asked for.
+const RECEIVED_BYTES_MAX: usize = 128 * 1_024;
 /// How long the buffers must stay full before the node is taken to be stalled.
 const SETTLE: Duration = Duration::from_millis(300);
 
@@ -73,7 +75,7 @@ impl Stalled {
             body.len()
         );
         let socket = TcpSocket::new_v4()?;
-        socket.set_recv_buffer_size(64 * 1_024)?;
+        socket.set_recv_buffer_size(u32::try_from(RECEIVED_BYTES_MAX / 2)?)?;
         let (reader, mut writer) = socket.connect(node).await?.into_split();
         let (ends, mut last) = ((reader.local_addr()?, node), 0);
         let (mut unsent, deadline) = (request.as_bytes(), tokio::time::Instant::now() + WAIT_TIMEOUT);
@@ -93,8 +95,14 @@ impl Stalled {
 
     /// Reads on, and asserts that every whole allow had left the node before this call.
     async fn assert_no_late_allow(mut self, allow: &str) -> anyhow::Result<()> {
-        let left =
-            wait::until("the socket's row", WAIT_TIMEOUT, async || Ok(sent(self.ends.0, self.ends.1).ok())).await?;
+        let left = wait::until("the socket's row", WAIT_TIMEOUT, async || {
+            // A node that wakes after the revocation resets the connection at once. Only what has arrived can then be read.
+            if self.reader.peer_addr().is_err() {
+                return Ok(Some(RECEIVED_BYTES_MAX));
+            }
+            Ok(sent(self.ends.0, self.ends.1).ok())
+        })
+        .await?;
         let mut received = Vec::new();
         // The node closes the connection, which is a reset because it has unread requests.
         let mut bounded = (&mut self.reader).take((left + 4 * ID_BYTES) as u64);
