@@ -381,3 +381,17 @@ async fn undo_works_in_a_shard_but_not_across_a_move() -> anyhow::Result<()> {
     sharded.run(ROOT, &undo).await?.assert_refused(&["moved"]);
     sharded.cluster.finish()
 }
+
+/// The grant `g1` is the change that `self-expansion` must judge.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_detection_reads_after_its_tenant_has_moved_is_reported() -> anyhow::Result<()> {
+    let mut sharded = two_shards().await?;
+    sharded.must(ROOT, "tenant move acme --to other").await?;
+    // A new leader reads the last hour again.
+    sharded.cluster.kill(HOST)?;
+    sharded.cluster.restart(HOST).await?;
+    let is_loss = |line: &str| ["detection dropped events", "expired", "acme"].iter().all(|part| line.contains(part));
+    let is_logged = async || Ok(sharded.cluster.node(HOST).log().lines().any(is_loss));
+    wait::until_true("the log line", WAIT_TIMEOUT, is_logged).await?;
+    sharded.cluster.finish()
+}

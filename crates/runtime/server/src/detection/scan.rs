@@ -326,23 +326,29 @@ impl Scanner {
         if !self.shared.rules.judges_changes() {
             return;
         }
-        let Some(created) = self.creation(node, &change.tenant, change.revision) else { return };
-        if is_replay {
+        let created = self.creation(node, &change.tenant, change.revision);
+        // A deleted tenant needs no alerts. One that has moved does, but its new shard lacks the history.
+        if created.is_none() && !node.shards().has_left(&change.tenant) {
+            return;
+        }
+        if is_replay && let Some(created) = created {
             for effect in &change.effects {
                 if let Effect::Alert { tenant, alert } = effect {
                     self.past.note(identity(tenant, created, alert), change.at);
                 }
             }
         }
-        let may_alert = is_own && change.revision > self.judged;
-        // A new leader cannot tell whether the change was judged before the erasure. An hour's backlog has been counted as overdue.
+        let alerts_in = created.filter(|_| is_own && change.revision > self.judged);
+        // A new leader cannot tell whether the change was judged before the erasure or the move. An hour's backlog has been counted
+        // as overdue.
         let may_be_unjudged = is_first_visit && change.revision > self.judged && self.is_recent(change);
-        let is_erased = change.is_altered() && (self.replay.is_none() || may_be_unjudged);
+        let is_lost = (change.is_altered() || created.is_none()) && (self.replay.is_none() || may_be_unjudged);
+        let loss = if created.is_none() { Loss::Expired } else { Loss::Erased };
         if self.shared.rules.judges_expansions() && is_first_visit && self.triage.passes(node, change) {
-            if may_alert {
+            if alerts_in.is_some() {
                 self.backlog.push(change, is_replay);
-            } else if is_erased {
-                self.losses.add(Loss::Erased, Some(&change.tenant), 1);
+            } else if is_lost {
+                self.losses.add(loss, Some(&change.tenant), 1);
             }
         }
         if !is_uncounted {
@@ -352,10 +358,10 @@ impl Scanner {
             let interim = self.replay.as_mut().filter(|_| !is_replay).map(|replay| &mut replay.interim);
             // The detector must see every activity, including those that may not raise an alert.
             let raised = interim.unwrap_or(&mut self.detector).done(&activity);
-            if may_alert {
+            if let Some(created) = alerts_in {
                 self.found(node, change, created, raised);
-            } else if is_erased {
-                self.losses.add(Loss::Erased, Some(&change.tenant), raised.len() as u64);
+            } else if is_lost {
+                self.losses.add(loss, Some(&change.tenant), raised.len() as u64);
             }
         }
         // The previous leader has reported the evictions that a replay repeats.
