@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
 use portcullis_client::v1::relationship_update::Operation::{Delete, Touch};
 use portcullis_client::{CheckWatch, Client, v1};
@@ -31,7 +31,9 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
         let alone = load.run(CALLERS, HEARTBEAT / 2).await?;
         let mut streams = open(&followers, &dataset).await?;
         let beside = load.run(CALLERS, 2 * HEARTBEAT).await?;
-        ensure!(streams.try_join_next().is_none(), "a stream ended, or its decision changed");
+        if let Some(ended) = streams.try_join_next() {
+            bail!("a decision changed to {:?}", ended?.context("a stream ended")?);
+        }
         streams.shutdown().await;
         let reference = f64::midpoint(alone.rate, load.run(CALLERS, HEARTBEAT / 2).await?.rate);
         Ok((beside, Sample { rate: reference, ..alone }))
@@ -46,10 +48,10 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
 }
 
 /// Opens the streams, each with a task that ends when its decision changes.
-async fn open(clients: &[Client], dataset: &Dataset) -> Result<JoinSet<bool>> {
+async fn open(clients: &[Client], dataset: &Dataset) -> Result<JoinSet<Result<v1::Decision>>> {
     let opened = futures::stream::iter(0..STREAMS).map(|nth| follow(&clients[nth % clients.len()], dataset.nth(nth)));
     let watches: Vec<_> = opened.buffer_unordered(CALLERS).try_collect().await?;
-    Ok(watches.into_iter().map(|mut watch| async move { watch.changed().await.is_ok() }).collect())
+    Ok(watches.into_iter().map(|mut watch| async move { Ok(watch.changed().await?.decision()) }).collect())
 }
 
 async fn follow(client: &Client, check: &Check) -> Result<CheckWatch> {

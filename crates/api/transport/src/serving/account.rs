@@ -28,6 +28,10 @@ pub(crate) struct Account {
     taken: AtomicU64,
     /// Guards of responses that were written but may not have been flushed to the operating system.
     written: Mutex<Vec<ResponseGuard>>,
+    /// How often they have been cleared.
+    flushes: AtomicU64,
+    /// Whether one of them was delayed, and has not been revalidated since.
+    has_delayed: AtomicBool,
     /// Whether a written response has failed revalidation.
     poisoned: AtomicBool,
     close_requested: Notify,
@@ -66,6 +70,8 @@ impl Account {
             unread: AtomicUsize::new(0),
             taken: AtomicU64::new(0),
             written: Mutex::default(),
+            flushes: AtomicU64::new(0),
+            has_delayed: AtomicBool::new(false),
             poisoned: AtomicBool::new(false),
             close_requested: Notify::new(),
         })
@@ -135,8 +141,19 @@ impl Account {
         self.written().push(response_guard.clone());
     }
 
+    /// Requires a revalidation before the next write to the socket. One for each delayed response would take quadratic time, which
+    /// would delay further responses.
+    pub(crate) fn note_delay(&self) {
+        self.has_delayed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_delayed(&self) -> bool {
+        self.has_delayed.load(Ordering::Relaxed)
+    }
+
     /// Revalidates the unflushed responses, and blocks all further writes if any fails.
     pub(crate) fn revalidate(&self) {
+        self.has_delayed.store(false, Ordering::Relaxed);
         if !self.written().iter().all(ResponseGuard::may_send) {
             self.poisoned.store(true, Ordering::Relaxed);
         }
@@ -145,6 +162,11 @@ impl Account {
     /// Clears the guards after a complete flush.
     pub(crate) fn wrote(&self) {
         self.written().clear();
+        self.flushes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn flushes(&self) -> u64 {
+        self.flushes.load(Ordering::Relaxed)
     }
 
     fn written(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {

@@ -126,8 +126,8 @@ impl http_body::Body for Answer {
 pub(crate) struct Chunk {
     bytes: Bytes,
     response_guard: Option<ResponseGuard>,
-    /// Whether any of it has been written.
-    is_written: Cell<bool>,
+    /// The connection's number of flushes when the guard was last registered. The next flush forgets the guard.
+    registered_at: Cell<Option<u64>>,
     /// When it was last revalidated.
     revalidated_at: Cell<Instant>,
     account: Arc<Account>,
@@ -144,7 +144,7 @@ impl Chunk {
         Self {
             bytes,
             response_guard,
-            is_written: Cell::new(false),
+            registered_at: Cell::new(None),
             revalidated_at: Cell::new(revalidated_at),
             account: Arc::clone(account),
         }
@@ -184,7 +184,7 @@ impl Chunk {
         Self {
             bytes: self.bytes.split_to(count),
             response_guard: self.response_guard.clone(),
-            is_written: Cell::new(false),
+            registered_at: Cell::new(None),
             revalidated_at: self.revalidated_at.clone(),
             account: Arc::clone(&self.account),
         }
@@ -192,14 +192,14 @@ impl Chunk {
 
     fn register_write(&self) {
         let Some(response_guard) = &self.response_guard else { return };
-        let now = Instant::now();
-        let is_delayed = now.saturating_duration_since(self.revalidated_at.get()) > REVALIDATE_AFTER;
-        if is_delayed || !self.is_written.replace(true) {
+        let flushes = Some(self.account.flushes());
+        if self.registered_at.replace(flushes) != flushes {
             self.account.write(response_guard);
         }
-        if is_delayed {
+        let now = Instant::now();
+        if now.saturating_duration_since(self.revalidated_at.get()) > REVALIDATE_AFTER {
             self.revalidated_at.set(now);
-            self.account.revalidate();
+            self.account.note_delay();
         }
     }
 }
@@ -242,10 +242,12 @@ pub(super) fn trailers(status: &Status) -> Result<HeaderMap, Status> {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use http_body::Body as _;
+    use tokio::io::AsyncWriteExt;
 
+    use super::super::guarded_io::GuardedIo;
     use super::super::limits::Limits;
     use super::*;
 
@@ -285,11 +287,31 @@ mod tests {
         });
         let chunk = first_frame(&account, response_guard).await.into_data().ok().expect("the allow is still valid");
         holds.store(false, Ordering::Relaxed);
-        let _ = chunk.chunk();
-        assert!(!account.is_poisoned(), "it was just revalidated");
+        let mut socket = GuardedIo::new(Vec::new(), Arc::clone(&account));
+        socket.write_all(chunk.chunk()).await.expect("it was just revalidated");
+        socket.flush().await.unwrap();
         tokio::time::advance(REVALIDATE_AFTER * 2).await;
-        let _ = chunk.chunk();
-        assert!(account.is_poisoned(), "the connection must not write it");
+        socket.write_all(chunk.chunk()).await.expect_err("the connection must not write it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn delayed_responses_that_share_a_write_are_revalidated_once_each() {
+        let account = account();
+        let revalidations = Arc::new(AtomicUsize::new(0));
+        let response_guard = ResponseGuard::new({
+            let revalidations = Arc::clone(&revalidations);
+            move || revalidations.fetch_add(1, Ordering::Relaxed) < usize::MAX
+        });
+        let chunk = |_| Chunk::new(Bytes::from("allow"), Some(response_guard.clone()), Instant::now(), &account);
+        let chunks: Vec<Chunk> = (0..100).map(chunk).collect();
+        let mut socket = GuardedIo::new(Vec::new(), Arc::clone(&account));
+        // A write to a full socket is repeated without a flush.
+        for attempt in 1..=3 {
+            tokio::time::advance(REVALIDATE_AFTER * 2).await;
+            let buffer: Vec<u8> = chunks.iter().flat_map(Buf::chunk).copied().collect();
+            socket.write_all(&buffer).await.unwrap();
+            assert_eq!(revalidations.load(Ordering::Relaxed), attempt * chunks.len());
+        }
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ impl<I> GuardedIo<I> {
 
     /// Revalidates delayed responses, then performs the write.
     fn let_out<T>(&mut self, write: impl FnOnce(&mut I) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if self.has_blocked {
+        if self.has_blocked || self.account.has_delayed() {
             self.account.revalidate();
         }
         if self.account.is_poisoned() {
