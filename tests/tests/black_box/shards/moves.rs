@@ -382,11 +382,22 @@ async fn undo_works_in_a_shard_but_not_across_a_move() -> anyhow::Result<()> {
     sharded.cluster.finish()
 }
 
-/// The grant `g1` is the change that `self-expansion` must judge.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_detection_reads_after_its_tenant_has_moved_is_reported() -> anyhow::Result<()> {
+    reports_a_loss_after_moves_to(&["other"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_detection_reads_after_its_tenant_has_left_and_returned_is_reported() -> anyhow::Result<()> {
+    reports_a_loss_after_moves_to(&["other", "eu"]).await
+}
+
+/// The grant `g1` is the change that `self-expansion` must judge.
+async fn reports_a_loss_after_moves_to(shards: &[&str]) -> anyhow::Result<()> {
     let mut sharded = two_shards().await?;
-    sharded.must(ROOT, "tenant move acme --to other").await?;
+    for shard in shards {
+        sharded.must(ROOT, &format!("tenant move acme --to {shard}")).await?;
+    }
     // A new leader reads the last hour again.
     sharded.cluster.kill(HOST)?;
     sharded.cluster.restart(HOST).await?;

@@ -26,7 +26,7 @@ use super::loss::{Loss, Losses};
 use super::outbox::{Finding, Outbox, identity};
 use super::replay::PastAlerts;
 use super::triage::Triage;
-use super::turn::Turn;
+use super::turn::{Turn, has_moved};
 use crate::meter;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -327,8 +327,7 @@ impl Scanner {
             return;
         }
         let created = self.creation(node, &change.tenant, change.revision);
-        // A deleted tenant needs no alerts. One that has moved does, but its new shard lacks the history.
-        if created.is_none() && !node.shards().has_left(&change.tenant) {
+        if created.is_none() && !has_moved(node, &change.tenant) {
             return;
         }
         if is_replay && let Some(created) = created {
@@ -441,7 +440,7 @@ impl Scanner {
     async fn finish_turn(&mut self, node: &Node, mut turn: Turn) {
         for (revision, by) in turn.found {
             let Some(created) = self.creation(node, &turn.key.tenant, revision) else {
-                turn.expired += u64::from(node.shards().has_left(&turn.key.tenant));
+                turn.expired += u64::from(has_moved(node, &turn.key.tenant));
                 continue;
             };
             // The turn may have judged a copy from before an erasure.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use portcullis_machine::Change;
-use portcullis_model::{Object, Revision};
+use portcullis_model::{Object, Revision, TenantId};
 use portcullis_node::{Node, ViewError};
 use tokio::time::Instant;
 
@@ -26,6 +26,12 @@ pub(super) struct Turn {
     started: Instant,
 }
 
+/// Returns whether a tenant has left this shard or moved to it. Changes from before that cannot be judged here, and count as lost.
+/// Those of a tenant that was only deleted need no alerts.
+pub(super) fn has_moved(node: &Node, tenant: &TenantId) -> bool {
+    node.shards().has_left(tenant) || node.shards().arrived_at(tenant).is_some()
+}
+
 impl Turn {
     pub(super) fn run(node: &Node, key: Key, spans: &[Span]) -> Self {
         let mut turn = Self {
@@ -38,14 +44,12 @@ impl Turn {
             unreadable: 0,
             started: Instant::now(),
         };
-        // A deleted tenant needs no alerts. One that has moved does, but its new shard lacks the history.
-        let (created, floor) = match node.reads().tenant_created(&turn.key.tenant) {
-            Some(created) => (Revision(created.0.saturating_sub(1)), node.history_floor()),
-            None if node.shards().has_left(&turn.key.tenant) => (Revision(0), Revision(u64::MAX)),
-            None => (Revision(u64::MAX), Revision(0)),
-        };
+        let created = node.reads().tenant_created(&turn.key.tenant);
+        let before_tenant = Revision(created.map_or(u64::MAX, |created| created.0.saturating_sub(1)));
+        let floor = before_tenant.max(node.history_floor());
+        let ignored_upto = if has_moved(node, &turn.key.tenant) { Revision(0) } else { before_tenant };
         for span in spans {
-            turn.reached = created.clamp(span.after, span.upto);
+            turn.reached = ignored_upto.clamp(span.after, span.upto);
             let retained = floor.clamp(turn.reached, span.upto);
             turn.expired += retained.0 - turn.reached.0;
             turn.reached = retained;
