@@ -151,7 +151,8 @@ impl Client {
     }
 
     fn is_verified(&self, endpoint: &str) -> bool {
-        let (nodes, known) = (self.endpoints.nodes(), self.identities.lock());
+        let nodes = self.endpoints.nodes();
+        let known = self.identities.lock();
         nodes.iter().any(|node| node.endpoint == endpoint && known.by_endpoint.contains_key(&node.label))
     }
 }

@@ -56,7 +56,8 @@ pub(crate) fn of_shards(options: Options) -> portcullis_server::DecisionLogs {
 
 pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Result<Log> {
     let Some(options) = options else { return Ok(Log::default()) };
-    let (node, clock) = (Arc::downgrade(node), Arc::downgrade(node));
+    let clock = Arc::downgrade(node);
+    let node = Arc::downgrade(node);
     let log = Log::start(
         options,
         Box::new(move |tenant, grant| {

@@ -170,7 +170,8 @@ impl CallContext {
         let node = service.node.clone();
         let decisions = service.decisions.clone();
         let denials = service.denials.clone();
-        let (premises, in_force) = (Premises::default(), InForce::InAllShards);
+        let premises = Premises::default();
+        let in_force = InForce::InAllShards;
         Ok(Self {
             node,
             admission,

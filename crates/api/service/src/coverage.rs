@@ -161,7 +161,8 @@ impl Reach<'_> {
         if !key.key.as_str().parse().is_ok_and(|id: KeyId| api_key::object_of_id(id) == *key) {
             return answer(true, unknown);
         }
-        let (tenant, system) = (self.tenant, TenantId::system());
+        let tenant = self.tenant;
+        let system = TenantId::system();
         let place = if *tenant == system { "all calls".to_owned() } else { format!("rights over `{tenant}`") };
         let covers = format!("it covers {place} of the API key `{}`", key.key);
         let keys = Reach { tenant: &system, ..self };

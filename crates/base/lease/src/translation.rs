@@ -63,7 +63,8 @@ fn play_holder(start: Duration, events: &[(u64, Heard)]) -> (Holder, Vec<String>
             Heard::Ask => format!("{:?}", holder.request(now)),
             Heard::Granted { epoch, number, length, barrier } => {
                 let length = Duration::from_millis(*length);
-                let (epoch, barrier) = (Epoch(*epoch), Position::new(*epoch, *barrier));
+                let barrier = Position::new(*epoch, *barrier);
+                let epoch = Epoch(*epoch);
                 let grant = Grant { epoch, incarnation: 1, number: *number, length, barrier, visible: 0 };
                 format!("{:?}", holder.granted(&now, grant))
             }

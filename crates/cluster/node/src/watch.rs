@@ -145,7 +145,8 @@ impl Watches<'_> {
         // Subscribe first, so that every later change wakes the watcher.
         let subscription = notifier::subscribe(&self.node.shared(), &watched.tenant);
         if let Some(token) = &mut since {
-            let (shards, position) = (self.node.shards(), crate::Position::Token(*token));
+            let shards = self.node.shards();
+            let position = crate::Position::Token(*token);
             *token = shards.resume(&watched.tenant, position, Some(&watched.filter), deadline).await?.unwrap_or(*token);
         }
         let served = match since {

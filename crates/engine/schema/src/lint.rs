@@ -126,7 +126,8 @@ impl Linter<'_> {
             self.warn(WarningKind::ArrowToRelation { arrow: arrow.to_string(), target_type }, location);
         }
         if found.is_empty() {
-            let (arrow, missing) = (arrow.to_string(), arrow.target.clone());
+            let missing = arrow.target.clone();
+            let arrow = arrow.to_string();
             self.warn(WarningKind::ArrowToNowhere { arrow, missing }, location);
         }
         if let Some(userset) = usersets {

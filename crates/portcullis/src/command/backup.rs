@@ -246,7 +246,8 @@ fn list(output: Output, location: &str) -> anyhow::Result<()> {
     if store.folder().is_some_and(|folder| !folder.is_dir()) {
         bail!("`{location}` is not a folder: give the folder that holds the backups");
     }
-    let (mut shards, mut rows) = (BTreeMap::new(), Vec::new());
+    let mut shards = BTreeMap::new();
+    let mut rows = Vec::new();
     for listed in catalog::list(&store)? {
         let shard = shards.entry(listed.cluster).or_insert_with(|| catalog::shard_of(&store, &listed)).clone();
         let created_at = portcullis_wire::wire_timestamp(listed.created_at);

@@ -236,7 +236,8 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
             return Ok(());
         }
     };
-    let (tenant, id) = (String::new(), flags.request.to_string());
+    let tenant = String::new();
+    let id = flags.request.to_string();
     let duration = flags.duration.map(wire_duration).transpose()?;
     let options = Some(write_options(flags.write));
     let mut is_unchecked = false;

@@ -99,7 +99,8 @@ fn refuse_comment(text: &str, span: Span, style: ScalarStyle, value: &str) -> an
         && let Some(comment) = after.trim_start_matches([' ', '\t']).strip_prefix('#')
         && comment.trim_start_matches('#').starts_with(|letter: char| !letter.is_whitespace())
     {
-        let (line, comment) = (span.end.line(), comment.lines().next().unwrap_or_default());
+        let line = span.end.line();
+        let comment = comment.lines().next().unwrap_or_default();
         bail!("line {line}: YAML reads `#{comment}` as a comment: {QUOTE}, or begin the comment with `# `");
     }
     if style == ScalarStyle::Literal {

@@ -70,7 +70,8 @@ pub(super) fn start(settings: &Settings, data_dir: &Path) -> anyhow::Result<Back
         )
     };
     for entry in std::fs::read_dir(data_dir).into_iter().flatten().flatten() {
-        let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = entry.path();
         if name == LOCATION_FILE && backups.schedule.is_none() {
             backups.lacks_location = Some(stopped(&path, "backup-to "));
         } else if let Some((LOCATION_FILE, shard)) = name.split_once('.') {
@@ -145,6 +146,7 @@ fn schedule(
     {
         bail!("{setting}: `{location}` is inside the data folder, and would be lost with it: choose another folder");
     }
-    let (keep, archives) = (settings.backup_keep.value, settings.archive_changes.value);
+    let keep = settings.backup_keep.value;
+    let archives = settings.archive_changes.value;
     Ok(BackupSchedule { store, every: Duration::from_secs(every_s), keep, archives })
 }

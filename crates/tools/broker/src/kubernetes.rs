@@ -166,7 +166,8 @@ impl Kubernetes {
 
     /// Remembers a binding if this broker created it and it can still give access.
     fn note(&mut self, binding: &Value) -> Option<(Key, Entry)> {
-        let (metadata, annotations) = (&binding["metadata"], &binding["metadata"]["annotations"]);
+        let metadata = &binding["metadata"];
+        let annotations = &metadata["annotations"];
         let name = metadata["name"].as_str()?;
         let namespace = metadata["namespace"].as_str()?;
         let key = Key::parse(name.strip_prefix(NAME_PREFIX)?)?;

@@ -70,7 +70,8 @@ pub(super) async fn many(
             .into());
     }
     let mut result = BTreeMap::new();
-    let (mut ids, mut queries) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut queries = Vec::new();
     for item in &message.checks {
         match Item::of_batch(item)?.query(&target, &model) {
             Ok(query) => {

@@ -30,7 +30,8 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 async fn overview(cx: &Context) -> Outcome {
-    let (current, inherited) = (current::direct(cx).await?, current::through_groups(cx).await?);
+    let current = current::direct(cx).await?;
+    let inherited = current::through_groups(cx).await?;
     let pending = requests(cx, v1::access_request::State::Pending, "pending").await?;
     let cancelled = Box::pin(cancelled(cx)).await?;
     let offered = request::eligible(cx, ui::PAGE_SIZE, cx.param("offers")).await?;

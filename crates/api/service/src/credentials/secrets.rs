@@ -84,7 +84,8 @@ impl Secrets {
 /// Returns up to `max` secrets of a key in the order of their ids, including ended ones. Number 1 need not be among them: a copy of
 /// `system` may lack ended grants, and so may a root that adopted one.
 pub(crate) fn stored_secrets(node: &Node, source: &Source, id: KeyId, max: usize) -> Result<Vec<Grant>, ViewError> {
-    let (all, prefix) = (GrantFilter::default(), format!("{OBJECT_TYPE}.{id}."));
+    let all = GrantFilter::default();
+    let prefix = format!("{OBJECT_TYPE}.{id}.");
     let page = node.reads().grants(source, &TenantId::system(), &all, false, Some(prefix.as_bytes()), max)?;
     let mut secrets: Vec<Grant> = page.found.items.into_iter().filter(|grant| is_secret(grant, id)).collect();
     // Before 0.3.0, other grants could take ids with this prefix, and they may fill the page.

@@ -44,7 +44,8 @@ fn replacement(message: &v1::ReplaceSubjectsRequest) -> Result<ReplaceSubjects, 
     let relation: RelationName = wire::field("relation", &message.relation)?;
     if message.subjects.len() > limit::UPDATES_MAX {
         // The usual advice, to split the request, would make each part delete the others.
-        let (given, max) = (message.subjects.len(), limit::UPDATES_MAX);
+        let given = message.subjects.len();
+        let max = limit::UPDATES_MAX;
         let problem = format!("{given} subjects exceed the limit of {max}: use a group, or `relationship reconcile`");
         return Err(reason::TOO_MANY.error(problem));
     }

@@ -74,7 +74,8 @@ impl Reading {
         let (token, after) = match from {
             ReadStart::First(freshness) => (call.snapshot_token(freshness).await?, None),
             ReadStart::After(token, after) => {
-                let (kinds, relationships) = ([ChangeKind::Relationship].into(), vec![filter.clone()]);
+                let kinds = [ChangeKind::Relationship].into();
+                let relationships = vec![filter.clone()];
                 let read = WatchFilter { kinds, relationships, ..WatchFilter::default() };
                 let resumed = call.node.shards().resume(&tenant, Position::Token(token), Some(&read), call.deadline);
                 (resumed.await?.unwrap_or(token), Some(after))

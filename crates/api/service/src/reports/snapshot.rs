@@ -27,7 +27,8 @@ pub(super) struct TenantSnapshot {
 /// Collects a list field from all pages of a method.
 macro_rules! all {
     ($then:ident.$method:ident($request:expr).$items:ident) => {{
-        let (mut request, mut items) = ($request, Vec::new());
+        let mut request = $request;
+        let mut items = Vec::new();
         loop {
             let page = $then.service.$method($then.request(request.clone())).await?;
             items.extend(page.$items);

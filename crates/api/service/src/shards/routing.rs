@@ -195,7 +195,8 @@ impl Service {
             }
             // Otherwise a fence may have been published just after the tenant was located.
             if shards.residence(&tenant) == before {
-                let (node, guarded_tenant) = (Arc::clone(&self.node), tenant.clone());
+                let node = Arc::clone(&self.node);
+                let guarded_tenant = tenant.clone();
                 let is_unchanged = Box::new(move || node.shards().residence(&guarded_tenant) == before);
                 routing::settle(Some(OwnershipGuard { is_unchanged, retry: to })).map_err(undelivered)?;
                 shards.require_serving(Some(&tenant))?;

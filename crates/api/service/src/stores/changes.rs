@@ -55,7 +55,8 @@ impl CallContext {
         let token = query.after.map(|after| Position::Token(Token { group: after.group, revision: read_upto(after) }));
         let mut resumed = None;
         if let Some(position) = token.or(query.start.map(Position::Time)) {
-            let (kinds, types) = ([ChangeKind::Relationship].into(), query.object_type.iter().cloned().collect());
+            let kinds = [ChangeKind::Relationship].into();
+            let types = query.object_type.iter().cloned().collect();
             let filter = WatchFilter { kinds, types, relationships: Vec::new() };
             resumed = match self.node.shards().resume(store, position, Some(&filter), self.deadline).await {
                 Ok(token) => token.map(|Token { group, revision }| ChangePosition { group, revision, index: LAST }),

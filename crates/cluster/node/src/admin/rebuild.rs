@@ -130,7 +130,8 @@ impl Rebuild {
         let applied = store.applied().map_or(0, |applied| applied.index);
         // An entry that is not known to be committed may be a revocation that was acknowledged.
         offline::apply_remaining(&log, &mut store, &mut |_| ()).map_err(failed)?;
-        let (diverges_after, reviewed_upto) = (Some(Revision(applied)), Revision::default());
+        let diverges_after = Some(Revision(applied));
+        let reviewed_upto = Revision::default();
         Ok(Self { store, survivor: Some(log), staging, group, node, diverges_after, reviewed_upto })
     }
 
@@ -286,7 +287,8 @@ struct Stopped {
 impl Stopped {
     fn copy(data_dir: &Path, faults: Faults) -> Result<Self, RebuildError> {
         let (owner, log) = Self::log(data_dir)?;
-        let (group, node) = (GroupId(owner.group), NodeId(owner.node));
+        let group = GroupId(owner.group);
+        let node = NodeId(owner.node);
         let staging = Staging::in_existing(data_dir)?;
         open_state(data_dir, group, faults)?.copy_to(&staging.path().join("state")).map_err(failed)?;
         let store = open_state(&staging.path(), group, faults)?;

@@ -378,7 +378,8 @@ impl Reads<'_> {
 
     /// Returns the digest of a tenant's latest configuration. During a change it may be that of no revision.
     pub async fn configuration_digest(self, tenant: &TenantId) -> Result<[u8; 32], ViewError> {
-        let (reader, tenant) = (self.node.reader.clone(), tenant.clone());
+        let reader = self.node.reader.clone();
+        let tenant = tenant.clone();
         let digest = crate::read::past::blocking(move || Ok(reader.configuration_digest(&tenant))).await?;
         digest.map_err(|error| ViewError::failed(&error))
     }

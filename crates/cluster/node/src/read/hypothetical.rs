@@ -51,7 +51,8 @@ impl Checks<'_> {
     ) -> Result<ExplainedDecision, DecideError> {
         self.node.metering().charge(tenant, Load::Checks(1))?;
         let served = self.prove_fresh_with_watermark(Freshness::Linearizable, tenant, deadline).await?;
-        let (now, of) = (self.node.wall(), tenant.clone());
+        let now = self.node.wall();
+        let of = tenant.clone();
         let evaluation = async move {
             let served = Served { view: Arc::new(served.view.with_schema(&of, &schema)), then: Some(now), ..served };
             let stored = stored(&served.view, &of)?;
@@ -76,10 +77,12 @@ impl Checks<'_> {
     ) -> Result<Vec<HeldAccess>, DecideError> {
         self.node.metering().charge(tenant, Load::Checks(permissions.len() as u64))?;
         let served = self.prove_fresh_with_watermark(Freshness::Linearizable, tenant, deadline).await?;
-        let (now, of) = (self.node.wall(), tenant.clone());
+        let now = self.node.wall();
+        let of = tenant.clone();
         let evaluation = async move {
             let unlocked = served.view.without_locks(&of);
-            let (actual, unlocked) = (stored(&served.view, &of)?, stored(&unlocked, &of)?);
+            let actual = stored(&served.view, &of)?;
+            let unlocked = stored(&unlocked, &of)?;
             let search = Search { actual, unlocked, subject: &subject, now, context: Context::default(), deadline };
             search.run(&permissions, range)
         };

@@ -33,7 +33,8 @@ impl Checks<'_> {
     ) -> Result<FoundNames, DecideError> {
         self.node.metering().charge(tenant, Load::Checks(1))?;
         let view = self.prove_fresh_with_watermark(Freshness::Linearizable, tenant, deadline).await?.view;
-        let (part, of) = (part.to_ascii_lowercase(), tenant.clone());
+        let part = part.to_ascii_lowercase();
+        let of = tenant.clone();
         let search = async move {
             let index = view.tenant(&of).ok_or_else(|| CheckError::unusable(&view, &of))?.index();
             let mut names = BTreeSet::new();

@@ -44,7 +44,8 @@ struct Delivery {
 /// Runs on the replica of the root until it is dropped.
 pub(crate) async fn follow_directory(node: Weak<Node>) {
     let mut deliveries = BTreeMap::new();
-    let (mut ask_at, mut turns) = (Instant::now(), 0..);
+    let mut ask_at = Instant::now();
+    let mut turns = 0..;
     loop {
         let Some(node) = node.upgrade() else { return };
         let shards = node.shards();
@@ -106,7 +107,8 @@ fn deliver(node: &Arc<Node>, deliveries: &mut BTreeMap<NodeId, Delivery>) {
         let node = Arc::clone(node);
         let begun = Instant::now();
         let attempt = tokio::spawn(async move {
-            let (shards, deadline) = (node.shards(), begun + SEND_TIMEOUT);
+            let shards = node.shards();
+            let deadline = begun + SEND_TIMEOUT;
             // A node outside the root answers for the root only if it has lost its directory. It then knows nobody to ask.
             if was_taken && shards.call_node(id, ROOT_GROUP, Request::Ping, deadline).await.is_err() {
                 return true;

@@ -355,7 +355,8 @@ async fn owns_its_id(root: &Node, directory: &Directory) -> bool {
 
 async fn start(root: &Arc<Node>, shard: GroupId, name: &str) -> Option<Weak<Node>> {
     let process = &root.process;
-    let (name, folder) = (name.to_owned(), process.folder_of(shard));
+    let name = name.to_owned();
+    let folder = process.folder_of(shard);
     let is_open = process.shards.stopped().get(&shard).is_some_and(|earlier| earlier.strong_count() > 0);
     if is_open || root.is_stopping.load(Ordering::Acquire) {
         return None;
@@ -393,7 +394,8 @@ async fn start(root: &Arc<Node>, shard: GroupId, name: &str) -> Option<Weak<Node
     hosted.insert(shard, Arc::clone(&replica));
     root.hosted.store(Arc::new(hosted));
     process.shards.replicas_changed.send_replace(());
-    let (root, started) = (Arc::downgrade(root), Arc::downgrade(&replica));
+    let root = Arc::downgrade(root);
+    let started = Arc::downgrade(&replica);
     tokio::spawn(async move {
         let why = replica.failed().await;
         if let Some(root) = root.upgrade()

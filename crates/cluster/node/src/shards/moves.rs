@@ -186,7 +186,8 @@ impl<'n> Shards<'n> {
 
     /// Returns why a shard would take over no tenant, if it answers in time.
     pub async fn refusal_of_moves(self, tenant: &TenantId, to: GroupId, deadline: Instant) -> Option<String> {
-        let (id, generation) = (NO_MOVE, Revision::default());
+        let id = NO_MOVE;
+        let generation = Revision::default();
         let tenant_move = Move { tenant: tenant.clone(), id, generation, from: self.node.group_id, to };
         self.move_status(&tenant_move, deadline).await.ok()?.obstacle
     }
@@ -330,7 +331,8 @@ impl<'n> Shards<'n> {
             .wait_published(revision.0, deadline)
             .await
             .map_err(|error| self.unreachable(node.group_id, &error))?;
-        let (directory, view) = (node.process.directory(), node.reader.view());
+        let directory = node.process.directory();
+        let view = node.reader.view();
         let is_fenced = |stage: &Stage| matches!(stage, Stage::Fenced { fence, .. } if fence.revision < revision);
         let mut fenced = view.resident.transits().filter(|it| is_fenced(&it.stage)).map(|it| &it.tenant_move);
         Ok(fenced.find(|tenant_move| directory.tenants.get(&tenant_move.tenant) == Some(&tenant_move.from)).cloned())

@@ -151,7 +151,8 @@ impl Shards<'_> {
     }
 
     pub(super) async fn own_rights(self) -> Result<Reply, ShardError> {
-        let (reader, shard) = (self.node.reader.clone(), self.node.group_id);
+        let reader = self.node.reader.clone();
+        let shard = self.node.group_id;
         let (position, rows) = read(self.node, move || reader.present()?.rights(shard)).await?;
         Ok(Reply::Rights(position, rows))
     }
@@ -184,7 +185,8 @@ impl Shards<'_> {
 
     /// Takes the next step of whatever recovery is unfinished.
     async fn recover(self) -> Result<(), ShardError> {
-        let (node, deadline) = (self.node, || Instant::now() + STEP_TIMEOUT);
+        let node = self.node;
+        let deadline = || Instant::now() + STEP_TIMEOUT;
         let is_restored = |shard: &Shard| shard.state == Phase::Recovering && !shard.members.is_empty();
         if !node.process.directory().shards().any(is_restored)
             && !self.root_recovery()?.is_pending()

@@ -75,12 +75,13 @@ impl Reader {
             batch.put(Key::read(&key), None);
             erases = true;
         }
-        // A database snapshot that sees the originals would keep them in the tables. A purge may begin as soon as they are deleted,
-        // and a snapshot until then.
+        // A database snapshot that still sees the originals keeps them on disk, so a purge waits for every snapshot that is older
+        // than the mark. The first mark is for a purge that starts the moment the originals are deleted.
         if erases {
             reads.db.begin_erasure();
         }
         reads.db.write(&batch)?;
+        // The second mark covers a snapshot that was taken between the first and the write.
         if erases {
             reads.db.begin_erasure();
         }

@@ -51,7 +51,8 @@ impl LatestReader {
     }
 
     pub fn report(&self) -> Result<Report, StoreError> {
-        let (shard, lineage) = (self.rows.keys().group, self.rows.get(&LINEAGE, Global, ())?.unwrap_or_default());
+        let shard = self.rows.keys().group;
+        let lineage = self.rows.get(&LINEAGE, Global, ())?.unwrap_or_default();
         let gaps = lineage.successions().iter().map(|it| Gap { shard, after: it.committed, before: it.first });
         Report::read(&self.rows, self.revision(), gaps.collect()).map_err(unreadable)
     }

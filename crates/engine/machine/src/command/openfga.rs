@@ -151,7 +151,8 @@ impl Exclusions {
         state: &S,
         tenant: &TenantId,
     ) -> Read<BTreeSet<(TypeName, RelationName)>> {
-        let (mut others, mut subtracted) = (BTreeSet::new(), BTreeSet::new());
+        let mut others = BTreeSet::new();
+        let mut subtracted = BTreeSet::new();
         for model in self.schema.iter().chain(&older_models(state, tenant)?) {
             for (object_type, name, _) in model.stored_relations() {
                 let set = if model.takes_away(object_type, name.as_str()) { &mut subtracted } else { &mut others };

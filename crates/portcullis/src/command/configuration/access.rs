@@ -182,7 +182,8 @@ struct Comparer<'a> {
 impl Comparer<'_> {
     /// Compares the subjects that either version may allow or exclude. All others are treated like the wildcard.
     fn add(&mut self, query: SubjectQuery<'_>) {
-        let (context, budget) = (self.context, Budget::new(&|| false));
+        let context = self.context;
+        let budget = Budget::new(&|| false);
         let listing = Budget { visited: limit::LOOKUP_VISITED_MAX, ..budget };
         let mut ids: BTreeSet<ObjectKey> = BTreeSet::new();
         let mut has_wildcard = false;

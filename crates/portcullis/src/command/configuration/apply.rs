@@ -106,7 +106,8 @@ async fn attempt(client: &Client, global: &Global, wanted: &Wanted, is_first: bo
     let is_atomic = expected_digest.is_some();
     let request = v1::ApplyConfigurationRequest { expected_digest, ..change::request(old, &new) };
     if is_atomic {
-        let (bytes, max) = (portcullis_service::size::of_item(&request), limit::MESSAGE_BYTES_MAX);
+        let bytes = portcullis_service::size::of_item(&request);
+        let max = limit::MESSAGE_BYTES_MAX;
         ensure!(bytes < max, "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts");
     } else {
         eprintln!(

@@ -163,7 +163,8 @@ fn steps(old: &Configuration, new: &Configuration) -> Vec<WriteGroup> {
         add(Some(Phase::Switch), vec![Write::DeleteEntitlement(id)]);
     }
     for (id, entitlement) in changed(&old.entitlements, &new.entitlements) {
-        let (id, entitlement) = (id.clone(), Box::new(entitlement.clone()));
+        let id = id.clone();
+        let entitlement = Box::new(entitlement.clone());
         if old.entitlements.contains_key(&id) {
             add(Some(Phase::Switch), vec![Write::UpdateEntitlement(id, entitlement)]);
         } else {

@@ -147,7 +147,8 @@ impl<'a> Copy<'a> {
 
     /// Copies the changes that the source has listed so far.
     pub(super) async fn catch_up(&mut self) -> anyhow::Result<()> {
-        let (mut changes, mut unparsed) = (BTreeMap::new(), BTreeMap::new());
+        let mut changes = BTreeMap::new();
+        let mut unparsed = BTreeMap::new();
         let mut token = self.token.clone();
         loop {
             let start_time = if token.is_empty() { self.start_time.as_str() } else { "" };
@@ -157,7 +158,8 @@ impl<'a> Copy<'a> {
                 break;
             }
             for change in &page.changes {
-                let (key, is_write) = (change.tuple_key.as_ref(), change.operation() == v1::TupleOperation::Write);
+                let key = change.tuple_key.as_ref();
+                let is_write = change.operation() == v1::TupleOperation::Write;
                 let name = key.map(text).unwrap_or_default();
                 unparsed.remove(&name);
                 match parsed(key) {

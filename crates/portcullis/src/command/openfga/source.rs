@@ -49,7 +49,8 @@ impl Source {
         if uri.host().is_some_and(portcullis_http_client::is_loopback) {
             config = config.proxy(None);
         }
-        let (agent, token_file) = (config.build().into(), flags.from_token_file.clone());
+        let agent = config.build().into();
+        let token_file = flags.from_token_file.clone();
         let mut source =
             Self { agent, url: format!("{url}/stores"), token_file, store: v1::GetStoreResponse::default() };
         let id = match &flags.store {

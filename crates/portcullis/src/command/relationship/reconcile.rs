@@ -128,7 +128,8 @@ async fn read(client: &Client, command: &Reconcile) -> anyhow::Result<BTreeMap<R
         let (number, line) = record?;
         let Tuple { relationship, qualifier } = line.parse()?;
         if !command.filter.matches(&relationship) {
-            let (file, location) = (command.file.display(), format.location(number, &line));
+            let file = command.file.display();
+            let location = format.location(number, &line);
             bail!(
                 "`{file}`; nothing was written: {location}: it does not match --filter: remove it, or widen the filter"
             );

@@ -130,7 +130,8 @@ pub(super) async fn decide(cx: &Context) -> Outcome {
             Ok(decided) => position = decided.position,
             Err(error) if index == 0 => return Err(error),
             Err(error) => {
-                let (done, problem) = (index * limit::UPDATES_MAX, wording::message(&error));
+                let done = index * limit::UPDATES_MAX;
+                let problem = wording::message(&error);
                 let text = format!("{verb} {done} of {} grants, and then stopped: {problem}", grants.len());
                 return Ok(Reply::Redirect(url(cx), Tone::Warn, text));
             }

@@ -42,7 +42,8 @@ impl ShardPlace {
     pub fn find(data_dir: &Path, name: &str, backed_up: Option<ShardIdentity>) -> Result<Self, RebuildError> {
         let member = log::member_of(&data_dir.join("log")).map_err(folder_error(data_dir))?;
         let (owner, cluster) = member.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?;
-        let (node, cluster) = (NodeId(owner.node), ClusterId(cluster));
+        let node = NodeId(owner.node);
+        let cluster = ClusterId(cluster);
         let directory = Directory::read(data_dir).map_err(folder_error(data_dir))?;
         if crate::shards::superseded_by(data_dir).is_some() {
             return Err(RebuildError::Superseded(data_dir.to_owned()));
@@ -100,7 +101,8 @@ impl Rebuild {
         let ShardPlace { folder, shard, node, cluster, directory } = place;
         let mut rebuild = Self::empty(folder, shard.id, *node)?;
         offline::make_sole_voter(&mut rebuild.store, LogId { term: 1, index: 1 }, *node).map_err(failed)?;
-        let (origin, version) = (directory.origin().unwrap_or(*cluster), directory.version);
+        let origin = directory.origin().unwrap_or(*cluster);
+        let version = directory.version;
         let first = InitialiseShard { cluster: *cluster, origin, shard: shard.id, founder: *node, version };
         rebuild.apply_step(ShardCommand::InitialiseShard(first), None)?;
         Ok(rebuild)
@@ -160,7 +162,8 @@ impl Rebuild {
             client,
             region,
         });
-        let (running, lost) = (shards.running.clone(), shards.lost.clone());
+        let running = shards.running.clone();
+        let lost = shards.lost.clone();
         let awaited = AwaitShards { known: committed, running, lost, nodes: Some(nodes.collect()), former };
         self.recover_group(cluster, listing.incarnation, Some(awaited), reason)
     }
@@ -195,7 +198,8 @@ impl Rebuild {
         if let Some(awaited) = awaited {
             self.apply_step(ShardCommand::AwaitShards(awaited), None)?;
         }
-        let (series, leaf) = (ClusterId(SystemEntropy.bytes()), self.next_leaf()?);
+        let series = ClusterId(SystemEntropy.bytes());
+        let leaf = self.next_leaf()?;
         self.apply_step(
             ShardCommand::RecoverGroup(RecoverGroup { cluster, node: self.node, succession, series }),
             Some(reason),

@@ -39,7 +39,8 @@ impl<'n> Auth<'n> {
     ) -> BoxFuture<'n, Result<(), WriteError>> {
         async move {
             let Some(request) = admission.decided.as_ref().map(|decided| &decided.request) else { return Ok(()) };
-            let (command, system) = (write.proposal.command(), TenantId::system());
+            let command = write.proposal.command();
+            let system = TenantId::system();
             let is_over_rights = request.needs.iter().any(|right| OVER_RIGHTS.contains(right));
             if !(command.waits_for_shards(&write.tenant)
                 && (is_over_rights || request.needs.is_empty())
@@ -118,7 +119,8 @@ impl<'n> Auth<'n> {
         over: &Object,
         command: &Command,
     ) -> Result<BTreeMap<GroupId, TenantId>, ViewError> {
-        let (reads, system) = (self.node.reads(), TenantId::system());
+        let reads = self.node.reads();
+        let system = TenantId::system();
         let mut scopes = Vec::new();
         match command {
             Command::RevokeGrants(revoke) => {

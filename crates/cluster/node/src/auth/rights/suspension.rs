@@ -327,7 +327,8 @@ impl<'n> Auth<'n> {
 
     /// Answers the root's question about a holder of rights over a tenant, or passes it on to the tenant's shard.
     pub(crate) async fn is_suspended(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
-        let (shards, tenant) = (self.node.shards(), &suspect.tenant);
+        let shards = self.node.shards();
+        let tenant = &suspect.tenant;
         // This asks only about the shard's blocks, whatever has become of the tenant.
         if suspect.needs.is_empty() && self.node.reader.view().resident.is_withheld(tenant) {
             return self.is_suspended_here(suspect, deadline).await;

@@ -70,7 +70,8 @@ impl Shards<'_> {
             self.step(&tenant_move, MoveStep::Cancel, deadline).await?;
             return Ok(MoveReply::Status(self.own_status(&tenant_move)));
         }
-        let (reader, rows_max) = (self.node.reader.clone(), self.node.process.config.databases.move_batch_rows);
+        let reader = self.node.reader.clone();
+        let rows_max = self.node.process.config.databases.move_batch_rows;
         let batch = blocking(move || reader.transfer(&tenant_move.tenant, since, upto, cursor, rows_max)).await;
         let batch = batch.map_err(|error| ShardError::failed(&error))?;
         Ok(MoveReply::Rows(RowBatch { batch, upto, position: self.position(), stage }))

@@ -24,10 +24,12 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 impl Shards<'_> {
     /// Returns whether the root has learnt anything, so that there may be more nodes to ask. A node of each running shard must answer.
     pub(super) async fn adopt_newest_directory(self) -> Result<bool, ShardError> {
-        let (own, recovery) = (self.node.process.directory(), self.root_recovery()?);
+        let own = self.node.process.directory();
+        let recovery = self.root_recovery()?;
         let ask =
             |(id, _): (NodeId, &Peer)| self.call_node(id, ROOT_GROUP, Request::Directory, Instant::now() + ASK_TIMEOUT);
-        let (mut failures, mut all) = (BTreeMap::new(), Vec::new());
+        let mut failures = BTreeMap::new();
+        let mut all = Vec::new();
         for ((id, _), reply) in own.outside().zip(join_all(own.outside().map(ask)).await) {
             match reply {
                 Ok(Reply::Directory(Some(directory), _)) => all.push(directory),
@@ -52,7 +54,8 @@ impl Shards<'_> {
     }
 
     async fn adopt_differences(self, own: &Directory, newest: &Directory) -> Result<bool, ShardError> {
-        let (me, deadline) = (self.node.id(), Instant::now() + STEP_TIMEOUT);
+        let me = self.node.id();
+        let deadline = Instant::now() + STEP_TIMEOUT;
         let mut hosted = newest.shards().filter(|shard| shard.members.contains_key(&me));
         // An empty replica under a member's id would have lost its votes.
         if newest.retired.contains(&me) || hosted.any(|shard| !self.node.process.folder_of(shard.id).exists()) {

@@ -99,7 +99,8 @@ impl History<'_> {
     }
 
     async fn resume(self, erasure: &UnfinishedErasure) -> Result<(), ResumeError> {
-        let (subject, shards) = (erasure.subject(), self.node.shards());
+        let subject = erasure.subject();
+        let shards = self.node.shards();
         if !self.node.is_root() {
             // The copy of `system` could bring the name back.
             let reply = shards.call(ROOT_GROUP, Request::IsErasing(subject.clone()), deadline()).await?;
@@ -182,7 +183,8 @@ impl History<'_> {
     }
 
     async fn reactivate(self, tenant: TenantId, subject: &Object, until: Option<Timestamp>) -> Result<(), ResumeError> {
-        let (reads, writes) = (self.node.reads(), self.node.writes());
+        let reads = self.node.reads();
+        let writes = self.node.writes();
         let source = reads.source(Freshness::Linearizable, deadline()).await?;
         let found = reads.deactivation(&source, &tenant, subject)?.found;
         drop(source);

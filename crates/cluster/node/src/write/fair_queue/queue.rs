@@ -141,7 +141,8 @@ impl<W> Queue<W> {
     pub(crate) fn acquire(&mut self, now: Duration, tenant: &TenantId, cost: Cost) -> bool {
         self.arrivals.note(now, tenant);
         self.note_neighbour(now, tenant);
-        let (cost, slots) = (self.fitted(cost), self.slots_for(now, cost));
+        let slots = self.slots_for(now, cost);
+        let cost = self.fitted(cost);
         let line = self.lines.entry(tenant.clone()).or_default();
         let is_first = line.ahead_of(cost) == 0;
         let fits = self.taken + cost.slots <= self.slots.all && line.taken + cost.slots <= slots;

@@ -300,7 +300,8 @@ pub(in crate::state) fn parse_suffix(suffix: &[u8], order: Order) -> Option<Rela
             (Object { object_type: next()?.parse().ok()?, key: next()?.parse().ok()? }, next()?, next()?)
         }
         Order::Subject => {
-            let (subject, relation) = (next()?, next()?);
+            let subject = next()?;
+            let relation = next()?;
             (next()?.parse().ok()?, relation, subject)
         }
     };

@@ -89,7 +89,8 @@ impl EndState {
         let mut changed: Vec<_> =
             self.changed.iter().filter_map(|(id, old)| Some((id, old, self.roles.get(id)?))).collect();
         changed.sort_by_key(|(id, ..)| lengths.get(id).copied());
-        let (mut effects, mut marks) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut marks = Vec::new();
         for (id, old, new) in changed {
             let RoleSpec { permissions, inherits, elevated_only } = new.clone();
             inheritance::check_size(id, &permissions, &inherits)?;

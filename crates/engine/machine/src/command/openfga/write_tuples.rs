@@ -21,7 +21,8 @@ impl WriteTuples {
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let mut write_set = WriteSet::default();
         for update in &self.write.updates {
-            let (tenant, relationship) = (tenant.clone(), update.relationship().clone());
+            let tenant = tenant.clone();
+            let relationship = update.relationship().clone();
             if matches!(update, Update::Delete(_)) {
                 write_set.may_remove.push(Touch::Relationship(tenant, relationship));
             } else {

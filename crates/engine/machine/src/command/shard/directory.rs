@@ -105,7 +105,8 @@ impl ChangeShard {
         }
         let listed = state.listed_shard(self.id)?.filter(|shard| !shard.is_deleted() && shard.name == self.name);
         let before = listed.ok_or_else(|| Refusal::Missing(name()))?;
-        let (mut shard, mut effects) = (before.clone(), Vec::new());
+        let mut shard = before.clone();
+        let mut effects = Vec::new();
         match self.change {
             ShardChange::Formed if shard.state == Phase::Forming => shard.state = Phase::Serving,
             ShardChange::Formed => shard.require_serving()?,

@@ -175,7 +175,8 @@ impl Rollback {
 impl Report {
     /// Returns the report of a shard whose last revision is `revision`.
     pub fn read<S: Records>(state: &S, revision: Revision, gaps: BTreeSet<Gap>) -> Read<Self> {
-        let (progress, mut recoveries) = (state.shard_progress()?, state.recoveries()?);
+        let progress = state.shard_progress()?;
+        let mut recoveries = state.recoveries()?;
         let shard = progress.map_or(GroupId::FIRST, |progress| progress.shard);
         let transits =
             state.transits()?.into_iter().map(|transit| (transit.tenant_move.tenant.clone(), transit)).collect();

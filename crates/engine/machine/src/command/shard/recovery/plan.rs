@@ -111,7 +111,8 @@ struct SkippedCopy<'a> {
 impl Round {
     /// Returns `None` if no recovery is unfinished.
     pub fn begin<S: Records>(root: &S, version: u32) -> Read<Option<Self>> {
-        let (recovery, recoveries) = (root.root_recovery()?.unwrap_or_default(), root.recoveries()?);
+        let recovery = root.root_recovery()?.unwrap_or_default();
+        let recoveries = root.recoveries()?;
         let mut shards = root.shards()?;
         shards.retain(|shard| matches!(shard.state, Phase::Serving | Phase::Recovering));
         if !recovery.is_pending() && recoveries.disputes.is_empty() && !shards.iter().any(is_restored) {
