@@ -8,14 +8,14 @@ mod edit;
 
 use std::collections::BTreeMap;
 
-use portcullis_model::{Clock, Lock, Object, Relationship, RequestState, Revision, Subject, TenantId};
+use portcullis_model::{Clock, Object, Relationship, RequestState, Revision, Subject, TenantId};
 use portcullis_schema::{Change, ChangeKind, Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::idp::{Expected, Provision};
 use crate::impact::{Classifier, Difference, Use, ends_no_later};
 use crate::membership::{Bound, Containers, Graph};
-use crate::{Effect, Envelope, Outcome, Read, State, dry_run, fencing};
+use crate::{Effect, Envelope, LockSet, Outcome, Read, State, dry_run, fencing};
 
 /// What a command would add to the data that quotas measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Demand {
     fn of_updates<S: State>(state: &S, envelope: &Envelope, updates: &[Update]) -> Read<Self> {
         let tenant = &envelope.tenant;
         let locks = state.locks(tenant)?;
-        let classifier = Classifier::of_restrictions(state, tenant, &locks)?;
+        let classifier = Classifier::of_restrictions(state, tenant, locks.one_of_each_kind())?;
         // The last update of a relationship wins.
         let last: BTreeMap<&Relationship, &Update> = updates.iter().map(|one| (one.relationship(), one)).collect();
         let mut new = 0_u64;
@@ -161,9 +161,9 @@ impl Demand {
 }
 
 /// Returns whether a new relationship may bring its subject under a lock, or its resource under that of a parent.
-fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relationship: &Relationship) -> Read<bool> {
+fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &LockSet, relationship: &Relationship) -> Read<bool> {
     let members = Subject::Userset { object: relationship.resource.clone(), relation: relationship.relation.clone() };
-    if locks.iter().any(|lock| *lock.target.as_subject() == members) {
+    if !locks.positions_of(&members).is_empty() {
         return Ok(true);
     }
     if !matches!(relationship.subject, Subject::Object(_))
@@ -196,14 +196,13 @@ fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relati
 fn may_lock_only_some<S: State>(
     state: &S,
     tenant: &TenantId,
-    locks: &[Lock],
+    locks: &LockSet,
     relationship: &Relationship,
 ) -> Read<bool> {
     let Some(schema) = state.schema(tenant)? else { return Ok(false) };
     let written = (relationship.resource.object_type.clone(), relationship.relation.clone());
-    Ok(locks.iter().any(|lock| {
-        let Subject::Userset { object, relation } = lock.target.as_subject() else { return false };
-        let read = schema.polarities([(&object.object_type, relation.as_str())]);
+    Ok(locks.userset_kinds().any(|(object_type, relation, _)| {
+        let read = schema.polarities([(object_type, relation.as_str())]);
         read.positive.contains(&written) && (read.has_intersection || !read.negative.is_empty())
     }))
 }

@@ -215,6 +215,8 @@ pub mod since {
     pub const HISTORY_HASH: u32 = 12;
     /// Every node infers commits from declarations of visibility, so the leader sends no append for them.
     pub const COMMIT_ON_VISIBLE: u32 = 12;
+    /// Locks on groups that a subject is not in do not count towards the limit of a search.
+    pub const INDEXED_LOCKS: u32 = 12;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -72,7 +72,7 @@ pub(crate) struct Difference {
 
 impl Classifier {
     pub fn of<S: State>(state: &S, tenant: &TenantId) -> Read<Self> {
-        let mut classifier = Self::of_restrictions(state, tenant, &state.locks(tenant)?)?;
+        let mut classifier = Self::of_restrictions(state, tenant, state.locks(tenant)?.one_of_each_kind())?;
         classifier.has_only_locked_leaves = !locks_for_deletions(state, tenant)?
             .iter()
             .any(|lock| matches!(lock.target.as_subject(), Subject::Object(_)));
@@ -100,14 +100,20 @@ impl Classifier {
     }
 
     /// Returns a classifier that knows every relation that takes access, but not those that give it only through grants.
-    pub(crate) fn of_restrictions<S: State>(state: &S, tenant: &TenantId, locks: &[Lock]) -> Read<Self> {
+    /// Only the kinds of the locks' targets matter.
+    pub(crate) fn of_restrictions<'l, S: State>(
+        state: &S,
+        tenant: &TenantId,
+        locks: impl IntoIterator<Item = &'l Lock>,
+    ) -> Read<Self> {
+        let targets: Vec<&Subject> = locks.into_iter().map(|lock| lock.target.as_subject()).collect();
         let mut schemas = Vec::from_iter(state.schema(tenant)?);
         if schemas.iter().any(Schema::is_model) {
             schemas.extend(replaced_models(state, tenant)?);
         }
         let mut locked_types = BTreeSet::new();
-        for lock in locks {
-            if let Subject::Object(object) = lock.target.as_subject() {
+        for target in &targets {
+            if let Subject::Object(object) = target {
                 locked_types.insert(&object.object_type);
             }
         }
@@ -132,7 +138,7 @@ impl Classifier {
             }
             classifier.mark_containers(&containers, is_locked);
         }
-        classifier.mark_sources(locks.iter().map(|lock| lock.target.as_subject()), Use::LockedMembers, Use::Giving);
+        classifier.mark_sources(targets, Use::LockedMembers, Use::Giving);
         Ok(classifier)
     }
 
@@ -234,13 +240,13 @@ impl Uses {
 pub(crate) fn locks_for_deletions<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<Lock>> {
     let has_schema = state.schema(tenant)?.is_some();
     let mut locks = Vec::new();
-    for lock in state.locks(tenant)? {
+    for lock in state.locks(tenant)?.iter() {
         let target = lock.target.as_subject();
         let subject = Some(SubjectFilter::from(target));
         let children = TupleFilter { relation: PARENT.parse().ok(), subject, ..TupleFilter::default() };
         if has_schema || !matches!(target, Subject::Object(_)) || !state.relationships(tenant, &children, 1)?.is_empty()
         {
-            locks.push(lock);
+            locks.push(lock.clone());
         }
     }
     Ok(locks)

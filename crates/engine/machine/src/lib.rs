@@ -26,6 +26,7 @@ mod extent;
 pub mod fencing;
 mod impact;
 mod invariant;
+mod lock_set;
 pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
 pub mod memory;
@@ -59,6 +60,7 @@ pub use invariant::observed::{Fact, Observed};
 pub use invariant::precondition::{Precondition, Target};
 pub use invariant::restriction::Restriction;
 pub use invariant::suspension::NotSuspended;
+pub use lock_set::LockSet;
 pub use outcome::{Outcome, Output};
 pub use proposal::{Action, Operation, PLACEHOLDER_ID, Proposal, placeholder};
 pub use refusal::{Refusal, RefusalKind};

@@ -25,7 +25,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
 use crate::openfga::older_models;
-use crate::{Effect, Read, State, since};
+use crate::{Effect, LockSet, Read, State, since};
 pub(crate) use cache::Cache;
 use cache::GroupIndex;
 pub(crate) use containers::Containers;
@@ -286,16 +286,16 @@ impl<'a, S: GraphSource> Graph<'a, S> {
     }
 
     /// Returns the first lock that may cover `who` as a subject.
-    pub(crate) fn lock_on_subject<'l>(&self, locks: &'l [Lock], who: &Object) -> Read<Option<&'l Lock>> {
-        if !locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. })) {
+    pub fn lock_on_subject<'l>(&self, locks: &'l LockSet, who: &Object) -> Read<Option<&'l Lock>> {
+        if locks.userset_kinds().next().is_none() {
             return self.lock_on_subject_here(locks, who);
         }
         self.under_any_model(&|graph| graph.lock_on_subject_here(locks, who))
     }
 
-    fn lock_on_subject_here<'l>(&self, locks: &'l [Lock], who: &Object) -> Read<Option<&'l Lock>> {
+    fn lock_on_subject_here<'l>(&self, locks: &'l LockSet, who: &Object) -> Read<Option<&'l Lock>> {
         let mut search = Search::new(self, who, Bound::Upper);
-        for lock in locks {
+        for lock in search.candidates(locks)? {
             if search.is_in(lock.target.as_subject())?.at(Bound::Upper) {
                 return Ok(Some(lock));
             }
@@ -325,17 +325,25 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         Ok(self.is_within(resource, &is_locked, Bound::Upper)?.then(|| found.get().unwrap_or(first)))
     }
 
-    /// Returns a lock that may cover `who` now, and that the effects may take it out of, at once or when something expires.
+    /// Returns a lock that `counts`, that may cover `who` now, and that the effects may take it out of, at once or when something
+    /// expires.
     pub(crate) fn lock_left<'l>(
         &self,
-        locks: &'l [Lock],
+        locks: &'l LockSet,
+        counts: &dyn Fn(&Lock) -> bool,
         who: &Object,
         effects: &'a [Effect],
     ) -> Read<Option<&'l Lock>> {
-        self.under_any_model(&|graph| graph.lock_left_here(locks, who, effects))
+        self.under_any_model(&|graph| graph.lock_left_here(locks, counts, who, effects))
     }
 
-    fn lock_left_here<'l>(&self, locks: &'l [Lock], who: &Object, effects: &'a [Effect]) -> Read<Option<&'l Lock>> {
+    fn lock_left_here<'l>(
+        &self,
+        locks: &'l LockSet,
+        counts: &dyn Fn(&Lock) -> bool,
+        who: &Object,
+        effects: &'a [Effect],
+    ) -> Read<Option<&'l Lock>> {
         let Relationships { state, tenant, .. } = self.relationships;
         // At this time every expiration is uncertain. Otherwise a subject could keep only a membership that expires, and wait.
         let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
@@ -343,10 +351,16 @@ impl<'a, S: GraphSource> Graph<'a, S> {
             let schema = if self.is_older { self.schema.clone() } else { state.schema_of(tenant)? };
             Ok(Self { is_older: self.is_older, ..self.variant(schema, clock)? })
         };
-        let (earlier, later) = (graph()?, graph()?.after(effects));
+        let earlier = graph()?;
         let mut before = Search::new(&earlier, who, Bound::Upper);
+        let mut candidates = before.candidates(locks)?;
+        candidates.retain(|lock| counts(lock));
+        if candidates.is_empty() {
+            return Ok(None);
+        }
+        let later = graph()?.after(effects);
         let mut after = Search::new(&later, who, Bound::Upper);
-        for lock in locks {
+        for lock in candidates {
             let target = lock.target.as_subject();
             let is_left = match before.is_in(target)? {
                 Truth::No => false,

@@ -340,7 +340,7 @@ impl Removals {
     fn lock_reach<S: State>(&mut self, state: &S, tenant: &TenantId) -> Read<&LockReach> {
         if !self.locks.contains_key(tenant) {
             let later = self.survey.locks.get(tenant).cloned().unwrap_or_default();
-            let locks = [state.locks(tenant)?, later].concat();
+            let locks = [state.locks(tenant)?.to_vec(), later].concat();
             let added = self.survey.added.remove(tenant).unwrap_or_default();
             let schemas = self.survey.schemas.get(tenant).map_or(&[][..], Vec::as_slice);
             self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &locks, added, schemas)?);

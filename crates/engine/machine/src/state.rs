@@ -1,5 +1,7 @@
 //! The interface through which commands read the state.
 
+use std::sync::Arc;
+
 use portcullis_lease::Configuration;
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
@@ -10,8 +12,8 @@ use portcullis_model::{
 };
 use portcullis_schema::Schema;
 
-use crate::IdempotencyRecord;
 use crate::elevation::{Group, Mirror, RequestGroups, RequestTerms, StrictRequest, Target};
+use crate::{IdempotencyRecord, LockSet};
 
 pub type Read<T> = Result<T, Unreadable>;
 
@@ -95,8 +97,8 @@ pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::R
     /// The usersets of a type that have live grants.
     fn granted_usersets(&self, tenant: &TenantId, of: &TypeName) -> Read<Vec<Subject>>;
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
-    /// The locks of a tenant, in the order of their ids. There are few.
-    fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;
+    /// The locks of a tenant, in the order of their ids.
+    fn locks(&self, tenant: &TenantId) -> Read<Arc<LockSet>>;
     fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>>;
     /// Up to `max` open requests that satisfy `predicate`, in the order of their ids. `predicate` must hold only for
     /// requests that `subject` made in any name, benefits from or has approved.

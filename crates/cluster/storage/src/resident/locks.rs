@@ -1,8 +1,9 @@
 //! A tenant's locks. Tenants have few and most have none, so they are kept in one flat list.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use portcullis_eval::{Bounds, LockHandle, LockRow, LockedUsersets, NodeKey, ObjectKey, TypeKey};
+use portcullis_machine::LockSet;
 use portcullis_model::{Lock, LockId};
 
 #[derive(Clone, Debug, Default)]
@@ -11,6 +12,8 @@ pub(super) struct Locks {
     all: Arc<[(NodeKey, Arc<Lock>)]>,
     /// INVARIANT: it has every userset of `all`, because checks may ignore a lock that it lacks.
     usersets: Arc<LockedUsersets>,
+    /// The same locks as commands read them. It is built at the first use after a change, and shared by all copies.
+    set: Arc<OnceLock<Arc<LockSet>>>,
 }
 
 impl Locks {
@@ -20,6 +23,14 @@ impl Locks {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Lock>> {
         self.all.iter().map(|(_, lock)| lock)
+    }
+
+    pub(super) fn set(&self) -> &Arc<LockSet> {
+        self.set.get_or_init(|| {
+            let mut locks: Vec<&Arc<Lock>> = self.iter().collect();
+            locks.sort_by_key(|lock| &lock.id);
+            Arc::new(locks.into_iter().map(|lock| Lock::clone(lock)).collect())
+        })
     }
 
     pub(super) fn get(&self, handle: LockHandle) -> Option<&Arc<Lock>> {
@@ -51,6 +62,7 @@ impl Locks {
         Arc::make_mut(&mut self.usersets).insert(object_type, target);
         let (before, after) = self.all.split_at(self.all.partition_point(|(known, _)| *known <= target));
         self.all = before.iter().cloned().chain([(target, Arc::new(lock))]).chain(after.iter().cloned()).collect();
+        self.set = Arc::default();
     }
 
     /// Removes a lock, and returns its target if it existed.
@@ -58,6 +70,7 @@ impl Locks {
         let target = self.all.iter().find(|(_, lock)| lock.id == *id)?.0;
         self.all = self.all.iter().filter(|(_, lock)| lock.id != *id).cloned().collect();
         Arc::make_mut(&mut self.usersets).remove(target);
+        self.set = Arc::default();
         Some(target)
     }
 }

@@ -188,9 +188,9 @@ impl TenantIndex {
         rows.map(|row| row.handle).find(|handle| self.locks.get(*handle).is_some_and(|known| known.id == *lock))
     }
 
-    /// Returns the locks, in unspecified order.
-    pub(crate) fn all_locks(&self) -> impl Iterator<Item = &Arc<Lock>> {
-        self.locks.iter()
+    /// Returns the locks, in the order of their ids.
+    pub(crate) fn lock_set(&self) -> &Arc<portcullis_machine::LockSet> {
+        self.locks.set()
     }
 
     /// Whether adding a relationship may remove access, because a permission may exclude it or it may extend the reach
@@ -198,7 +198,7 @@ impl TenantIndex {
     pub fn takes_away(&self, relationship: &Relationship) -> bool {
         let Relationship { resource, relation, .. } = relationship;
         let schema = self.program.as_ref().map(|program| program.schema());
-        may_extend_lock(self.schemas(), self.locks.iter().map(AsRef::as_ref), relationship)
+        may_extend_lock(self.schemas(), self.lock_set().one_of_each_kind(), relationship)
             || schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
             || self.models.iter().flat_map(|models| &models.store).any(|store| store.takes_away(relationship))
     }

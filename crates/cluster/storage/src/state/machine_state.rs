@@ -1,8 +1,10 @@
 //! Implements the state machine's `State` trait on top of the stored rows.
 
+use std::sync::Arc;
+
 use portcullis_lease::Configuration;
 use portcullis_machine::elevation::{Group, Mirror, RequestGroups, RequestTerms, StrictRequest, Target};
-use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
+use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, LockSet, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
     External, Grant, GrantFilter, GrantId, Label, Lock, LockId, NodeId, Object, Qualifier, Quotas, Relationship,
@@ -150,12 +152,12 @@ impl State for Reads {
         Ok(self.get(&LOCK, tenant, lock)?)
     }
 
-    fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>> {
+    fn locks(&self, tenant: &TenantId) -> Read<Arc<LockSet>> {
         let resident = self.ahead.as_ref().and_then(|ahead| ahead.resident.as_ref());
-        let Some(index) = resident.and_then(|all| all.tenant(tenant)) else { return Ok(self.all(&LOCK, tenant)?) };
-        let mut locks: Vec<Lock> = index.all_locks().map(|lock| (**lock).clone()).collect();
-        locks.sort_by(|one, other| one.id.cmp(&other.id));
-        Ok(locks)
+        Ok(match resident.and_then(|all| all.tenant(tenant)) {
+            Some(index) => Arc::clone(index.lock_set()),
+            None => Arc::new(self.all(&LOCK, tenant)?.into_iter().collect()),
+        })
     }
 
     fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>> {

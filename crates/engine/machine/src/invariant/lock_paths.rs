@@ -42,7 +42,7 @@ struct MemberSources {
 impl<'a> LockPaths<'a> {
     pub(crate) fn through<S: State>(context: &Context<'_, S>, object: &'a Object) -> Read<Self> {
         let Context { state, tenant, .. } = *context;
-        let locks = if context.version >= since::LOCK_PATHS { state.locks(tenant)? } else { Vec::new() };
+        let locks = if context.version >= since::LOCK_PATHS { state.locks(tenant)? } else { <_>::default() };
         let containers = Containers::for_locks(state, tenant, &locks)?;
         let mut paths = Self { object, containers, above: None, usersets: Vec::new() };
         if locks.is_empty() {
@@ -50,7 +50,7 @@ impl<'a> LockPaths<'a> {
         }
         paths.above = Graph::of(context)?.lock_on_resource(&locks, object)?.map(|lock| lock.id.clone());
         let mut kinds: BTreeMap<_, BTreeMap<&Object, &Lock>> = BTreeMap::new();
-        for lock in &locks {
+        for lock in locks.iter() {
             if let Subject::Userset { object, relation } = lock.target.as_subject() {
                 kinds.entry((&object.object_type, relation)).or_default().insert(object, lock);
             }
@@ -143,7 +143,7 @@ pub(crate) fn check_locked_definitions<S: State>(
     }
     let mut kinds = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    for lock in context.state.locks(context.tenant)? {
+    for lock in context.state.locks(context.tenant)?.iter() {
         let Subject::Userset { object, relation } = lock.target.as_subject() else { continue };
         let own = (object.object_type.clone(), relation.clone());
         if !kinds.insert(own.clone()) {
@@ -153,7 +153,7 @@ pub(crate) fn check_locked_definitions<S: State>(
             [old, new].into_iter().filter_map(|it| it.dependencies(&object.object_type, relation.as_str())).flatten();
         for (of, name) in read.map(|read| (read.object_type, read.name)).chain([own]) {
             if seen.insert((of.clone(), name.clone())) && may_lose_members(old, new, &of, name.as_str()) {
-                return Err(Refusal::LockedDefinition { id: lock.id, object_type: of, name }.into());
+                return Err(Refusal::LockedDefinition { id: lock.id.clone(), object_type: of, name }.into());
             }
         }
     }
@@ -214,11 +214,11 @@ pub(crate) fn check_dropped_containers<S: State>(
     }
     let is_dropped = |link: &Relationship| has(&dropped, link);
     let mut search = ReferrerSearch::new(context, &relations);
-    for lock in context.state.locks(context.tenant)? {
+    for lock in context.state.locks(context.tenant)?.iter() {
         if let Subject::Object(locked) = lock.target.as_subject()
             && let Some(link) = search.find(locked, &|link| matches!(link.subject, Subject::Object(_)), &is_dropped)?
         {
-            return Err(Refusal::LockPath { id: lock.id, link: Box::new(link) }.into());
+            return Err(Refusal::LockPath { id: lock.id.clone(), link: Box::new(link) }.into());
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ use super::admission;
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
 use crate::membership::{Graph, v9};
-use crate::{Effect, Refusal, State, inert_effect, since};
+use crate::{Effect, LockSet, Refusal, State, inert_effect, since};
 
 /// Something that limits a subject's access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,8 @@ fn is_covered<S: State>(context: &Context<'_, S>, lock: &Lock, who: &Object, gro
     if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
         return Ok(v9::groups(context.state, context.tenant, who, &[])?.contains(lock.target.as_subject()));
     }
-    Ok(Graph::of(context)?.with_token_groups(groups).lock_on_subject(std::slice::from_ref(lock), who)?.is_some())
+    let locks = LockSet::from_iter([lock.clone()]);
+    Ok(Graph::of(context)?.with_token_groups(groups).lock_on_subject(&locks, who)?.is_some())
 }
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.
@@ -163,15 +164,18 @@ fn left_lock<S: State>(
     if !effects.iter().any(changes_groups) {
         return Ok(None);
     }
-    let mut locks = context.state.locks(context.tenant)?;
-    locks.retain(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. }) && is_imposed(context, lock, who));
-    if locks.is_empty() {
+    let locks = context.state.locks(context.tenant)?;
+    if locks.userset_kinds().next().is_none() {
         return Ok(None);
     }
+    let counts =
+        |lock: &Lock| matches!(lock.target.as_subject(), Subject::Userset { .. }) && is_imposed(context, lock, who);
     if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
-        return v9::left_lock(context, &locks, who, effects);
+        let locks: Vec<Lock> = locks.iter().filter(|lock| counts(lock)).cloned().collect();
+        return if locks.is_empty() { Ok(None) } else { v9::left_lock(context, &locks, who, effects) };
     }
-    Ok(Graph::of(context)?.with_token_groups(groups).lock_left(&locks, who, effects)?.map(|lock| lock.id.clone()))
+    let graph = Graph::of(context)?.with_token_groups(groups);
+    Ok(graph.lock_left(&locks, &counts, who, effects)?.map(|lock| lock.id.clone()))
 }
 
 /// Returns whether another actor made the lock. An administrator who locks a whole team must be able to undo that.

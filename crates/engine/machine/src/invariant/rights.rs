@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    BuiltInRole, Grant, GrantFilter, GrantId, Lock, Object, Relationship, Right, RoleId, Subject, TenantId, limit,
+    BuiltInRole, Grant, GrantFilter, GrantId, Object, Relationship, Right, RoleId, Subject, TenantId, limit,
 };
 
 use crate::command::{Context, Stop};
 use crate::membership::{Containers, Graph, v9};
 use crate::openfga::Exclusions;
-use crate::{Direction, Effect, Read, Refusal, State, since};
+use crate::{Direction, Effect, LockSet, Read, Refusal, State, since};
 
 /// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
 pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<BTreeSet<TenantId>> {
@@ -65,7 +65,7 @@ pub(crate) fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterat
 }
 
 /// Returns the existing locks of `system`, and those that the effects add.
-pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> {
+pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<LockSet> {
     let new = effects.iter().filter_map(|effect| {
         if let Effect::PutLock { tenant, lock } = effect
             && is_system(tenant)
@@ -75,13 +75,13 @@ pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> 
             None
         }
     });
-    Ok(state.locks(&TenantId::system())?.into_iter().chain(new).collect())
+    Ok(state.locks(&TenantId::system())?.iter().cloned().chain(new).collect())
 }
 
 /// Returns whether one of the locks of `system` may cover a subject or the scope of its rights, after the effects.
 pub(crate) fn is_locked<S: State>(
     context: &Context<'_, S>,
-    locks: &[Lock],
+    locks: &LockSet,
     effects: &[Effect],
     subject: &Object,
     scope: &Object,

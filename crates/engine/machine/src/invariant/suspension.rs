@@ -42,11 +42,11 @@ impl NotSuspended {
             return Ok(None);
         }
         let is_on_group = |lock: &Lock| matches!(lock.target.as_subject(), Subject::Userset { .. });
-        let mut locks = state.locks(tenant)?;
-        locks.retain(|lock| {
+        let may_cover = |lock: &&Lock| {
             is_on_group(lock) || matches!(lock.target.as_subject(), Subject::Object(target) if target == subject)
-        });
-        if !is_exempt && locks.iter().any(is_on_group) {
+        };
+        let locks = state.locks(tenant)?;
+        if !is_exempt && locks.one_of_each_kind().any(is_on_group) {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
                 let names = super::admission::names(context, context.actor, context.groups);
                 let found = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
@@ -55,7 +55,7 @@ impl NotSuspended {
                 graph.lock_on_subject(&locks, subject)?.is_some()
             } else {
                 match v9::groups(state, tenant, subject, &[]) {
-                    Ok(groups) => locks.iter().any(|lock| groups.contains(lock.target.as_subject())),
+                    Ok(groups) => locks.iter().filter(may_cover).any(|lock| groups.contains(lock.target.as_subject())),
                     Err(Stop::Refused(_)) => true,
                     Err(unreadable) => return Err(unreadable),
                 }
@@ -65,6 +65,6 @@ impl NotSuspended {
             }
         }
         let deactivated = state.deactivation(tenant, subject)?.map(|deactivation| deactivation.created);
-        Ok(locks.iter().map(|lock| lock.created).chain(deactivated).max())
+        Ok(locks.iter().filter(may_cover).map(|lock| lock.created).chain(deactivated).max())
     }
 }

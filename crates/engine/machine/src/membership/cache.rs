@@ -125,6 +125,10 @@ impl GroupIndex {
         })
     }
 
+    pub(super) fn subject(&self, key: SubjectKey) -> &Subject {
+        &self.subjects[key.0]
+    }
+
     pub(super) fn userset(&mut self, object: Object, relation: RelationName) -> SubjectKey {
         self.key(Subject::Userset { object, relation })
     }

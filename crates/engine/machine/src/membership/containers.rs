@@ -4,7 +4,7 @@ use portcullis_model::{Lock, Relationship, TenantId};
 use portcullis_schema::{Schema, is_container_link, may_extend_lock};
 
 use crate::openfga::older_models;
-use crate::{Read, State, since};
+use crate::{LockSet, Read, State, since};
 
 /// The schemas under which a tenant's locks apply: its own, and a store's older models.
 #[derive(Default)]
@@ -38,8 +38,8 @@ impl Containers {
     }
 
     /// Returns whether adding a relationship may bring a member or a descendant under one of the locks.
-    pub(crate) fn may_extend(&self, locks: &[Lock], relationship: &Relationship) -> bool {
-        may_extend_lock(self.honoured(), locks, relationship)
+    pub(crate) fn may_extend(&self, locks: &LockSet, relationship: &Relationship) -> bool {
+        may_extend_lock(self.honoured(), locks.one_of_each_kind(), relationship)
     }
 
     fn honoured(&self) -> &[Schema] {

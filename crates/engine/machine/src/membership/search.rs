@@ -8,14 +8,16 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit};
-use portcullis_schema::{Arrow, Expression, Member, Mode, Schema, SubjectKind};
+use portcullis_model::{
+    Lock, Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit,
+};
+use portcullis_schema::{Arrow, Edition, Expression, Member, Mode, Schema, SubjectKind};
 
 use super::cache::{GroupIndex, Kind, Link, SubjectKey};
 use super::relationships::Edge;
 use super::{Bound, Graph, Truth};
-use crate::Read;
 use crate::command::relationships::schemaless::MEMBER;
+use crate::{LockSet, Read, since};
 
 /// The most rows and lookups that all downward searches for one subject take.
 const WORK_MAX: usize = 10 * limit::MEMBERSHIPS_MAX;
@@ -77,6 +79,54 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
             Subject::Object(_) | Subject::Wildcard(_) if self.own().contains(target) => Ok(Truth::Yes),
             Subject::Object(_) | Subject::Wildcard(_) => Ok(Truth::No),
         }
+    }
+
+    /// Returns, in their order, the locks for which [`Self::is_in`] may not be [`Truth::No`].
+    pub(super) fn candidates<'l>(&mut self, locks: &'l LockSet) -> Read<Vec<&'l Lock>> {
+        if self.graph.relationships.edition < Edition::of(since::INDEXED_LOCKS) {
+            return Ok(locks.iter().collect());
+        }
+        let mut found: BTreeSet<usize> = self.own().iter().flat_map(|own| locks.positions_of(own)).copied().collect();
+        for (object_type, relation, positions) in locks.userset_kinds() {
+            // Reading more memberships than there are locks would cost more than trying each lock.
+            match self.usersets_of_kind(object_type, relation, positions.len())? {
+                Some(usersets) => found.extend(usersets.iter().flat_map(|userset| locks.positions_of(userset))),
+                None => found.extend(positions),
+            }
+        }
+        Ok(found.into_iter().filter_map(|position| locks.get(position)).collect())
+    }
+
+    /// Returns usersets that include all of one kind that the subject may be in. Returns `None` if no upward search finds them, or if
+    /// the search would have to read more than `max` further memberships of one member.
+    fn usersets_of_kind(
+        &mut self,
+        object_type: &TypeName,
+        relation: &RelationName,
+        max: usize,
+    ) -> Read<Option<Vec<Subject>>> {
+        let resource_type = match &self.graph.schema {
+            Some(schema) if matches!(member_of(schema, object_type, relation), Some(Member::Relation(_))) => {
+                Some(object_type.clone())
+            }
+            None if relation.as_str() == MEMBER => None,
+            Some(_) | None => return Ok(None),
+        };
+        let Some(kinds) = self.nested_kinds(object_type, relation) else { return Ok(None) };
+        let is_nested = kinds.contains(&(resource_type.clone(), relation.clone()));
+        let Some(groups) = self.upwards(kinds)? else { return Ok(None) };
+        let members = || groups.all.keys().map(|member| self.index.subject(*member));
+        let mut usersets: Vec<Subject> = members().cloned().collect();
+        if !is_nested {
+            let mut filter = TupleFilter { resource_type, relation: Some(relation.clone()), ..TupleFilter::default() };
+            for member in members() {
+                filter.subject = Some(SubjectFilter::from(member));
+                let Some(edges) = self.graph.relationships.matching(&filter, max)? else { return Ok(None) };
+                let found = edges.into_iter().map(|edge| edge.relationship);
+                usersets.extend(found.map(|one| Subject::Userset { object: one.resource, relation: one.relation }));
+            }
+        }
+        Ok(Some(usersets))
     }
 
     /// Returns whether a result so far may depend on a relationship that the command changes.

@@ -1,5 +1,7 @@
 //! The reads of the in-memory state.
 
+use std::sync::Arc;
+
 use portcullis_lease::Configuration;
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
@@ -11,7 +13,7 @@ use portcullis_schema::Schema;
 
 use super::{Contents, Memory};
 use crate::elevation::{Group, Mirror, RequestGroups, RequestTerms, StrictRequest, Target};
-use crate::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
+use crate::{IdempotencyRecord, IdempotencyRecordKey, LockSet, Read, RoleUser, State};
 
 impl crate::openfga::Records for Memory {
     fn store(&self, tenant: &TenantId) -> Read<Option<crate::openfga::Store>> {
@@ -168,8 +170,8 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.locks.get(lock).cloned()))
     }
 
-    fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>> {
-        Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.locks.values().cloned()).collect())
+    fn locks(&self, tenant: &TenantId) -> Read<Arc<LockSet>> {
+        Ok(Arc::new(self.contents(tenant).into_iter().flat_map(|contents| contents.locks.values().cloned()).collect()))
     }
 
     fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>> {

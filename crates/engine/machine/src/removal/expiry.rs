@@ -49,9 +49,10 @@ impl Reapplication {
         let is_over = |end: Option<Timestamp>| end.is_some_and(|end| end <= now.at);
         let early = removals.first().map(|it| it.early.clone()).unwrap_or_default();
         let tenant = &change.tenant;
-        let locks = state.locks(tenant)?.into_iter().filter(|lock| is_over(lock.end));
+        let locks = state.locks(tenant)?;
+        let ended = locks.iter().filter(|lock| is_over(lock.end));
         let locks: Vec<_> =
-            locks.map(|it| DueLock { tenant: tenant.clone(), id: it.id, version: it.created }).collect();
+            ended.map(|it| DueLock { tenant: tenant.clone(), id: it.id.clone(), version: it.created }).collect();
         let command = if let Refusal::RoleGranted { role, .. } = refusal {
             let filter = GrantFilter { role: Some(role.clone()), ..GrantFilter::default() };
             let grants = state.live_grants(tenant, &filter, super::intent::ALL)?.into_iter();

@@ -42,7 +42,7 @@ pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> 
             let found = state.locks(tenant)?;
             let id = id.parse()?;
             let lock = state.lock(tenant, &id)?;
-            assert_eq!(found.into_iter().find(|lock| lock.id == id), lock, "INVARIANT: what is listed is stored");
+            assert_eq!(found.iter().find(|lock| lock.id == id), lock.as_ref(), "INVARIANT: what is listed is stored");
             lock.as_ref().map_or(MISSING.to_owned(), answer::lock)
         }
         ["locks"] => listed(state.locks(tenant)?.iter().map(|lock| &lock.id), ", "),

@@ -206,7 +206,7 @@ impl Review<'_> {
     fn show_unlocked(&self, change: &Change) -> anyhow::Result<()> {
         let Change { revision, tenant, .. } = change;
         let kept = self.last.state().locks(tenant)?;
-        let mut locks = self.restored.state().locks(tenant)?;
+        let mut locks = self.restored.state().locks(tenant)?.to_vec();
         locks.retain(|lock| {
             lock.end.is_none_or(|end| end > values::now()) && kept.iter().all(|it| it.target != lock.target)
         });

@@ -111,8 +111,8 @@ fn plain(state: &Memory, tenant: &TenantId) -> Plain {
     for grant in state.live_grants(tenant, &GrantFilter::default(), ALL).unwrap() {
         plain.put(&Fact::Grant(Box::new(grant)));
     }
-    for lock in state.locks(tenant).unwrap() {
-        plain.put(&Fact::Lock(Box::new(lock)));
+    for lock in state.locks(tenant).unwrap().iter() {
+        plain.put(&Fact::Lock(Box::new(lock.clone())));
     }
     for subject in SCORED.map(|subject| subject.parse().unwrap()) {
         if let Some(deactivation) = state.deactivation(tenant, &subject).unwrap() {
@@ -177,9 +177,9 @@ fn due(
 ) -> (BTreeSet<GrantKey>, BTreeSet<GrantKey>, BTreeSet<(TenantId, LockId)>) {
     let (mut starts, mut ends, mut unlocks) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for tenant in TENANTS.map(tenant) {
-        let locks = state.locks(&tenant).unwrap().into_iter();
-        let locks = locks.filter(|lock| lock.end.is_some_and(|end| end <= start_by));
-        unlocks.extend(locks.map(|lock| (tenant.clone(), lock.id)));
+        let locks = state.locks(&tenant).unwrap();
+        let ended = locks.iter().filter(|lock| lock.end.is_some_and(|end| end <= start_by));
+        unlocks.extend(ended.map(|lock| (tenant.clone(), lock.id.clone())));
         for grant in state.live_grants(&tenant, &GrantFilter::default(), ALL).unwrap() {
             let key = (tenant.clone(), grant.id.clone());
             if grant.state == GrantState::Scheduled && grant.window.start.is_some_and(|start| start <= start_by) {

@@ -7,7 +7,7 @@ use super::Refusal;
 use super::membership::{Memberships, above};
 use crate::command::{Context, Stop};
 use crate::membership::Graph;
-use crate::{Read, State, since};
+use crate::{LockSet, Read, State, since};
 
 /// Returns whether a lock or a deactivation in the tenant covers a holder or a scope, for comparison with other lock rules.
 pub fn is_access_locked<S: State>(
@@ -28,7 +28,7 @@ pub fn is_access_locked<S: State>(
 
 /// Refuses the command if a lock covers `who`.
 pub(super) fn check_person<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<(), Stop> {
-    check(context, &context.state.locks(context.tenant)?, who)
+    check(context, &*context.state.locks(context.tenant)?, who)
 }
 
 /// Refuses a change to another subject's request or grant by a party to it that is locked. It needs no right, so the
@@ -60,7 +60,7 @@ pub(super) fn check_holder_and_scope<S: State>(
     }
 }
 
-fn check<S: State>(context: &Context<'_, S>, locks: &[Lock], who: &Subject) -> Result<(), Stop> {
+fn check<S: State>(context: &Context<'_, S>, locks: &LockSet, who: &Subject) -> Result<(), Stop> {
     if let Subject::Object(subject) = who
         && context.state.deactivation(context.tenant, subject)?.is_some()
     {

@@ -167,7 +167,7 @@ impl ReceiveSignal {
     /// Locks the subject, unless an earlier event has locked it for good.
     fn locked<S: State>(&self, context: &Context<'_, S>, end: End) -> Result<Vec<Effect>, Stop> {
         let new = self.lock(end);
-        let mut locks = context.state.locks(context.tenant)?;
+        let mut locks = context.state.locks(context.tenant)?.to_vec();
         locks.retain(|lock| is_signal_lock(&lock.id));
         if locks.iter().any(|old| old.target == new.target && old.end.is_none()) {
             return Ok(Vec::new());

@@ -1,12 +1,13 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use portcullis_model::{Lock, Relationship, TenantId, Timestamp};
+use portcullis_model::{Relationship, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
 use crate::membership::Containers;
 use crate::outcome::Counts;
-use crate::{Effect, State, Touch, WriteSet};
+use crate::{Effect, LockSet, State, Touch, WriteSet};
 
 /// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
 ///
@@ -36,7 +37,7 @@ impl ExpireRelationships {
     /// until it has certainly expired, because its expiry grants access.
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
         let mut effects = Vec::new();
-        let mut by_tenant: BTreeMap<&TenantId, (Containers, Vec<Lock>)> = BTreeMap::new();
+        let mut by_tenant: BTreeMap<&TenantId, (Containers, Arc<LockSet>)> = BTreeMap::new();
         for DueRelationship { tenant, relationship, expires } in &self.due {
             let Relationship { resource, relation, .. } = relationship;
             let schema = context.state.schema(tenant)?;

@@ -91,13 +91,13 @@ pub(crate) fn check_declarations<S>(context: &Context<'_, S>, effects: &[Effect]
 
 /// Refuses a schema under which a lock on a userset would cover no subject.
 pub(crate) fn check_locks<S: State>(context: &Context<'_, S>, schema: &Schema) -> Result<(), Stop> {
-    for lock in context.state.locks(context.tenant)? {
+    for lock in context.state.locks(context.tenant)?.iter() {
         let lacks = |schema: &Schema| check_subject(schema, lock.target.as_subject()).is_err();
         // A lock that rests on an older model of a store is no reason to refuse every later one.
         let rests_on_older =
             |newest: Schema| context.version >= since::OLDER_MODELS && newest.is_model() && lacks(&newest);
         if lacks(schema) && !context.state.schema(context.tenant)?.is_some_and(rests_on_older) {
-            return Err(Refusal::SchemaLocked { id: lock.id, target: lock.target }.into());
+            return Err(Refusal::SchemaLocked { id: lock.id.clone(), target: lock.target.clone() }.into());
         }
         check_lock_ignores_grants(schema, &lock.target)?;
     }

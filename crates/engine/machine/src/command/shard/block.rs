@@ -51,7 +51,7 @@ impl BlockCaller {
             let existing = Vec::from_iter(state.lock(tenant, &id)?);
             (id, existing)
         } else {
-            let mut existing = state.locks(tenant)?;
+            let mut existing = state.locks(tenant)?.to_vec();
             existing.retain(|lock| lock.target == target && is_block(lock));
             (
                 format!("{REVISION_PREFIX}{}", revision.0).parse().expect("INVARIANT: the id matches the grammar"),

@@ -240,8 +240,9 @@ fn copied(state: &Reads, grants: usize) -> Vec<String> {
         }
     }
     items.extend(state.relationships(system, &TupleFilter::default(), ALL).unwrap().iter().map(ToString::to_string));
-    let locks = state.locks(system).unwrap().into_iter().filter(|lock| !is_block(lock));
-    items.extend(locks.map(|lock| format!("{:?}", Lock { created: UNSTAMPED, ..lock })));
+    let locks = state.locks(system).unwrap();
+    let copied = locks.iter().filter(|lock| !is_block(lock));
+    items.extend(copied.map(|lock| format!("{:?}", Lock { created: UNSTAMPED, ..lock.clone() })));
     for caller in CALLERS.map(|caller| caller.parse().unwrap()) {
         let deactivation = state.deactivation(system, &caller).unwrap();
         items.extend(deactivation.map(|it| format!("{:?}", Deactivation { created: UNSTAMPED, ..it })));
