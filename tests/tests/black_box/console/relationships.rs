@@ -77,6 +77,13 @@ async fn a_relationship_is_added_and_deleted_after_a_preview_of_its_effect() -> 
     let expiring = "user:bob[expiration:2090-01-01T00:00:00Z]";
     assert_shows(&admin.get(&addition("doc:a", "viewer", expiring)).await?, &[&format!("doc:a#viewer@{expiring}")]);
     assert_shows(&admin.submit(ADD, &[("relationship", &format!("doc:a#viewer@{expiring}"))]).await?, &["2090-01-01"]);
+    let expired = [("relationship", "doc:a#viewer@user:old[expiration:2001-01-01T00:00:00Z]")];
+    assert_shows(&admin.submit(ADD, &expired).await?, &["Nothing was added"]);
+
+    node.set_up("relationship create group:bad#member@user:mal\nlock add group:bad#member --reason test").await?;
+    for preview in [addition("group:bad", "member", "user:bob"), deletion("group:bad#member@user:mal")] {
+        assert_shows(&admin.get(&preview).await?, &["group:bad#member is locked", CONFIRMATION]);
+    }
 
     for (target, says) in [
         (addition("doc:a", "viewer", "user:eve"), "already exists"),
@@ -150,6 +157,9 @@ async fn only_a_subject_is_offered_for_offboarding() -> anyhow::Result<()> {
     .await?;
     let others = "doc:a region:eu server:db group:g group:g#member user:*";
     check("user:eve service:ci org:bot robot:unused", others).await?;
+    assert_shows(&admin.get("/ui/access?q=doc:a").await?, &["scope=doc"]);
+    let tenant = admin.get("/ui/access?q=tenant:unused&tenant=system").await?;
+    assert!(tenant.status == 200 && !tenant.body.contains(">Offboard<"), "{tenant:?}");
     write_schema(&node).await?;
     check("user:eve service:unused org:bot robot:unused", &format!("{others} doc:unused org:unused")).await?;
     node.cluster.finish()

@@ -3,7 +3,7 @@
 //! No type is declared to be either, so this goes by how the tenant uses the object. It only decides what a page offers. In doubt, an
 //! object is a subject, because a missing button to offboard does more harm than a needless one.
 
-use portcullis_model::{Object, PARENT, TypeName};
+use portcullis_model::{Object, PARENT, TenantId, TypeName};
 use portcullis_schema::{Schema, SubjectKind};
 use portcullis_service::Error;
 use portcullis_wire::v1;
@@ -13,7 +13,11 @@ use crate::Context;
 use crate::pages::schema;
 
 pub(super) async fn is_subject(cx: &Context, object: &Object) -> bool {
-    object.object_type.as_str() == "user" || by_use(cx, object).await.unwrap_or(true)
+    match object.object_type.as_str() {
+        "user" => true,
+        "tenant" if cx.tenant == TenantId::system().as_str() => false,
+        _ => by_use(cx, object).await.unwrap_or(true),
+    }
 }
 
 async fn by_use(cx: &Context, object: &Object) -> Result<bool, Error> {

@@ -60,8 +60,10 @@ pub(super) fn notice(cx: &Context, one: &v1::Deactivation) -> Markup {
 }
 
 fn lift(cx: &Context, subject: &str) -> Markup {
-    let question =
-        format!("Reactivate {subject}? Its remaining grants and relationships apply again, as do wildcards.");
+    let question = format!(
+        "Reactivate {subject}? Its remaining grants and relationships apply again, as do wildcards. Removed memberships do \
+         not return, nor do bans through those groups. To keep such a ban, lock it until you have restored them."
+    );
     let fields = html! { (ui::hidden("subject", subject)) (reason_field()) };
     html! { @if cx.may("grant") { (ui::confirm(cx, "/ui/access/reactivate", "Reactivate", &question, &fields, Tone::Warn)) } }
 }
@@ -108,7 +110,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
     let items = html! {
         p { (ui::id(subject)) " will be deactivated, and " (counted(plan.items.len(), "item")) @if plan.more { " or more" } " will end." }
         @if ends_nothing(&plan) {
-            (ui::notice(Tone::Warn, &html! { "It has no grants, relationships, requests or keys. Check its spelling." }))
+            (ui::notice(Tone::Warn, &html! { "Offboarding finds nothing to end. Check the spelling." }))
             (coverage::near_misses(cx, subject, true).await)
         }
         @if !plan.items.is_empty() { (ui::table("Items that end", &["Effect", "Item"], &rows)) }
@@ -120,7 +122,10 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
             label.check { input type="checkbox" name="keep"; "Keep its API keys, tokens and certificates, because it stays in other tenants" }
         } @else {
             (ui::hidden("keep", "on"))
-            p.muted { "Its API keys and tokens stay valid. Only an administrator of the cluster can end them." }
+            p.muted {
+                "Its API keys and tokens stay valid."
+                @if cx.param("keep").is_empty() { " Only an administrator of the cluster can end them." }
+            }
         }
     };
     let back = about(cx, subject);

@@ -1,15 +1,15 @@
 //! Adds and deletes a relationship, after a preview of what that does to access.
 
 use maud::{Markup, html};
-use portcullis_model::{Object, RelationName, TenantId, Tuple};
+use portcullis_model::{Object, RelationName, Relationship, TenantId, Tuple};
 use portcullis_service::{Code, Error, error};
 use portcullis_wire::{self as wire, v1};
 use v1::Impact;
 use v1::relationship_update::Operation;
 
-use super::{GRANTS, about, confirmation, reason_field, related, written};
+use super::{GRANTS, about, confirmation, reason_field, related, search, written};
 use crate::ui::{self, Tone};
-use crate::{Context, Outcome, Page};
+use crate::{Context, Outcome, Page, Reply};
 
 pub(super) const ADD: &str = "/ui/access/relationship/new";
 pub(super) const DELETE: &str = "/ui/access/relationship/delete";
@@ -76,7 +76,7 @@ async fn addition(cx: &Context) -> Result<Markup, Error> {
         div.row { (ui::submit("Add relationship", Tone::Info)) a.button href=(origin(cx, &tuple)) { "Cancel" } }
     };
     Ok(html! {
-        (preview(cx, &tuple, &effect))
+        (preview(cx, &tuple, &effect).await?)
         @if may_write(cx) { (ui::card("Confirm", &ui::form(cx, ADD, &fields))) }
     })
 }
@@ -84,6 +84,10 @@ async fn addition(cx: &Context) -> Result<Markup, Error> {
 pub(super) async fn add(cx: &Context) -> Outcome {
     let tuple = given(cx)?;
     let done = write(cx, Operation::Create, &tuple).await?;
+    if done.created == 0 {
+        let message = format!("Nothing was added, because the expiration of {} has passed.", tuple.relationship);
+        return Ok(Reply::Redirect(origin(cx, &tuple), Tone::Bad, message));
+    }
     Ok(written(origin(cx, &tuple), &format!("Added {}.", tuple.relationship), done.position.as_ref()))
 }
 
@@ -109,7 +113,7 @@ pub(super) async fn preview_deletion(cx: &Context) -> Outcome {
     let fields = html! { (ui::hidden("relationship", &tuple.to_string())) (ui::hidden("q", cx.param("q"))) };
     let body = html! {
         div.stack {
-            (preview(cx, &tuple, &effect))
+            (preview(cx, &tuple, &effect).await?)
             @if may_write(cx) && impact != Impact::None { (confirmation(cx, DELETE, &fields, "Delete relationship", &back)) }
         }
     };
@@ -127,15 +131,23 @@ pub(super) async fn delete(cx: &Context) -> Outcome {
     Ok(written(origin(cx, &tuple), &what, done.position.as_ref()))
 }
 
-fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Markup {
+async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Result<Markup, Error> {
+    // A membership may be all that puts its subject under a lock.
+    let Relationship { resource, relation, subject } = &tuple.relationship;
+    let restrictions = if cx.may("read") {
+        Box::pin(search::restrictions_within(cx, &subject.to_string(), vec![format!("{resource}#{relation}")])).await?
+    } else {
+        Markup::default()
+    };
     let body = html! {
         (related::relationship_table(cx, "Relationship", std::slice::from_ref(tuple), false))
         (effect)
+        (restrictions)
         @if !may_write(cx) {
             p.muted { (ui::prose("changing relationships needs the right `write`, and in the tenant `system` also `escalate`")) }
         }
     };
-    ui::card("Preview", &body)
+    Ok(ui::card("Preview", &body))
 }
 
 fn mixed_effect(action: &str) -> Markup {

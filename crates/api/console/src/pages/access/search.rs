@@ -1,7 +1,7 @@
 //! Everything about one name, as a subject and as a resource, or the names that contain a text.
 
 use maud::{Markup, html};
-use portcullis_model::{Object, Subject, limit};
+use portcullis_model::{Object, Subject, TenantId, limit};
 use portcullis_service::{Error, Groups, RequestOrder};
 use portcullis_wire::v1;
 
@@ -48,20 +48,25 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
         }
     };
     let may_write = relationships::may_write(cx);
-    // Only the buttons that need `write` depend on this, so a reader is spared the calls.
+    // Only the buttons that need `write` or `grant` depend on this, so a reader is spared the calls.
     let is_resource = match &subject {
-        Subject::Object(object) => may_write && !Box::pin(object_kind::is_subject(cx, object)).await,
+        Subject::Object(object) => {
+            (may_write || cx.may("grant")) && !Box::pin(object_kind::is_subject(cx, object)).await
+        }
         Subject::Userset { .. } | Subject::Wildcard(_) => false,
     };
     let new_relationship = cx.url(relationships::ADD, &[(if is_resource { "resource" } else { "subject" }, name)]);
+    let new_grant = cx.url("/ui/access/grant/new", &[(if is_resource { "scope" } else { "subject" }, name)]);
+    let may_offboard =
+        cx.may("revoke") && may_write && (cx.tenant != TenantId::system().as_str() || cx.may("administer"));
     let actions = html! {
         @if cx.may("audit") { a.button href=(cx.url("/ui/audit", &[("subject", name)])) { "History" } }
-        @if cx.may("grant") { a.button href=(cx.url("/ui/access/grant/new", &[("subject", name)])) { "Grant a role" } }
+        @if cx.may("grant") { a.button href=(new_grant) { "Grant a role" } }
         @if may_write { a.button href=(new_relationship) { "Add a relationship" } }
         @if cx.may("revoke") && !matches!(subject, Subject::Wildcard(_)) {
             a.button href=(cx.url("/ui/access/lock", &[("target", name)])) { "Lock" }
         }
-        @if cx.may("revoke") && may_write && matches!(subject, Subject::Object(_)) && !is_resource {
+        @if may_offboard && matches!(subject, Subject::Object(_)) && !is_resource {
             a.button href=(cx.url("/ui/access/offboard", &[("subject", name)])) { "Offboard" }
         }
     };
@@ -70,10 +75,15 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
 
 /// Returns the notices about the locks and the deactivation that apply to a name, itself or through its groups and ancestors.
 pub(in crate::pages) async fn restrictions(cx: &Context, name: &str) -> Result<Markup, Error> {
-    let covering = match name.parse::<Object>() {
-        Ok(object) => groups(cx, &object).await.map(|found| [found.names, found.ancestors].concat())?,
-        Err(_) => Vec::new(),
-    };
+    restrictions_within(cx, name, Vec::new()).await
+}
+
+/// Like [`restrictions`], for a name that is also in the groups `covering`.
+pub(super) async fn restrictions_within(cx: &Context, name: &str, mut covering: Vec<String>) -> Result<Markup, Error> {
+    if let Ok(object) = name.parse::<Object>() {
+        let found = groups(cx, &object).await?;
+        covering.extend(found.names.into_iter().chain(found.ancestors));
+    }
     restricted(cx, name, &covering).await
 }
 
