@@ -177,8 +177,8 @@ pub(crate) enum Command {
     AccessReview(access_review::Command),
     /// Revoke grants by id or by filter; returns once no node can still allow the access.
     Revoke(Revoke),
-    /// Reverse one change to a tenant's relationships or grants, and keep later removals. Exit status: 0 done, 1 a dry run found
-    /// changes, 2 error.
+    /// Reverse one change to a tenant's relationships or grants. Access that was removed later stays removed.
+    /// Exit status: 0 done, 1 a dry run found changes, 2 error.
     Undo(undo::Flags),
     /// Manage locks on subjects and objects; a lock overrides all grants and relationships until it expires or is
     /// removed.

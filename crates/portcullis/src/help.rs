@@ -44,7 +44,7 @@ const EXAMPLES: &[&str] = &[
     "broker --config broker.toml",
     "sync init --database postgresql://sync@db.example.org/app --relation 'document#viewer'",
     "sync run --database postgresql://sync@db.example.org/app",
-    "openfga import --from https://fga.example.org --store 01ARZ3NDEKTSV4RRFFQ69G5FAV --follow --compare 1000",
+    "openfga import --from https://fga.example.org --store 01ARZ3NDEKTSV4RRFFQ69G5FAV",
     "aws-credentials deploy --broker https://broker.example.org:8650",
     "revoke --subject user:alice --reason 'left the team'",
     "lock add user:eve --reason 'stolen laptop' --for 24h",

@@ -13,7 +13,9 @@ const REDIRECTS: &[(&[&str], &[&str], &[&str])] = &[
     (&["grant"], &["list", "get", "show", "import"], &["grants", "*"]),
     (&["grant", "grants"], &["add", "create"], &["grant"]),
     (&["grant", "grants"], &["revoke", "delete", "remove"], &["revoke"]),
-    (&["relationship"], &["list"], &["relationship", "read"]),
+    (&["relationship"], &["list", "get", "show"], &["relationship", "read"]),
+    (&["request", "review"], &["reject"], &["review", "deny"]),
+    (&["audit"], &["list"], &["audit", "tail"]),
     (&["request"], &["approve", "deny", "retract"], &["review", "*"]),
     (&["route"], &["create"], &["route", "set"]),
     (&["schema"], &["get", "show"], &["schema", "read"]),
@@ -37,6 +39,21 @@ const AMBIGUOUS: &[(&[&str], &[&str], &str)] = &[
         &["list"],
         "use `request list --to-review` for requests, or `access-review list` for periodic reviews",
     ),
+    (
+        &["relationship"],
+        &["write"],
+        "`relationship create` fails if the relationship exists, and `relationship touch` does not",
+    ),
+    (
+        &["request"],
+        &["delete", "remove"],
+        "`request withdraw` ends your own request, and `request cancel` another subject's",
+    ),
+    (&["request"], &["edit", "update"], "withdraw the request, and create another"),
+    (&["lock", "webhook"], &["edit", "update"], "add the new one, and then remove the old one"),
+    (&["external"], &["edit", "update"], "`external extend` changes the end of a contract"),
+    (&["tenant"], &["edit", "update"], "`tenant quota` changes its limits, and `tenant move` its shard"),
+    (&["cluster"], &["create"], "`cluster init` creates a cluster, and `cluster add-node` extends it"),
     (&["schema"], &["add", "create", "edit", "update"], "`schema write` replaces the whole schema"),
     (&["route"], &["edit", "update"], "`route set` replaces the whole rule"),
     (&["risk", "transmitter"], &["add", "create", "edit", "update"], "its command `set` creates or replaces"),
@@ -55,7 +72,10 @@ pub(crate) fn with_aliases(command: Command) -> Command {
 
 /// Replaces a command that belongs elsewhere, such as `request approve`. The first argument is the program.
 pub(crate) fn redirect(cli: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
-    let Some(first) = next_word(cli, &arguments, 1) else { return Ok(arguments) };
+    let Some(mut first) = next_word(cli, &arguments, 1) else { return Ok(arguments) };
+    if arguments[first] == "help" && first + 1 < arguments.len() {
+        first += 1;
+    }
     let Some(second) = next_word(cli, &arguments, first + 1) else { return Ok(arguments) };
     let [command, verb] = [first, second].map(|at| arguments[at].to_string_lossy().into_owned());
     let is_given = |commands: &[&str], verbs: &[&str]| commands.contains(&&*command) && verbs.contains(&&*verb);
@@ -134,6 +154,8 @@ mod tests {
     #[test]
     fn an_ambiguous_guess_gets_advice() {
         assert!(check("relationship update doc:a#viewer@user:a").contains("`relationship touch`"));
+        assert!(check("lock edit l1").contains("add the new one"));
+        assert!(check("help grant list").contains("portcullis grants list"));
         assert!(check("review list").contains("`access-review list`"));
     }
 

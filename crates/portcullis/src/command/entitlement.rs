@@ -132,7 +132,7 @@ const CLEARABLE: [&str; 11] = [
 #[derive(Args, Clone, Debug)]
 struct Settings {
     /// Strict mode, recommended: renewals are reviewed, approvals are revalidated and count once per caller, and a grant ends when
-    /// its holder stops being eligible. `=false` turns it off. Unchanged if omitted.
+    /// its holder stops being eligible. `=false` turns it off. If omitted, it is off for a new entitlement and unchanged otherwise.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     strict: Option<bool>,
     /// Minimum grant duration.

@@ -43,7 +43,7 @@ pub(crate) enum Command {
         /// Only grants that have not ended.
         #[arg(long)]
         active: bool,
-        /// Only standing access: grants that have not ended and did not come from an access request.
+        /// Only live grants that did not come from an access request. Unlike `report standing`, it includes those with an expiry.
         #[arg(long)]
         standing: bool,
         #[command(flatten)]

@@ -32,10 +32,15 @@ pub(super) struct Loss {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Kind {
+    /// Access that was removed later would return.
     RevivedAccess,
+    /// A tenant moved after the chosen point, and would be lost.
     MovedTenants,
+    /// Another cluster from the same backup has archived later changes.
     OtherHistory,
+    /// `--except` names a change that the restore would not undo.
     UndoesNothing,
+    /// A shard in `--running-shards` would lose its majority.
     StoppedShards,
 }
 

@@ -41,7 +41,8 @@ pub(crate) struct Import {
     /// PEM file of the certificate authorities of the source, instead of the system's.
     #[arg(long, value_name = "FILE")]
     from_ca_file: Option<PathBuf>,
-    /// Keep copying changes until Ctrl-C. Stop the writers of the source first, and move them here afterwards.
+    /// Keep copying changes. To switch over, stop writing to OpenFGA, let the copy catch up, press Ctrl-C, and then write to
+    /// Portcullis.
     #[arg(long)]
     follow: bool,
     /// At the end, send this many sampled checks to both sides, and exit with status 1 if any differ.

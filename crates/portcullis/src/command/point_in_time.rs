@@ -47,7 +47,7 @@ pub(crate) struct ReplayFlags {
     /// Restore the state at this revision or time, and not at the end of the archive.
     #[arg(long, value_name = "REVISION|TIME", value_parser = target, conflicts_with = "no_archive")]
     to: Option<Target>,
-    /// With `--to`: the later changes that removed access to apply again. Without a choice, they are only listed.
+    /// With `--to`: which later removals of access to repeat. By default, they are only listed.
     #[arg(long, value_name = "all|none|REVISION,...", requires = "to")]
     reapply: Option<Choice>,
     /// With `--reapply all`: the changes to leave out.

@@ -17,7 +17,7 @@ pub(crate) struct ShardFlags {
     /// Recover this shard into the running cluster, at the node whose data folder is given.
     #[arg(long, value_name = "NAME", value_parser = other_than_root)]
     pub shard: Option<String>,
-    /// Recover only the root, beside these shards, which still run. The cluster keeps its id.
+    /// Recover only the root shard, and name the shards that still run. The cluster keeps its id.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = other_than_root, conflicts_with = "shard", group = "beside")]
     running_shards: Vec<String>,
     /// The shards that were lost with the root, and that you will recover next.

@@ -61,7 +61,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// Make some subjects the only ones in a relation of a resource, in one step.
+    /// Replace all subjects of a resource's relation, in one step.
     Replace {
         /// Resource, such as `document:plan`.
         resource: Object,

@@ -18,7 +18,7 @@ use crate::args::AsOf;
 /// `portcullis report`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List standing access: grants that have no expiry and did not come from an access request.
+    /// List permanent standing access: grants that have no expiry and did not come from an access request.
     Standing {
         #[command(flatten)]
         as_of: AsOf,

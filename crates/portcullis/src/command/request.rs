@@ -128,13 +128,13 @@ pub(crate) enum State {
 /// `portcullis review`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Review {
-    /// Approve a request. The final approval creates the grant. If the role has gained permissions since the request, it shows
-    /// them, and asks at a terminal.
+    /// Approve a request. The final approval creates the grant. If the role has gained permissions since the request, the
+    /// command lists them and, at a terminal, asks for confirmation.
     Approve {
         #[command(flatten)]
         review: ReviewArgs,
-        /// Digest of the permissions that `request get` showed you; recommended. The approval fails if the role has others now, or
-        /// if `--for` is longer than the request.
+        /// Digest printed by `request get`; recommended. The approval then fails if the role's permissions have changed, or if
+        /// `--for` exceeds the requested duration.
         #[arg(long)]
         digest: Option<String>,
     },

@@ -69,7 +69,7 @@ pub(crate) enum Command {
     Block(Block),
     /// Remove a block; the caller's rights apply in the shard again.
     Unblock(Block),
-    /// Print moves that even out the stored data among the shards that have the same regions.
+    /// Suggest tenant moves that balance the data among shards with the same regions.
     Rebalance {
         /// Also make the moves, one at a time.
         #[arg(long)]

@@ -45,7 +45,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "LEVEL", default_value = "info")]
         log_level: String,
     },
-    /// Show the queue and the held rows; exits with 1 if something needs attention.
+    /// Show pending changes and the rows that could not be written; exits with 1 if something needs attention.
     Status(DatabaseFlags),
     /// Compare the table with the tenant, and make the tenant match: for a first load, or after a restore.
     Repair(RepairFlags),
@@ -75,7 +75,7 @@ pub(crate) struct RepairFlags {
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Also write suppressed rows, except those of subjects that are still deactivated.
+    /// Also restore relationships that offboarding or another writer removed, except those of deactivated subjects.
     #[arg(long)]
     revive: bool,
     /// Split changes that both give and take access over several writes, between which checks may allow too much.

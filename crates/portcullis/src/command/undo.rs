@@ -38,7 +38,7 @@ pub(crate) struct Flags {
     /// Do not ask for confirmation at a terminal.
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
-    /// Give access even if something that may take access, such as a ban, is left out.
+    /// Continue even if a ban or another restriction cannot be restored, which may give too much access.
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]

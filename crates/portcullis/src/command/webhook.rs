@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// Replace a webhook's signing secret, and keep its pending events. The previous secret signs too for a while.
+    /// Replace a webhook's signing secret, and keep its pending events. Events are signed with both secrets during `--overlap`.
     RotateSecret(Rotate),
     /// Send a test event to a webhook and print the result.
     Test {
@@ -68,7 +68,7 @@ pub(crate) struct Create {
     /// Format of the events. For `slack`, the URL is that of an incoming webhook, and is stored as a secret.
     #[arg(long, value_enum, default_value_t = Format::Cloudevents)]
     format: Format,
-    /// Show a grant as not yet usable until this endpoint has accepted its event.
+    /// Report a new grant as usable only after this endpoint has accepted its event.
     #[arg(long)]
     confirm: bool,
     /// File containing the signing secret: `whsec_` followed by 24 to 64 bytes in base64. By default a secret is
@@ -87,7 +87,7 @@ pub(crate) struct Rotate {
     /// File containing the new secret, or the new URL of a Slack webhook. By default a secret is generated and printed once.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Time for which the previous secret signs too; 24h by default. Use `0s` if it has leaked.
+    /// Time during which events are signed with both secrets; 24h by default. Use `0s` if the previous secret has leaked.
     #[arg(long, value_name = "DURATION", value_parser = portcullis_model::parse::duration)]
     overlap: Option<std::time::Duration>,
     #[command(flatten)]

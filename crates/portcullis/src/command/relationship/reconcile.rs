@@ -28,7 +28,8 @@ const DELETIONS_DEFAULT: usize = 10;
 pub(crate) struct Reconcile {
     /// File in any format that `import` reads; `-` is standard input.
     file: PathBuf,
-    /// Relationships to compare with the file; those that it lacks are deleted. Give `type[:id][#relation][@subject]`; `*` is all.
+    /// Relationships that the file manages. Any that match but are not in the file are deleted.
+    /// Give `type[:id][#relation][@subject]`; `*` is all.
     #[arg(long, value_parser = args::filter)]
     filter: TupleFilter,
     /// Print the changes without writing.
