@@ -2,7 +2,8 @@
 //!
 //! A nemesis defines four things: its name and description; the facilities that it needs ([`Kind::needs`]); how its
 //! faults are drawn at random ([`Kind::draw`], which makes the schedule a function of the seed); and how a fault maps
-//! from roles to nodes ([`Fault::blow`]) and is injected and healed ([`Injection`]). `cpu.rs` is a short example.
+//! from roles to nodes ([`Fault::blow`]) and is injected and healed ([`Injection`]). `cpu.rs` is a short example. A new
+//! capability of the host needs a `Facility` with a probe, and cleanup in `leftovers.rs`.
 //!
 //! INVARIANT: each nemesis has its own random number generator, seeded from the run's seed and its index in
 //! [`Nemesis`]. New nemeses are appended, so that existing schedules do not change.

@@ -2,7 +2,8 @@
 //!
 //! Each workload is a file that defines: its requests and responses, as a [`ClientAction`](crate::history::ClientAction); its setup,
 //! client turn and final reads, as a [`Workload`]; its checkers, which are functions of the history; and a [`Kind`]
-//! that ties these together and is listed here. `new_enemy` is the example to start from.
+//! that ties these together and is listed here. `new_enemy` is the example to start from. Make every call through
+//! `desk.ask`, which records it.
 
 pub mod append;
 pub mod audit;

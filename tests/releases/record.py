@@ -4,7 +4,17 @@
 usage: record.py NAME CHECKOUT BINARY [logs] [nodes] [names]
 
 CHECKOUT is a checkout of the release and BINARY its `portcullis`. Writes to tests/releases/NAME; by default all three parts.
-Needs cargo, rustfmt, tar, xz, and curl with HTTP/2.
+Needs cargo, rustfmt, tar, xz, curl with HTTP/2, and the ports 27620 to 27622. To record a release:
+
+1. Run these commands:
+       eval "$(cargo xtask env)"
+       tests/releases/record.py NAME CHECKOUT BINARY
+       PORTCULLIS_BIN=BINARY PORTCULLIS_RECORD_INTERFACE="$PWD/tests/releases/NAME/interface.txt" \\
+           cargo test --test black_box the_released_interface
+2. Write a `program.rs` that uses what the release added. List it and `names.rs` in `tests/tests/black_box/releases.rs`.
+3. If the tests list kinds that no log covers, add commands to `extra-script.txt` and record again. A new enum of commands or refusals
+   goes in `KINDS` below, and in `cover` of storage's `tests/releases.rs`. Planned syntax goes in `later-syntax.txt`.
+4. Delete lines of `interface.txt` that depend on timing, such as `code="CANCELLED"`.
 """
 import base64, contextlib, json, os, re, shlex, shutil, subprocess, sys, tempfile, time, urllib.parse
 from pathlib import Path
