@@ -392,16 +392,26 @@ async fn a_change_that_detection_reads_after_its_tenant_has_left_and_returned_is
     reports_a_loss_after_moves_to(&["other", "eu"]).await
 }
 
-/// The grant `g1` is the change that `self-expansion` must judge.
+/// A link may expand its author's access, so `self-expansion` must judge it. Only the schema shows that.
 async fn reports_a_loss_after_moves_to(shards: &[&str]) -> anyhow::Result<()> {
     let mut sharded = two_shards().await?;
+    sharded.must(ROOT, "tenant create linked --shard eu").await?;
+    let schema = "definition user {}
+        definition team {
+            relation direct: user
+            relation part: team
+            permission member = direct + part->direct
+        }";
+    let request = v1::WriteSchemaRequest { schema: schema.into(), ..Default::default() };
+    sharded.cluster.client(HOST).for_tenant("linked").write_schema(request).await?;
+    sharded.must(HOST, "--tenant linked relationship create team:a#part@team:b").await?;
     for shard in shards {
-        sharded.must(ROOT, &format!("tenant move acme --to {shard}")).await?;
+        sharded.must(ROOT, &format!("tenant move linked --to {shard}")).await?;
     }
     // A new leader reads the last hour again.
     sharded.cluster.kill(HOST)?;
     sharded.cluster.restart(HOST).await?;
-    let is_loss = |line: &str| ["detection dropped events", "expired", "acme"].iter().all(|part| line.contains(part));
+    let is_loss = |line: &str| ["detection dropped events", "expired", "linked"].iter().all(|part| line.contains(part));
     let is_logged = async || Ok(sharded.cluster.node(HOST).log().lines().any(is_loss));
     wait::until_true("the log line", WAIT_TIMEOUT, is_logged).await?;
     sharded.cluster.finish()

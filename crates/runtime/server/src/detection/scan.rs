@@ -343,7 +343,10 @@ impl Scanner {
         let may_be_unjudged = is_first_visit && change.revision > self.judged && self.is_recent(change);
         let is_lost = (change.is_altered() || created.is_none()) && (self.replay.is_none() || may_be_unjudged);
         let loss = if created.is_none() { Loss::Expired } else { Loss::Erased };
-        if self.shared.rules.judges_expansions() && is_first_visit && self.triage.passes(node, change) {
+        if self.shared.rules.judges_expansions()
+            && is_first_visit
+            && self.triage.passes(node, change, created.is_none())
+        {
             if alerts_in.is_some() {
                 self.backlog.push(change, is_replay);
             } else if is_lost {

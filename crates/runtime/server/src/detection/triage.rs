@@ -30,11 +30,13 @@ impl Triage {
         }
     }
 
-    /// Returns whether `self-expansion` must judge a change.
-    pub(super) fn passes(&mut self, node: &Node, change: &Change) -> bool {
+    /// Returns whether `self-expansion` must judge a change. If its tenant has moved since, the schema is gone, and any relation
+    /// may have been followed.
+    pub(super) fn passes(&mut self, node: &Node, change: &Change, has_moved: bool) -> bool {
         let authors = portcullis_machine::authors(change);
         let mut may_join = |tenant: &TenantId, Relationship { relation, subject, .. }: &Relationship| {
-            !matches!(subject, Subject::Object(other) if !authors.contains(other))
+            has_moved
+                || !matches!(subject, Subject::Object(other) if !authors.contains(other))
                 || self.may_follow(node, tenant, relation, change.revision)
         };
         is_by_caller(change)
