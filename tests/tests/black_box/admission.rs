@@ -173,3 +173,18 @@ async fn an_approval_does_not_count_once_its_key_is_locked() -> anyhow::Result<(
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_that_a_caveat_may_put_under_a_lock_is_told_so() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    let schema =
+        "caveat open(n int) { n > 0 } definition user {} definition team { relation lead: user | user with open }";
+    let request = portcullis_client::v1::WriteSchemaRequest { schema: schema.into(), ..Default::default() };
+    node.cluster.client(1).write_schema(request).await?;
+    let eve = node.holder("user:eve", "writer", "default").await?;
+    node.set_up("relationship create team:t#lead@user:eve[open]").await?;
+    node.by(&eve, "relationship create team:u#lead@user:ann").await?;
+    node.set_up("lock add team:t#lead --reason test").await?;
+    node.run(&eve, "relationship create team:u#lead@user:bob").await?.assert_refused(&["suspended by a lock"]);
+    node.cluster.finish()
+}

@@ -433,6 +433,8 @@ impl<'n> Auth<'n> {
     async fn is_locked(self, holder: &Holder<'_>, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
         let evaluate = |read_context: &ReadContext<'_>| {
             let value = match self.locked(read_context, tenant, holder, &|| Instant::now() >= deadline) {
+                // Without pending writes, what is uncertain depends on a caveat or an expiry, and a lock that may apply does.
+                Ok(locked) if read_context.is_certain() => locked.upper,
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
                 Err(CheckError::TenantMissing(_) | CheckError::TenantImporting(_)) => false,
                 Err(
