@@ -13,22 +13,26 @@ use crate::drive::Load;
 use crate::production::{ROWS_PER_WRITE, Source};
 use crate::report::{Report, Row};
 
+const TENANT: &str = "docs";
 const WRITES_PER_TURN: usize = 20;
 
 pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let source = Source::generate(&args.portcullis, args.docs_size()?).await?;
-    let cluster = Cluster::start(&args.portcullis, 1, false, &[]).await?;
-    let clients = [source.create_tenant(&cluster, "roles").await?, source.create_tenant(&cluster, "twin").await?];
-    source.grant_roles(&cluster, "roles").await?;
-    for client in &clients {
+    // On a shared node, a compaction of both tenants' rows would be charged to one of them.
+    let with_roles = Cluster::start(&args.portcullis, 1, false, &[]).await?;
+    let twin = Cluster::start(&args.portcullis, 1, false, &[]).await?;
+    let clients = [source.create_tenant(&with_roles, TENANT).await?, source.create_tenant(&twin, TENANT).await?];
+    source.grant_roles(&with_roles, TENANT).await?;
+    for (cluster, client) in [&with_roles, &twin].into_iter().zip(&clients) {
         source.write_relationships(client).await?;
+        cluster.cpu_time_when_idle().await?;
     }
-    cluster.cpu_time_when_idle().await?;
-    let turn = async |load: &Load| cluster.cost(load, 1, args.scaled(WRITES_PER_TURN)).await;
+    let turn = async |cluster: &Cluster, load: &Load| cluster.cost(load, 1, args.scaled(WRITES_PER_TURN)).await;
     for (operation, name) in [(Touch, "loading"), (Delete, "deleting")] {
         let [ours, theirs] = clients.clone().map(|client| links(client, operation, Arc::clone(&source)));
+        let rounds = args.rounds(LONG_ROUNDS);
         let costs =
-            alternate(args.rounds(LONG_ROUNDS), async || turn(&ours).await, async || turn(&theirs).await).await?;
+            alternate(rounds, async || turn(&with_roles, &ours).await, async || turn(&twin, &theirs).await).await?;
         report.add(Row::cpu_times(&format!("CPU time of {name} 1,000 links, with roles"), &costs, "without roles"));
     }
     Ok(())
