@@ -146,7 +146,13 @@ async fn slowest_during_deletion(revoker: &Client, deleter: &Client) -> Result<D
     while !deletion.is_finished() {
         // The grant counts too, or a stall could pass while it is written.
         let begun = Instant::now();
-        revoke(revoker).await?;
+        // While a long command is applied, a grant that has waited too long is refused.
+        let is_crowded = |error: &anyhow::Error| {
+            error.downcast_ref::<portcullis_client::Error>().is_some_and(|error| error.reason() == "TENANT_CROWDED")
+        };
+        while let Err(error) = revoke(revoker).await {
+            ensure!(is_crowded(&error), error);
+        }
         slowest = slowest.max(begun.elapsed());
     }
     ensure!(deletion.await??.deleted == DELETED_ROWS as u64, "the deletion left rows");
