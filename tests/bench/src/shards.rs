@@ -117,10 +117,18 @@ fn tenant(cluster: &Cluster, node: u16, id: &str, shard: &str) -> Result<Client>
 
 /// Creates a grant, and returns how long its revocation takes.
 pub(crate) async fn revoke(client: &Client) -> Result<Duration> {
+    revoke_grant(client, grant(client).await?).await
+}
+
+async fn grant(client: &Client) -> Result<String, portcullis_client::Error> {
     let [subject, role, scope] = ["user:ann", "viewer", "document:plan"].map(str::to_owned);
     let grant = client.create_grant(v1::CreateGrantRequest { subject, role, scope, ..<_>::default() }).await?.grant;
+    Ok(grant.unwrap_or_default().id)
+}
+
+async fn revoke_grant(client: &Client, id: String) -> Result<Duration> {
     let begun = Instant::now();
-    client.revoke_grants(v1::RevokeGrantsRequest { ids: vec![grant.unwrap_or_default().id], ..<_>::default() }).await?;
+    client.revoke_grants(v1::RevokeGrantsRequest { ids: vec![id], ..<_>::default() }).await?;
     Ok(begun.elapsed())
 }
 
@@ -146,13 +154,12 @@ async fn slowest_during_deletion(revoker: &Client, deleter: &Client) -> Result<D
     while !deletion.is_finished() {
         // The grant counts too, or a stall could pass while it is written.
         let begun = Instant::now();
-        // While a long command is applied, a grant that has waited too long is refused.
-        let is_crowded = |error: &anyhow::Error| {
-            error.downcast_ref::<portcullis_client::Error>().is_some_and(|error| error.reason() == "TENANT_CROWDED")
+        let id = match grant(revoker).await {
+            // During a long command, an addition that has waited too long is refused. A revocation must never be.
+            Err(error) if error.reason() == "TENANT_CROWDED" => grant(revoker).await?,
+            granted => granted?,
         };
-        while let Err(error) = revoke(revoker).await {
-            ensure!(is_crowded(&error), error);
-        }
+        revoke_grant(revoker, id).await?;
         slowest = slowest.max(begun.elapsed());
     }
     ensure!(deletion.await??.deleted == DELETED_ROWS as u64, "the deletion left rows");
