@@ -62,7 +62,7 @@ pub(super) fn notice(cx: &Context, one: &v1::Deactivation) -> Markup {
 fn lift(cx: &Context, subject: &str) -> Markup {
     let question = format!(
         "Reactivate {subject}? Its remaining grants and relationships apply again, as do wildcards. Removed memberships do \
-         not return, nor do bans through those groups. To keep such a ban, lock it until you have restored them."
+         not return, nor do bans through those groups. To keep such a ban, lock the subject until you restore them."
     );
     let fields = html! { (ui::hidden("subject", subject)) (reason_field()) };
     html! { @if cx.may("grant") { (ui::confirm(cx, "/ui/access/reactivate", "Reactivate", &question, &fields, Tone::Warn)) } }

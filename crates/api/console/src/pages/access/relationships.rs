@@ -76,7 +76,7 @@ async fn addition(cx: &Context) -> Result<Markup, Error> {
         div.row { (ui::submit("Add relationship", Tone::Info)) a.button href=(origin(cx, &tuple)) { "Cancel" } }
     };
     Ok(html! {
-        (preview(cx, &tuple, &effect).await?)
+        (preview(cx, &tuple, &effect).await)
         @if may_write(cx) { (ui::card("Confirm", &ui::form(cx, ADD, &fields))) }
     })
 }
@@ -113,7 +113,7 @@ pub(super) async fn preview_deletion(cx: &Context) -> Outcome {
     let fields = html! { (ui::hidden("relationship", &tuple.to_string())) (ui::hidden("q", cx.param("q"))) };
     let body = html! {
         div.stack {
-            (preview(cx, &tuple, &effect).await?)
+            (preview(cx, &tuple, &effect).await)
             @if may_write(cx) && impact != Impact::None { (confirmation(cx, DELETE, &fields, "Delete relationship", &back)) }
         }
     };
@@ -131,11 +131,14 @@ pub(super) async fn delete(cx: &Context) -> Outcome {
     Ok(written(origin(cx, &tuple), &what, done.position.as_ref()))
 }
 
-async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Result<Markup, Error> {
+async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Markup {
     // A membership may be all that puts its subject under a lock.
     let Relationship { resource, relation, subject } = &tuple.relationship;
     let restrictions = if cx.may("read") {
-        Box::pin(search::restrictions_within(cx, &subject.to_string(), vec![format!("{resource}#{relation}")])).await?
+        let group = vec![format!("{resource}#{relation}")];
+        let found = Box::pin(search::restrictions_within(cx, &subject.to_string(), group)).await;
+        // A failed search must not keep the user from removing access.
+        found.unwrap_or_else(|error| ui::problem(&error))
     } else {
         Markup::default()
     };
@@ -147,7 +150,7 @@ async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Result<Markup,
             p.muted { (ui::prose("changing relationships needs the right `write`, and in the tenant `system` also `escalate`")) }
         }
     };
-    Ok(ui::card("Preview", &body))
+    ui::card("Preview", &body)
 }
 
 fn mixed_effect(action: &str) -> Markup {
