@@ -11,7 +11,7 @@ use crate::bounds::Bounds;
 use crate::budget::Error;
 use crate::program::{Program, reads_risk};
 use crate::snapshot::{Edge, QualifierKey, Scored, Snapshot};
-use crate::value::Value;
+use crate::value::{Unknown, Value};
 
 /// The inputs to caveat evaluation, and a cache of its results.
 pub(crate) struct Conditions<'a> {
@@ -19,8 +19,8 @@ pub(crate) struct Conditions<'a> {
     eval_context: EvaluationContext<'a>,
     /// Cached results, so that rows reaching the same group by several paths are evaluated once. There are few of them.
     known: Vec<(QualifierKey, EdgeValidity)>,
-    /// Errors of failed caveats, keyed by the placeholder that represents each among the missing parameters.
-    failures: BTreeMap<Arc<str>, Error>,
+    /// The errors of failed caveats.
+    failures: BTreeMap<Unknown, Error>,
     /// Whether a relationship or grant with an expiry was evaluated.
     pub(crate) ends: bool,
     /// Whether the subject stands for those without a stored risk score, to which the request's score applies.
@@ -59,8 +59,6 @@ impl EdgeValidity {
 
 /// The maximum number of cached results. Beyond this, a lookup costs about as much as an evaluation.
 const KNOWN_MAX: usize = 64;
-/// The prefix of failure placeholders. No parameter name can start with it.
-pub(crate) const FAILURE: char = '!';
 
 impl<'a> Conditions<'a> {
     pub(crate) fn new(subject: &'a Subject, eval_context: EvaluationContext<'a>) -> Self {
@@ -131,8 +129,6 @@ impl<'a> Conditions<'a> {
         validity
     }
 
-    /// A failed caveat is treated like one with a missing parameter, so a result that does not depend on it is
-    /// unaffected, whatever the evaluation order.
     fn caveat<S: Snapshot>(&mut self, snapshot: &S, name: &CaveatName, stored: &Context) -> Value {
         let error = match snapshot.program().and_then(|program| program.caveat(name)) {
             None => Error::CaveatMissing { caveat: name.clone() },
@@ -155,15 +151,14 @@ impl<'a> Conditions<'a> {
                 }
             }
         };
-        let stand_in: Arc<str> = Arc::from(format!("{FAILURE}{name} {}", failure_of(&error)));
-        self.failures.insert(Arc::clone(&stand_in), error);
-        Value::conditional([stand_in].into())
+        let failed = Unknown::FailedCaveat(format!("{name} {}", failure_of(&error)).into());
+        self.failures.insert(failed.clone(), error);
+        Value::unknown([failed].into())
     }
 
     /// Returns the caveat error that `value` depends on, if any. Every node picks the same one.
     pub(crate) fn failure(&self, value: &Value) -> Option<Error> {
-        let names = value.missing.iter().flat_map(|names| names.iter());
-        names.filter(|name| name.starts_with(FAILURE)).find_map(|name| self.failures.get(name)).cloned()
+        value.unknowns().find_map(|unknown| self.failures.get(unknown)).cloned()
     }
 }
 

@@ -284,9 +284,8 @@ fn verdict<S: Snapshot>(joined: &Evaluator<'_, '_, S>, value: &Value) -> Result<
     if let Some(failure) = joined.failure(value) {
         return Err(failure);
     }
-    Ok(match &value.missing {
-        _ if value.is_yes() => Verdict::Yes,
-        Some(names) if value.is_conditional() => Verdict::Conditional((**names).clone()),
-        Some(_) | None => Verdict::No,
-    })
+    if value.is_conditional() {
+        return Ok(Verdict::Conditional(value.missing_names()));
+    }
+    Ok(if value.is_yes() { Verdict::Yes } else { Verdict::No })
 }

@@ -28,14 +28,7 @@ pub struct Outcome {
 
 impl Outcome {
     pub(crate) fn new(value: &Value, grant: Option<GrantId>, locked: bool, visited: u64, ends: bool) -> Self {
-        let missing = if value.is_conditional() { value.missing.as_ref() } else { None };
-        Self {
-            bounds: value.bounds(),
-            missing: missing.map(|names| (**names).clone()).unwrap_or_default(),
-            grant,
-            locked,
-            visited,
-            ends,
-        }
+        let missing = if value.is_conditional() { value.missing_names() } else { BTreeSet::new() };
+        Self { bounds: value.bounds(), missing, grant, locked, visited, ends }
     }
 }

@@ -75,7 +75,7 @@ pub fn permissions<'a, S: Snapshot>(
             return Err(failure);
         }
         if value.is_conditional() {
-            effective.conditional.extend(value.missing.map(|missing| (name, (*missing).clone())));
+            effective.conditional.push((name, value.missing_names()));
         } else if !value.is_no() {
             effective.permissions.push((name, value.bounds()));
         }

@@ -166,9 +166,7 @@ impl Truth {
         match value {
             _ if value.is_yes() => Self::Holds,
             _ if value.is_no() => Self::Fails,
-            _ if value.is_conditional() => {
-                Self::Conditional(value.missing.iter().flat_map(|names| names.iter()).cloned().collect())
-            }
+            _ if value.is_conditional() => Self::Conditional(value.missing_names().into_iter().collect()),
             _ => Self::Pending,
         }
     }

@@ -16,7 +16,7 @@ use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error};
 use crate::check::Query;
-use crate::conditions::{EdgeValidity, EvaluationContext, FAILURE, before};
+use crate::conditions::{EdgeValidity, EvaluationContext, before};
 use crate::joined::Evaluator;
 use crate::members::{List, Members};
 use crate::order::Order;
@@ -24,7 +24,7 @@ use crate::outcome::Outcome;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::scratch::Scratch;
 use crate::snapshot::{Edge, GrantRow, LockRow, NodeKey, ObjectKey, Snapshot};
-use crate::value::Value;
+use crate::value::{Unknown, Value};
 
 /// The maximum number of steps in a trace.
 const STEPS_MAX: usize = 1_000;
@@ -484,12 +484,12 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
 }
 
 fn step_answer(value: &Value) -> StepAnswer {
-    let names = value.missing.iter().flat_map(|names| names.iter()).filter(|name| !name.starts_with(FAILURE));
     match value {
         _ if value.is_yes() => StepAnswer::Yes,
         _ if value.is_no() => StepAnswer::No,
         _ if value.is_conditional() => {
-            let names: BTreeSet<Arc<str>> = names.cloned().collect();
+            let parameters = value.unknowns().filter(|unknown| matches!(unknown, Unknown::Parameter(_)));
+            let names: BTreeSet<Arc<str>> = parameters.map(Unknown::name).collect();
             if names.is_empty() { StepAnswer::Undecided } else { StepAnswer::Conditional(names) }
         }
         _ => StepAnswer::Undecided,

@@ -30,13 +30,34 @@ impl Truth {
     }
 }
 
-/// Stands among the missing parameters for a cycle through an exclusion. No parameter can have this name.
-const CYCLE: &str = "#cycle";
-/// Stands among them for a chain that is too long, followed by the limit. It starts like the placeholder of a failed caveat.
-const TOO_DEEP: &str = "!a chain longer than ";
+/// A reason why a result is conditional.
+///
+/// Errors propagate like missing parameters, so a result that does not depend on an error is the same in any order of evaluation.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unknown {
+    Parameter(Arc<str>),
+    /// A cycle through an exclusion.
+    Cycle,
+    /// A chain that is longer than this limit.
+    TooDeep(u32),
+    /// A caveat that cannot be evaluated: its name, and the reason.
+    FailedCaveat(Arc<str>),
+}
 
-/// Parameter names, shared because values are cloned as they propagate upwards.
-pub(crate) type Names = Option<Arc<BTreeSet<Arc<str>>>>;
+impl Unknown {
+    /// Returns the name of a parameter, or else a description.
+    pub(crate) fn name(&self) -> Arc<str> {
+        match self {
+            Self::Parameter(name) => Arc::clone(name),
+            Self::Cycle => "a cycle".into(),
+            Self::TooDeep(max) => format!("a chain longer than {max}").into(),
+            Self::FailedCaveat(text) => format!("the failed caveat {text}").into(),
+        }
+    }
+}
+
+/// Shared, because values are cloned as they propagate upwards.
+type Unknowns = Option<Arc<BTreeSet<Unknown>>>;
 
 /// A three-valued result with a lower and an upper bound.
 ///
@@ -45,8 +66,8 @@ pub(crate) type Names = Option<Arc<BTreeSet<Arc<str>>>>;
 pub(crate) struct Value {
     pub(crate) lower: Truth,
     pub(crate) upper: Truth,
-    /// The missing parameters that the result depends on.
-    pub(crate) missing: Names,
+    /// What the result depends on.
+    pub(crate) missing: Unknowns,
     /// Whether the set of missing parameters may still change, even though both bounds are conditional.
     pub(crate) pending: bool,
 }
@@ -56,26 +77,41 @@ impl Value {
     pub(crate) const NO: Self = Self { lower: Truth::No, upper: Truth::No, missing: None, pending: false };
 
     /// Creates a result that depends on missing parameters.
-    pub(crate) fn conditional(missing: BTreeSet<Arc<str>>) -> Self {
+    pub(crate) fn conditional(parameters: BTreeSet<Arc<str>>) -> Self {
+        Self::unknown(parameters.into_iter().map(Unknown::Parameter).collect())
+    }
+
+    pub(crate) fn unknown(missing: BTreeSet<Unknown>) -> Self {
         Self { lower: Truth::Conditional, upper: Truth::Conditional, missing: Some(Arc::new(missing)), pending: false }
     }
 
     /// Creates the result of a cycle through an exclusion, for OpenFGA, where that is no error. It is unknown, so that it neither
     /// gives access nor lifts an exclusion.
     pub(crate) fn cycle() -> Self {
-        Self::conditional([Arc::from(CYCLE)].into())
+        Self::unknown([Unknown::Cycle].into())
     }
 
     /// Creates the result of a chain that is longer than `max`. It is unknown, and an answer that depends on it is an error.
     #[cold]
     pub(crate) fn too_deep(max: u32) -> Self {
-        Self::conditional([Arc::from(format!("{TOO_DEEP}{max}"))].into())
+        Self::unknown([Unknown::TooDeep(max)].into())
+    }
+
+    pub(crate) fn unknowns(&self) -> impl Iterator<Item = &Unknown> {
+        self.missing.iter().flat_map(|missing| missing.iter())
+    }
+
+    /// Returns the [names](Unknown::name) of what the result depends on.
+    pub(crate) fn missing_names(&self) -> BTreeSet<Arc<str>> {
+        self.unknowns().map(Unknown::name).collect()
     }
 
     /// Returns the error for a chain that is [too long](Value::too_deep), if the result may depend on one.
     pub(crate) fn depth_failure(&self) -> Option<Error> {
-        let max = self.missing.as_ref()?.iter().find_map(|name| name.strip_prefix(TOO_DEEP)?.parse().ok())?;
-        Some(Error::DepthExceeded { max })
+        self.missing.as_ref()?.iter().find_map(|unknown| match unknown {
+            Unknown::TooDeep(max) => Some(Error::DepthExceeded { max: *max }),
+            Unknown::Parameter(_) | Unknown::Cycle | Unknown::FailedCaveat(_) => None,
+        })
     }
 
     /// Fails if the result may depend on a chain that is too long. For callers that would take it for a condition.
@@ -86,17 +122,15 @@ impl Value {
     /// Turns a final result that depends only on a [cycle](Value::cycle) into no.
     #[inline]
     pub(crate) fn without_cycles(self) -> Self {
-        match &self.missing {
-            Some(names) if self.is_conditional() && self.has_cycle() => {
-                let others: BTreeSet<_> = names.iter().filter(|name| &***name != CYCLE).cloned().collect();
-                if others.is_empty() { Self::NO } else { Self::conditional(others) }
-            }
-            Some(_) | None => self,
+        if !self.has_cycle() || !self.is_conditional() {
+            return self;
         }
+        let others: BTreeSet<_> = self.unknowns().filter(|unknown| **unknown != Unknown::Cycle).cloned().collect();
+        if others.is_empty() { Self::NO } else { Self::unknown(others) }
     }
 
     pub(crate) fn has_cycle(&self) -> bool {
-        self.missing.as_ref().is_some_and(|names| names.contains(CYCLE))
+        self.missing.as_ref().is_some_and(|missing| missing.contains(&Unknown::Cycle))
     }
 
     #[inline]
@@ -170,7 +204,7 @@ impl From<Bounds> for Value {
     }
 }
 
-fn both(one: Names, other: Names) -> Names {
+fn both(one: Unknowns, other: Unknowns) -> Unknowns {
     match (one, other) {
         (Some(one), Some(other)) if one != other => Some(Arc::new(one.union(&other).cloned().collect())),
         (names, None) | (None | Some(_), names) => names,
@@ -185,7 +219,7 @@ mod tests {
 
     fn between(lower: Truth, upper: Truth, name: &str) -> Value {
         let depends = lower == Truth::Conditional || upper == Truth::Conditional;
-        let missing = depends.then(|| Arc::new(BTreeSet::from([Arc::from(name)])));
+        let missing = depends.then(|| Arc::new(BTreeSet::from([Unknown::Parameter(name.into())])));
         Value { lower, upper, missing, pending: false }
     }
 

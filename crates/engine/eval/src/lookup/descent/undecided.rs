@@ -13,13 +13,13 @@ use crate::conditions::{Conditions, EvaluationContext};
 use crate::lookup::SubjectQuery;
 use crate::program::Program;
 use crate::snapshot::{Edge, NodeKey, Snapshot};
-use crate::value::Value;
+use crate::value::{Unknown, Value};
 
 pub(super) struct Gate<'a> {
     conditions: Conditions<'a>,
     /// Where the relationships with undecided caveats lead.
     behind: Vec<NodeKey>,
-    missing: BTreeSet<Arc<str>>,
+    missing: BTreeSet<Unknown>,
 }
 
 /// Returns the parameters that are missing for caveats on the way to the sought subjects. Fails if one cannot be evaluated.
@@ -51,7 +51,8 @@ pub fn missing_on_the_way<S: Snapshot>(
     if !after.has_wildcard() && !after.with_sought_relation().any(is_sought) {
         return Ok(BTreeSet::new());
     }
-    conditions.failure(&Value::conditional(missing.clone())).map_or(Ok(missing), Err)
+    let value = Value::unknown(missing);
+    conditions.failure(&value).map_or_else(|| Ok(value.missing_names()), Err)
 }
 
 impl<S: Snapshot> Descent<'_, S> {
@@ -61,7 +62,7 @@ impl<S: Snapshot> Descent<'_, S> {
         let value = gate.conditions.evaluate(self.snapshot, edge);
         if value.is_conditional() {
             gate.behind.push(next);
-            gate.missing.extend(value.missing.iter().flat_map(|names| names.iter().cloned()));
+            gate.missing.extend(value.unknowns().cloned());
         }
         value.is_yes()
     }
