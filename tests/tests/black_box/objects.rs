@@ -41,6 +41,16 @@ async fn a_moved_document_has_one_parent_and_a_deleted_one_allows_nothing() -> a
         folder.run("relationship replace document:a parent folder:y").await?.done().starts_with("1 created, 1 deleted")
     );
     assert_eq!(folder.run("relationship read document:a").await?.done(), "document:a#parent@folder:y\n");
+    for (filter, warning) in [
+        ("documnet", "`documnet`"),
+        ("document#praent", "`praent`"),
+        ("*#praent", "`praent`"),
+        ("*#viewer@user:none", ""),
+    ] {
+        let listed = folder.run(&format!("relationship list {filter}")).await?;
+        assert!(listed.stderr.contains(warning) && listed.stderr.is_empty() == warning.is_empty(), "{listed:?}");
+        assert_eq!(listed.done(), "");
+    }
     for (line, says) in [
         ("replace document:a praent folder:x", "praent"),
         ("replace document:a praent --none", "praent"),
@@ -49,6 +59,7 @@ async fn a_moved_document_has_one_parent_and_a_deleted_one_allows_nothing() -> a
         ("replace document:a viewer user:a user:a[expiration:2090-01-01T00:00:00Z]", "given twice"),
         (&format!("replace document:a viewer{}", " user:a".repeat(1_001)), "`relationship reconcile`"),
         ("delete-object documnet:a", "documnet"),
+        ("reconcile /dev/null --filter *#praent --max-deletions 10", "praent"),
     ] {
         folder.run(&format!("relationship {line}")).await?.assert_refused(&[says]);
     }

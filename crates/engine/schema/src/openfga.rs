@@ -32,6 +32,11 @@ impl Schema {
         if self.is_model() { relation.strip_suffix(DIRECT_SUFFIX).unwrap_or(relation) } else { relation }
     }
 
+    /// Returns whether any definition stores relationships under a name.
+    pub fn has_relation(&self, name: &str) -> bool {
+        self.definitions().any(|definition| self.relation_storing(definition.name(), name).is_some())
+    }
+
     /// Returns the relation that has the relationships that are stored under a name.
     pub fn relation_storing(&self, object_type: &TypeName, name: &str) -> Option<&Relation> {
         let definition = self.definition(object_type)?;

@@ -9,11 +9,13 @@ use clap::Subcommand;
 use futures::TryStreamExt;
 use portcullis_cli::{Global, Output, output, values};
 use portcullis_client::{Client, v1};
+use portcullis_machine::command::check_filter;
 use portcullis_model::{Object, RelationName, Tuple, TupleFilter};
+use portcullis_schema::{Schema, compile};
 use portcullis_wire::wire_tuple_filter;
 use v1::relationship_update::Operation;
 
-use super::{import, revision, write_options};
+use super::{import, revision, schema, write_options};
 use crate::args::{self, AsOf, Write};
 
 /// `portcullis relationship`.
@@ -220,15 +222,40 @@ fn print(output: Output, relationship: &str) {
 }
 
 async fn read(client: &Client, output: Output, filter: &TupleFilter, as_of: &AsOf) -> anyhow::Result<()> {
-    let filter = Some(wire_tuple_filter(filter));
-    let consistency = super::as_of(client, as_of).await?;
-    let mut request = v1::ReadRelationshipsRequest { filter, consistency, ..v1::ReadRelationshipsRequest::default() };
+    let mut request = v1::ReadRelationshipsRequest {
+        filter: Some(wire_tuple_filter(filter)),
+        consistency: super::as_of(client, as_of).await?,
+        ..v1::ReadRelationshipsRequest::default()
+    };
+    let mut is_empty = true;
     loop {
         let page = client.read_relationships(request.clone()).await?;
         page.relationships.iter().for_each(|relationship| print(output, relationship));
+        is_empty &= page.relationships.is_empty();
         if page.next_page_token.is_empty() {
-            return Ok(());
+            break;
         }
         request.page_token = page.next_page_token;
     }
+    // The empty list is correct, so a failure to read the schema does not fail the command.
+    if is_empty && let Ok(text) = schema::stored(client).await {
+        let schema = text.and_then(|text| compile(&text).ok());
+        // The name may be one of a store's older models.
+        if !schema.as_ref().is_some_and(Schema::is_model)
+            && let Some(mistake) = filter_mistake(schema.as_ref(), filter)
+        {
+            output::warnings(&[format!("nothing matches, and {mistake}")]);
+        }
+    }
+    Ok(())
+}
+
+/// Returns why no relationship can match the filter, such as a misspelt type.
+fn filter_mistake(schema: Option<&Schema>, filter: &TupleFilter) -> Option<String> {
+    if let Err(refusal) = check_filter(schema, filter) {
+        return Some(refusal.to_string());
+    }
+    let relation = filter.relation.as_ref()?;
+    let is_known = filter.resource_type.is_some() || schema?.has_relation(relation.as_str());
+    (!is_known).then(|| format!("no definition has a relation `{relation}`: correct the name"))
 }

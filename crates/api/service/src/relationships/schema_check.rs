@@ -5,7 +5,7 @@
 
 use portcullis_machine::Refusal;
 use portcullis_machine::command::{Update, check_filter, check_relationship, check_storable};
-use portcullis_model::{RelationName, TenantId, TupleFilter};
+use portcullis_model::{TenantId, TupleFilter};
 use portcullis_node::{Freshness, WriteError};
 use portcullis_schema::Schema;
 
@@ -42,7 +42,7 @@ impl CallContext {
         let (None, Some(relation)) = (&filter.resource_type, &filter.relation) else { return Ok(()) };
         let is_known = || {
             let schemas = self.node.published_schemas(tenant);
-            schemas.is_empty() || schemas.iter().any(|schema| has_relation(schema, relation))
+            schemas.is_empty() || schemas.iter().any(|schema| schema.has_relation(relation.as_str()))
         };
         if !is_known() {
             self.snapshot_token(Freshness::Linearizable).await?;
@@ -67,10 +67,6 @@ impl CallContext {
         let checked = check(&self.node.published_schemas(tenant));
         checked.map_err(|refusal| error::write(&WriteError::Refused { revision: source.revision(), refusal }))
     }
-}
-
-fn has_relation(schema: &Schema, name: &RelationName) -> bool {
-    schema.definitions().any(|definition| schema.relation_storing(definition.name(), name.as_str()).is_some())
 }
 
 /// Passes if any schema does, because a store keeps the tuples of its older models. The refusal is that of the first.

@@ -8,12 +8,13 @@ use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
 use portcullis_cli::{Global, Output, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_machine::command::{Update, check_filter};
+use portcullis_machine::command::Update;
 use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, TupleFilter};
 use portcullis_schema::{Schema, compile};
 use portcullis_wire::wire_tuple_filter;
 use serde_json::json;
 
+use super::filter_mistake;
 use crate::args::{self, Annotations};
 use crate::command::import::{self, TableOptions};
 use crate::command::tenant_copy::TenantCopy;
@@ -110,15 +111,19 @@ pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) ->
 /// Refuses a misspelt filter, which would match nothing and leave the access in place.
 async fn check_names(client: &Client, global: &Global, filter: &TupleFilter) -> anyhow::Result<()> {
     let newest = schema::stored(client).await?.and_then(|text| compile(&text).ok());
-    let Err(refusal) = check_filter(newest.as_ref(), filter) else { return Ok(()) };
+    let Some(mistake) = filter_mistake(newest.as_ref(), filter) else { return Ok(()) };
     // A store keeps the tuples of its older models.
     if newest.as_ref().is_some_and(Schema::is_model) {
         let copy = TenantCopy::read(client, &configuration::tenant(client, global).await?).await?;
-        if copy.models().filter_map(|text| compile(text).ok()).any(|model| check_filter(Some(&model), filter).is_ok()) {
+        if copy
+            .models()
+            .filter_map(|text| compile(text).ok())
+            .any(|model| filter_mistake(Some(&model), filter).is_none())
+        {
             return Ok(());
         }
     }
-    bail!("--filter: {refusal}")
+    bail!("--filter: {mistake}")
 }
 
 /// Reads the file, all of which must be valid and match the filter.
