@@ -13,11 +13,10 @@ const REDIRECTS: &[(&[&str], &[&str], &[&str])] = &[
     (&["grant"], &["list", "get", "show", "import"], &["grants", "*"]),
     (&["grant", "grants"], &["add", "create"], &["grant"]),
     (&["grant", "grants"], &["revoke", "delete", "remove"], &["revoke"]),
-    (&["relationship"], &["list", "get", "show"], &["relationship", "read"]),
+    (&["relationship"], &["list"], &["relationship", "read"]),
     (&["request", "review"], &["reject"], &["review", "deny"]),
     (&["audit"], &["list"], &["audit", "tail"]),
-    (&["request"], &["approve", "deny", "retract"], &["review", "*"]),
-    (&["route"], &["create"], &["route", "set"]),
+    (&["request"], &["approve", "deny"], &["review", "*"]),
     (&["schema"], &["get", "show"], &["schema", "read"]),
     (&["key"], &["delete", "remove"], &["key", "revoke"]),
 ];
@@ -49,13 +48,23 @@ const AMBIGUOUS: &[(&[&str], &[&str], &str)] = &[
         &["delete", "remove"],
         "`request withdraw` ends your own request, and `request cancel` another subject's",
     ),
+    (
+        &["request"],
+        &["retract"],
+        "`request withdraw` ends your own request, and `review retract` takes back your approval",
+    ),
+    (
+        &["relationship"],
+        &["get", "show"],
+        "`relationship read` lists those that match a filter, and succeeds even if none does",
+    ),
     (&["request"], &["edit", "update"], "withdraw the request, and create another"),
     (&["lock", "webhook"], &["edit", "update"], "add the new one, and then remove the old one"),
     (&["external"], &["edit", "update"], "`external extend` changes the end of a contract"),
     (&["tenant"], &["edit", "update"], "`tenant quota` changes its limits, and `tenant move` its shard"),
     (&["cluster"], &["create"], "`cluster init` creates a cluster, and `cluster add-node` extends it"),
     (&["schema"], &["add", "create", "edit", "update"], "`schema write` replaces the whole schema"),
-    (&["route"], &["edit", "update"], "`route set` replaces the whole rule"),
+    (&["route"], &["create", "edit", "update"], "`route set` creates a rule, or replaces all of it"),
     (&["risk", "transmitter"], &["add", "create", "edit", "update"], "its command `set` creates or replaces"),
 ];
 
@@ -154,6 +163,9 @@ mod tests {
     #[test]
     fn an_ambiguous_guess_gets_advice() {
         assert!(check("relationship update doc:a#viewer@user:a").contains("`relationship touch`"));
+        assert!(check("route create r1").contains("`route set`"));
+        assert!(check("request retract r1").contains("`request withdraw`"));
+        assert!(check("relationship get doc:a").contains("`relationship read`"));
         assert!(check("lock edit l1").contains("add the new one"));
         assert!(check("help grant list").contains("portcullis grants list"));
         assert!(check("review list").contains("`access-review list`"));
