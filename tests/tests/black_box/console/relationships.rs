@@ -77,6 +77,7 @@ async fn a_relationship_is_added_and_deleted_after_a_preview_of_its_effect() -> 
     let expiring = "user:bob[expiration:2090-01-01T00:00:00Z]";
     assert_shows(&admin.get(&addition("doc:a", "viewer", expiring)).await?, &[&format!("doc:a#viewer@{expiring}")]);
     assert_shows(&admin.submit(ADD, &[("relationship", &format!("doc:a#viewer@{expiring}"))]).await?, &["2090-01-01"]);
+    assert_shows(&admin.get(&deletion("doc:a#viewer@user:bob")).await?, &["2090-01-01", CONFIRMATION]);
     let expired = [("relationship", "doc:a#viewer@user:old[expiration:2001-01-01T00:00:00Z]")];
     assert_shows(&admin.submit(ADD, &expired).await?, &["Nothing was added"]);
 
@@ -133,6 +134,23 @@ async fn only_those_who_may_write_relationships_are_offered_to() -> anyhow::Resu
             assert_eq!(sent.status, if may_write { 303 } else { 403 }, "{subject}: {sent:?}");
         }
     }
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_is_told_which_right_a_form_needs() -> anyhow::Result<()> {
+    let node = Secured::start(&[]).await?;
+    node.set_up("role create viewer --permission doc#view\ngrant user:eve viewer doc:a").await?;
+    for (subject, role, is_offered) in [("user:rita", "reader", false), ("user:gus", "granter", true)] {
+        let user = Browser::with_key(&node.cluster, &node.holder(subject, role, "default").await?).await?;
+        for view in ["lock?target=user:eve", "revoke?subject=user:eve", "grant/new"] {
+            let page = user.get(&format!("/ui/access/{view}")).await?;
+            assert_eq!(page.body.contains("name=\"reason\""), is_offered, "{subject}, {view}: {page:?}");
+            assert_eq!(page.body.contains("This change needs the right"), !is_offered, "{subject}, {view}: {page:?}");
+        }
+    }
+    let delegate = Browser::with_key(&node.cluster, &node.holder("user:tom", "admin", "default").await?).await?;
+    assert_shows(&delegate.get("/ui/access/grant/new?tenant=system").await?, &["Create grant"]);
     node.cluster.finish()
 }
 

@@ -16,6 +16,7 @@ mod roles;
 mod search;
 
 use maud::{Markup, html};
+use portcullis_model::TenantId;
 use portcullis_wire::v1;
 use tokio::time::Instant;
 
@@ -132,6 +133,16 @@ fn confirmation(cx: &Context, action: &str, fields: &Markup, label: &str, cancel
         div.row { (ui::submit(label, ui::Tone::Bad)) a.button href=(cancel) { "Cancel" } }
     };
     ui::card("Confirm", &ui::form(cx, action, &form))
+}
+
+/// Returns whether the user may have a right over some grants. A grant in `system` needs the right over the tenant in its scope.
+fn may_on_grants(cx: &Context, right: &str) -> bool {
+    cx.may(right) || cx.tenant == TenantId::system().as_str()
+}
+
+/// Takes the place of a form that the service would refuse.
+fn needs(right: &str) -> Markup {
+    html! { p.muted { "This change needs the right " code { (right) } "." } }
 }
 
 /// Splits a list of names, which contain neither spaces nor commas.

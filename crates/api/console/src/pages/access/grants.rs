@@ -7,7 +7,10 @@ use portcullis_wire::{v1, wire_timestamp};
 use v1::create_grant_request::Until;
 use v1::grant::State;
 
-use super::{GRANTS, listing, name_link, names, reason_field, record_link, record_url, relationships, written};
+use super::{
+    GRANTS, listing, may_on_grants, name_link, names, needs, reason_field, record_link, record_url, relationships,
+    written,
+};
 use crate::pages::approvals::card;
 use crate::ui::{self, Tone};
 use crate::warnings::{self, Change};
@@ -170,7 +173,10 @@ pub(super) async fn form(cx: &Context) -> Outcome {
         (reason_field())
         div.row { (ui::submit("Create grant", Tone::Info)) }
     };
-    let body = html! { div.card { (ui::form(cx, "/ui/access/grant/new", &fields)) } };
+    let body = html! {
+        @if may_on_grants(cx, "grant") { div.card { (ui::form(cx, "/ui/access/grant/new", &fields)) } }
+        @else { (needs("grant")) }
+    };
     let page = Page::new("New grant", body).lead("Gives a subject a role on an object and all of its descendants.");
     Ok(page.back("Grants", cx.url(GRANTS, &[])).into())
 }

@@ -7,7 +7,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 use v1::create_lock_request::Until;
 
-use super::{LOCKS, about, confirmation, coverage, listing, name_link, reason_field, related, took, written};
+use super::{LOCKS, about, confirmation, coverage, listing, name_link, needs, reason_field, related, took, written};
 use crate::ui::{self, Tone};
 use crate::warnings::{self, Change};
 use crate::{Context, Outcome, Page};
@@ -107,7 +107,8 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
                     (warnings::notices(&warnings::find(cx, Change::Lock(target)).await))
                     (coverage::near_misses(cx, target, false).await)
                     (related::cards(cx, &subject, false).await?.unwrap_or_else(related::nothing))
-                    (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target)))
+                    @if cx.may("revoke") { (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target))) }
+                    @else { (needs("revoke")) }
                 },
                 Err(error) => { (ui::problem(&error)) },
             }

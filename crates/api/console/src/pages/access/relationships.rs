@@ -110,10 +110,11 @@ pub(super) async fn preview_deletion(cx: &Context) -> Outcome {
         Impact::Both | Impact::Unspecified => mixed_effect("Deleting"),
     };
     let back = origin(cx, &tuple);
+    let shown = stored(cx, &tuple.relationship).await.unwrap_or_else(|| tuple.clone());
     let fields = html! { (ui::hidden("relationship", &tuple.to_string())) (ui::hidden("q", cx.param("q"))) };
     let body = html! {
         div.stack {
-            (preview(cx, &tuple, &effect).await)
+            (preview(cx, &shown, &effect).await)
             @if may_write(cx) && impact != Impact::None { (confirmation(cx, DELETE, &fields, "Delete relationship", &back)) }
         }
     };
@@ -175,6 +176,24 @@ fn origin(cx: &Context, tuple: &Tuple) -> String {
         "" => about(cx, &tuple.relationship.resource.to_string()),
         name => about(cx, name),
     }
+}
+
+/// Returns a relationship with its caveat and expiration, if it exists and can be read.
+async fn stored(cx: &Context, Relationship { resource, relation, subject }: &Relationship) -> Option<Tuple> {
+    if !cx.may("read") {
+        return None;
+    }
+    let filter = v1::RelationshipFilter {
+        resource_type: resource.object_type.to_string(),
+        resource_id: resource.key.to_string(),
+        relation: relation.to_string(),
+        subject: subject.to_string(),
+        ..Default::default()
+    };
+    let message =
+        v1::ReadRelationshipsRequest { tenant: cx.tenant.clone(), filter: Some(filter), ..Default::default() };
+    let found = Box::pin(cx.service.read_relationships(cx.request(message))).await.ok()?;
+    found.relationships.first()?.parse().ok()
 }
 
 async fn classify(cx: &Context, operation: Operation, tuple: &Tuple) -> Result<Impact, Error> {

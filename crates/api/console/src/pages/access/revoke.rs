@@ -5,7 +5,7 @@ use portcullis_service::error;
 use portcullis_wire::v1;
 use tokio::time::Instant;
 
-use super::{GRANTS, about, confirmation, counted, grants, record_url, took, written};
+use super::{GRANTS, about, confirmation, counted, grants, may_on_grants, needs, record_url, took, written};
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page};
 
@@ -41,7 +41,8 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
     let body = html! {
         div.stack {
             (ui::card("Preview", &effect))
-            @if has_work { (confirmation(cx, "/ui/access/revoke", &fields, title, &back)) }
+            @if !may_on_grants(cx, "revoke") { (needs("revoke")) }
+            @else if has_work { (confirmation(cx, "/ui/access/revoke", &fields, title, &back)) }
         }
     };
     let page =
