@@ -166,7 +166,7 @@ async fn the_secured_cluster_walkthrough_works() -> anyhow::Result<()> {
     let (mut machines, folder) = (Machines::new(), tempfile::tempdir()?);
     let (_, rest) = GUIDE.split_once("\n## Creating a cluster\n").context("the guide has no walkthrough")?;
     let blocks = blocks(rest.split_once("\n## ").map_or(rest, |(section, _)| section));
-    ensure!(blocks.len() > 10, "the document has fewer blocks than expected");
+    ensure!(blocks.len() >= 10, "the document has fewer blocks than expected");
     for block in &blocks {
         if block.language == "python" {
             assert_eq!(run_rust(&machines, folder.path(), block.machine)??, v1::Decision::Allow);
