@@ -24,7 +24,9 @@ impl Tree {
             let absolute = root.join(path);
             // Git still lists files deleted since the last commit, and a symbolic link has no text of its own.
             if !absolute.is_file() || absolute.is_symlink() {
-                tree.others.extend(absolute.exists().then(|| path.clone()));
+                if absolute.exists() {
+                    tree.others.push(path.clone());
+                }
                 continue;
             }
             let bytes = std::fs::read(&absolute).with_context(|| format!("cannot read `{}`", absolute.display()))?;

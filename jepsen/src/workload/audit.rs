@@ -166,7 +166,9 @@ async fn grants(client: &Client) -> Result<Changes, Error> {
             let Ok(key) = grant.id.trim_start_matches('g').parse() else { continue };
             let (made, last) = (grant.created_revision, grant.modified_revision);
             changes.push((made, Change::Grant(key)));
-            changes.extend((last != made).then_some((last, Change::Revoke(key))));
+            if last != made {
+                changes.push((last, Change::Revoke(key)));
+            }
         }
         if page.next_page_token.is_empty() {
             return Ok(changes);

@@ -249,7 +249,9 @@ fn coverage(history: &History) -> Findings {
         let attempts = || history.events.iter().filter(|event| event.f == name);
         let completed = attempts().filter(|event| event.is_ok()).count();
         findings.facts.push(format!("backup: {completed} of {} {name}s completed", attempts().count()));
-        findings.untried.extend((completed < 2).then(|| format!("fewer than two {name}s completed")));
+        if completed < 2 {
+            findings.untried.push(format!("fewer than two {name}s completed"));
+        }
     }
     findings
 }

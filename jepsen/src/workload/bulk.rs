@@ -137,7 +137,9 @@ fn coverage(history: &History) -> Findings {
         let attempts = || history.events.iter().filter(|event| event.f == name);
         let acknowledged = attempts().filter(|event| event.is_ok()).count();
         findings.facts.push(format!("bulk: {acknowledged} of {} {what} acknowledged", attempts().count()));
-        findings.untried.extend((acknowledged == 0).then(|| format!("no {what} were acknowledged")));
+        if acknowledged == 0 {
+            findings.untried.push(format!("no {what} were acknowledged"));
+        }
     }
     findings
 }

@@ -201,22 +201,29 @@ impl Model for Rights {
             steps.extend([RightsAction::Commit, RightsAction::RootLeaderChanges]);
         } else if state.log.len() < ENTRIES_MAX {
             steps.push(RightsAction::Append(Entry::Revoke));
-            steps.extend((last_value(&state.log) == Some(false)).then_some(RightsAction::Append(Entry::Grant)));
-            steps.extend((!state.is_listed(1, state.committed)).then_some(RightsAction::Append(Entry::List(1))));
+            if last_value(&state.log) == Some(false) {
+                steps.push(RightsAction::Append(Entry::Grant));
+            }
+            if !state.is_listed(1, state.committed) {
+                steps.push(RightsAction::Append(Entry::List(1)));
+            }
         }
-        steps.extend((state.pruned == 0 && state.committed > 2).then_some(RightsAction::Prune));
+        if state.pruned == 0 && state.committed > 2 {
+            steps.push(RightsAction::Prune);
+        }
         let readable = if self.has(Mutant::CopiesUncommitted) { state.log.len() } else { state.committed };
         for shard in (0..2).filter(|shard| state.is_listed(*shard, state.committed)) {
             // Any replica of the root may answer, however far it lags.
             for transfer in (2..=readable).filter_map(|upto| self.fetch(state, shard, upto)) {
                 steps.push(RightsAction::Apply(shard, transfer));
-                steps.extend(state.delayed.is_none().then_some(RightsAction::Delay(shard, transfer)));
+                if state.delayed.is_none() {
+                    steps.push(RightsAction::Delay(shard, transfer));
+                }
             }
             steps.push(RightsAction::Publish(shard));
-            steps.extend(
-                (state.write.is_none() && self.authorizes(&state.shards[shard]))
-                    .then_some(RightsAction::Authorize(shard)),
-            );
+            if state.write.is_none() && self.authorizes(&state.shards[shard]) {
+                steps.push(RightsAction::Authorize(shard));
+            }
         }
         steps.extend(state.delayed.map(|(shard, transfer)| RightsAction::Apply(shard, transfer)));
         steps.extend(state.write.map(|_| RightsAction::CommitWrite));

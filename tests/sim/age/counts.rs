@@ -67,7 +67,9 @@ impl Counts {
             // The records that a write evicts are adjacent, so few runs of tombstones lie between them.
             let runs = if name == workload::EVICTING_CALL { 8 } else { earlier(Unit::RowsRead) };
             let has_grown = !is_kept && now > before + unit.noise(runs).max(before / 2);
-            grown.extend(has_grown.then_some((name, unit)));
+            if has_grown {
+                grown.push((name, unit));
+            }
             if has_grown || prints_all {
                 println!("{} {unit:?} from {before} to {now}: {name:.130}", if has_grown { "GROWN" } else { "     " });
             }

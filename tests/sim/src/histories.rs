@@ -95,7 +95,9 @@ impl Outcome {
 
     fn add(&mut self, seed: u64, took: Duration, findings: Vec<Finding>, coverage: Coverage) {
         self.spent += took;
-        self.failed.extend((!findings.is_empty()).then_some(seed));
+        if !findings.is_empty() {
+            self.failed.insert(seed);
+        }
         self.coverage.add(coverage);
         for Finding { rule, culprit, detail, .. } in findings {
             if self.reported.insert((rule.clone(), culprit.clone())) {

@@ -79,7 +79,8 @@ async fn a_change_of_another_subjects_grant_does_not_commit_after_the_right_ends
         let (revoked, changed) = race(round / 4, revoke, change(&ada, how, id)).await;
         let revoked = revision(revoked?.position);
         match changed {
-            Ok(changed) => late.extend((changed > revoked).then_some(how)),
+            Ok(changed) if changed > revoked => late.push(how),
+            Ok(_) => {}
             Err(error) => assert_eq!(error.reason(), "PERMISSION_DENIED", "{how}: {error}"),
         }
     }

@@ -19,7 +19,9 @@ async fn listed(client: &Client, session: &str, tag: &str) -> anyhow::Result<Vec
     loop {
         let request = v1::ListGrantsRequest { filter: filter.clone(), page_size: 2, page_token, ..<_>::default() };
         let page = client.list_grants(request).await?;
-        pages.extend((!page.grants.is_empty()).then(|| page.grants.into_iter().map(|grant| grant.id).collect()));
+        if !page.grants.is_empty() {
+            pages.push(page.grants.into_iter().map(|grant| grant.id).collect());
+        }
         page_token = page.next_page_token;
         if page_token.is_empty() {
             return Ok(pages);

@@ -74,7 +74,9 @@ impl Office {
         for user in users.split(' ') {
             let ran = self.run(&format!("check user:{user} {permission}")).await?;
             assert!(matches!(ran.status, Some(0 | 1)), "{ran:?}");
-            allowed.extend((ran.status == Some(0)).then_some(user));
+            if ran.status == Some(0) {
+                allowed.push(user);
+            }
         }
         Ok(allowed.join(" "))
     }

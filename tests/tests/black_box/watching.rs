@@ -443,7 +443,9 @@ async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()
         match messages.message().await {
             Ok(Some(message)) => {
                 token = position(&message).token;
-                received.extend((!message.is_checkpoint).then(|| position(&message).revision));
+                if !message.is_checkpoint {
+                    received.push(position(&message).revision);
+                }
                 assert!(message.is_checkpoint || message.changes.len() == 1_000, "a commit is delivered atomically");
             }
             Ok(None) => anyhow::bail!("the watch ended and did not say why"),

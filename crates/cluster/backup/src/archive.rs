@@ -146,7 +146,11 @@ impl Archive {
     /// that the archive continues that backup.
     pub fn prune(&self, revision: Revision) -> Result<(), StoreError> {
         let mut unneeded = Vec::new();
-        self.visit(Revision(0), &mut |range| unneeded.extend((range.upto <= revision).then_some(range)))?;
+        self.visit(Revision(0), &mut |range| {
+            if range.upto <= revision {
+                unneeded.push(range);
+            }
+        })?;
         unneeded.sort_unstable();
         unneeded.pop();
         unneeded.into_iter().try_for_each(|range| self.store.delete(&self.name(range)))

@@ -142,7 +142,11 @@ fn changed(old: &Value, name: &str, records: &[Value], rng: &mut StdRng) -> Valu
             let mut others: Vec<Value> = words.map(|word| (*word).into()).collect();
             if others.is_empty() {
                 for record in records {
-                    each_field(record, &mut |other, value| others.extend((other == name).then(|| value.clone())));
+                    each_field(record, &mut |other, value| {
+                        if other == name {
+                            others.push(value.clone());
+                        }
+                    });
                 }
             }
             others.retain(|other| other != old);

@@ -58,7 +58,9 @@ pub(super) fn candidates(
         if owning == states.len() {
             return vec![*group];
         }
-        found.extend((owning > 0).then_some(*group));
+        if owning > 0 {
+            found.push(*group);
+        }
     }
     found.push(ROOT_GROUP);
     found

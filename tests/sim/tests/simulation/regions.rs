@@ -49,7 +49,9 @@ fn the_loss_of_the_leaders_region_rarely_pauses_checks() -> Result<()> {
         while run.sim.elapsed() < end && survivors_hold_leases(&run.world) {
             run.step()?;
         }
-        paused.extend((run.sim.elapsed() < end).then_some(seed));
+        if run.sim.elapsed() < end {
+            paused.push(seed);
+        }
     }
     assert!(paused.len() <= 2, "a survivor was without a lease with the seeds {paused:?}");
     Ok(())

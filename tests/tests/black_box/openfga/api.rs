@@ -161,7 +161,9 @@ impl Store {
             let allowed = self.allows(&question(user), contextual).await?;
             assert_eq!(batch["result"][user], json!({"allowed": allowed}), "{user}");
             assert_eq!(self.documents(user, contextual).await?.iter().any(|it| it == "doc:a"), allowed, "{user}");
-            viewers.extend(allowed.then_some(user));
+            if allowed {
+                viewers.push(user);
+            }
         }
         assert_eq!(self.users(contextual).await?, viewers);
         Ok(viewers.join(" "))

@@ -235,7 +235,9 @@ mod slow {
         let mut succeed = async |sharded: &Sharded, node: u64, key: &str| {
             for line in COMMANDS {
                 let output = sharded.run_by(key.trim(), node, line).await?;
-                faults.extend((output.status != Some(0)).then(|| format!("`{line}` at node {node}: {output:?}")));
+                if output.status != Some(0) {
+                    faults.push(format!("`{line}` at node {node}: {output:?}"));
+                }
             }
             anyhow::Ok(())
         };

@@ -77,7 +77,9 @@ impl Rules<'_> {
             let entry = node.position(index);
             let stored = Stored::new(id as u64, Some(Epoch(from)), entry, self.faults());
             node.reported.extend(stored.map(|stored| stored.entry));
-            node.accepted.extend((from == entry.epoch.0).then_some(entry));
+            if from == entry.epoch.0 {
+                node.accepted.insert(entry);
+            }
         }
         if let Some(leads) = &mut node.leads {
             leads.matched[id] = node.log.len() as u64;

@@ -142,7 +142,11 @@ pub(super) fn names(folder: &Path, visit: &mut dyn FnMut(&str)) -> Result<(), St
 /// Lists the entries whose names start with `prefix`, and skips those that are deleted meanwhile.
 fn children(folder: &Path, prefix: &str) -> Result<Vec<(String, fs::Metadata)>, StoreError> {
     let mut selected = Vec::new();
-    names(folder, &mut |name| selected.extend(name.starts_with(prefix).then(|| name.to_owned())))?;
+    names(folder, &mut |name| {
+        if name.starts_with(prefix) {
+            selected.push(name.to_owned());
+        }
+    })?;
     let mut children = Vec::new();
     for name in selected {
         let metadata =

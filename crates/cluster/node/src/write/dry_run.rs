@@ -121,15 +121,15 @@ fn only_restricts(command: &Command) -> bool {
 
 /// Returns the rows on which to test a write that the rules for relays or for emergency access may refuse. A retraction or a
 /// shorter duration may remove access, so it does not wait for long commands.
+#[expect(clippy::wildcard_enum_match_arm, reason = "those rules apply only to reviews and retractions")]
 fn precheck_v11(request: &WriteRequest) -> Option<Freshness> {
     let Command::Elevate(step) = request.proposal.command() else { return None };
     let is_relayed = request.actor.on_behalf_of.is_some();
-    let review = if let Elevation::Review(review) = step {
-        review
-    } else if let Elevation::ReviewRenewal(renewal) = step {
-        &renewal.review
-    } else {
-        return (is_relayed && matches!(step, Elevation::RetractReview(_))).then_some(Freshness::MinimizeLatency);
+    let review = match step {
+        Elevation::Review(review) => review,
+        Elevation::ReviewRenewal(renewal) => &renewal.review,
+        Elevation::RetractReview(_) if is_relayed => return Some(Freshness::MinimizeLatency),
+        _ => return None,
     };
     match review.verdict {
         Verdict::Deny => None,

@@ -85,20 +85,23 @@ impl Reader {
 
 impl Batch<'_> {
     /// Records the succession that a change makes, if any, and frees the node ids that nothing uses any more.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only these commands carry a succession")]
     pub(super) fn note_succession(&mut self, change: &Change) -> Result<(), StoreError> {
-        let (succession, frees_ids) = if change.result.is_err() {
+        if change.result.is_err() {
             return Ok(());
-        } else if let Command::RestoreCluster(restore) = &change.command {
-            if self.reads.get(&INCARNATION, Global, ())?.is_some() {
-                self.delete(&INCARNATION, Global, ())?;
+        }
+        let (succession, frees_ids) = match &change.command {
+            Command::RestoreCluster(restore) => {
+                if self.reads.get(&INCARNATION, Global, ())?.is_some() {
+                    self.delete(&INCARNATION, Global, ())?;
+                }
+                (restore.succession, true)
             }
-            (restore.succession, true)
-        } else if let Command::Shard(step) = &change.command
-            && let ShardCommand::RecoverGroup(recover) = &**step
-        {
-            (recover.succession, self.keys.group != ROOT_GROUP)
-        } else {
-            return Ok(());
+            Command::Shard(step) => {
+                let ShardCommand::RecoverGroup(recover) = &**step else { return Ok(()) };
+                (recover.succession, self.keys.group != ROOT_GROUP)
+            }
+            _ => return Ok(()),
         };
         if frees_ids {
             for table in [&ADMITTED_NODE, &RETIRED_NODE] {

@@ -103,49 +103,55 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
     let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
     let mut effects = Vec::new();
     let mut grants = Vec::new();
-    if matches!(change.command, Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::WriteTuples(_))
-    {
-        let updates = match &change.command {
-            Command::ReplaceSubjects(replace) => Cow::Owned(replace.updates_in(state, tenant, ALL)?),
-            command => Cow::Borrowed(command.updates()),
-        };
-        let written: BTreeSet<&Relationship> =
-            change.effects.iter().filter_map(Effect::written).map(|(_, relationship)| relationship).collect();
-        let mut later = BTreeSet::new();
-        for update in updates.iter().rev().filter(|update| later.insert(update.relationship())) {
-            let relationship = update.relationship();
-            let restored = state.qualifier(tenant, update.relationship())?;
-            let tuple = match update {
-                Update::Delete(_) => {
-                    effects.extend(restored.map(|_| delete(relationship.clone())));
-                    continue;
-                }
-                Update::Touch(_) => relationship.clone().into(),
-                Update::TouchQualified(tuple) => (**tuple).clone(),
-                Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
-                Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
+    match &change.command {
+        Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::WriteTuples(_) => {
+            let updates = match &change.command {
+                Command::ReplaceSubjects(replace) => Cow::Owned(replace.updates_in(state, tenant, ALL)?),
+                command => Cow::Borrowed(command.updates()),
             };
-            if change.result.is_ok() && restored.as_ref() != Some(&tuple.qualifier) && !written.contains(relationship) {
-                effects.push(Effect::put(tenant.clone(), tuple));
-            }
-        }
-    } else if let Command::DeleteRole(role) = &change.command
-        && change.result.is_err()
-        && state.has_role(tenant, &role.id)?
-    {
-        effects.push(Effect::DeleteRole { tenant: tenant.clone(), role: role.id.clone() });
-    } else if change.command.declaration().intent == Intent::RemovesAll && !is_partial(change) {
-        for touch in change.command.write_set(tenant).may_remove {
-            match touch {
-                Touch::Grant(_, id) => grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live())),
-                Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
-                Touch::UsersetGrants(_, object) => grants.extend(state.userset_grants(tenant, &object, ALL)?),
-                Touch::Relationships(_, filter) => {
-                    effects.extend(state.relationships(tenant, &filter, ALL)?.into_iter().map(delete));
+            let written: BTreeSet<&Relationship> =
+                change.effects.iter().filter_map(Effect::written).map(|(_, relationship)| relationship).collect();
+            let mut later = BTreeSet::new();
+            for update in updates.iter().rev().filter(|update| later.insert(update.relationship())) {
+                let relationship = update.relationship();
+                let restored = state.qualifier(tenant, update.relationship())?;
+                let tuple = match update {
+                    Update::Delete(_) => {
+                        effects.extend(restored.map(|_| delete(relationship.clone())));
+                        continue;
+                    }
+                    Update::Touch(_) => relationship.clone().into(),
+                    Update::TouchQualified(tuple) => (**tuple).clone(),
+                    Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
+                    Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
+                };
+                if change.result.is_ok()
+                    && restored.as_ref() != Some(&tuple.qualifier)
+                    && !written.contains(relationship)
+                {
+                    effects.push(Effect::put(tenant.clone(), tuple));
                 }
-                _ => {}
             }
         }
+        Command::DeleteRole(role) if change.result.is_err() && state.has_role(tenant, &role.id)? => {
+            effects.push(Effect::DeleteRole { tenant: tenant.clone(), role: role.id.clone() });
+        }
+        command if command.declaration().intent == Intent::RemovesAll && !is_partial(change) => {
+            for touch in command.write_set(tenant).may_remove {
+                match touch {
+                    Touch::Grant(_, id) => {
+                        grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live()));
+                    }
+                    Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
+                    Touch::UsersetGrants(_, object) => grants.extend(state.userset_grants(tenant, &object, ALL)?),
+                    Touch::Relationships(_, filter) => {
+                        effects.extend(state.relationships(tenant, &filter, ALL)?.into_iter().map(delete));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        _ => {}
     }
     effects.extend(revoke(context, grants).1);
     Ok(effects)
@@ -210,16 +216,21 @@ fn implied<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effe
         puts().filter_map(|put| if let Put::Strict(id, _) = put { Some(id) } else { None }).collect();
     let mut effects = Vec::new();
     for put in puts() {
-        if let Put::ElevatedOnly(role) = put
-            && !state.is_elevated_only(tenant, role)?
-        {
-            effects.extend(unless_refused(elevation::state_changes(context, role, true))?);
-        } else if let Put::Entitlement(later) = put
-            && later.created != later.modified
-            && let Some(restored) = state.entitlement(tenant, &later.id)?
-        {
-            let new = Entitlement { created: restored.created, ..Entitlement::clone(later) };
-            effects.extend(unless_refused(elevation::narrow(context, &restored, &new, strict.contains(&later.id)))?);
+        match put {
+            Put::ElevatedOnly(role) if !state.is_elevated_only(tenant, role)? => {
+                effects.extend(unless_refused(elevation::state_changes(context, role, true))?);
+            }
+            Put::Entitlement(later) if later.created != later.modified => {
+                let Some(restored) = state.entitlement(tenant, &later.id)? else { continue };
+                let new = Entitlement { created: restored.created, ..Entitlement::clone(later) };
+                effects.extend(unless_refused(elevation::narrow(
+                    context,
+                    &restored,
+                    &new,
+                    strict.contains(&later.id),
+                ))?);
+            }
+            _ => {}
         }
     }
     Ok(effects)

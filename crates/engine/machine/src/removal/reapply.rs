@@ -370,12 +370,11 @@ impl Reapplication {
         let has_entitlement = |id| state.entitlement(tenant, id).map(|found| found.is_some());
         // The restored cluster may be at a version that has no rows for the terms that requests keep.
         let context = Context { version: state.active_version()?, ..self.context(state, tenant) };
-        let replaced = if let Put::Entitlement(later) = put {
-            state.entitlement(tenant, &later.id)?
-        } else if let Put::NoEntitlement(id) = put {
-            state.entitlement(tenant, id)?
-        } else {
-            None
+        #[expect(clippy::wildcard_enum_match_arm, reason = "only these replace an entitlement")]
+        let replaced = match put {
+            Put::Entitlement(later) => state.entitlement(tenant, &later.id)?,
+            Put::NoEntitlement(id) => state.entitlement(tenant, id)?,
+            _ => None,
         };
         let mut kept = replaced.map_or(Ok(Vec::new()), |restored| keep_approval_rules(&context, &restored))?;
         let puts = match put {

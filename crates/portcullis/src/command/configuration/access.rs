@@ -72,13 +72,14 @@ impl Comparison {
 }
 
 impl Universe {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only relationships and grants give access")]
     pub(super) fn new(records: &[Record], configurations: [&Configuration; 2]) -> Self {
         let mut universe = Self::default();
         for record in records {
-            if let Record::Relationship(tuple) = record {
-                universe.add(&tuple.relationship.resource, &tuple.relationship.subject);
-            } else if let Record::Grant(record) = record {
-                universe.add(&record.grant.scope, &record.grant.subject);
+            match record {
+                Record::Relationship(tuple) => universe.add(&tuple.relationship.resource, &tuple.relationship.subject),
+                Record::Grant(record) => universe.add(&record.grant.scope, &record.grant.subject),
+                _ => {}
             }
         }
         for configuration in configurations {
@@ -88,20 +89,22 @@ impl Universe {
     }
 
     /// Covers all the access that a tenant's records give, plain relations included.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only roles and the schema name permissions")]
     pub(in crate::command) fn of_records(records: &[Record]) -> Self {
         let mut universe = Self::new(records, [&Configuration::default(); 2]);
         for record in records {
-            if let Record::Role(role, _) = record {
-                universe.add_patterns(&role.permissions);
-            } else if let Record::Schema(written) = record
-                && let Ok(schema) = compile(&written.text)
-            {
-                let is_access = |(of, name): &(&TypeName, &str)| {
-                    *name != portcullis_schema::CONTAINERS && !schema.is_container(of, name)
-                };
-                for (of, name) in schema.access_members().filter(is_access) {
-                    universe.permissions.entry(of.clone()).or_default().insert(name.to_owned());
+            match record {
+                Record::Role(role, _) => universe.add_patterns(&role.permissions),
+                Record::Schema(written) => {
+                    let Ok(schema) = compile(&written.text) else { continue };
+                    let is_access = |(of, name): &(&TypeName, &str)| {
+                        *name != portcullis_schema::CONTAINERS && !schema.is_container(of, name)
+                    };
+                    for (of, name) in schema.access_members().filter(is_access) {
+                        universe.permissions.entry(of.clone()).or_default().insert(name.to_owned());
+                    }
                 }
+                _ => {}
             }
         }
         universe

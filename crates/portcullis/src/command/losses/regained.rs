@@ -274,18 +274,19 @@ fn universe(store: &Store, tenant: &TenantId) -> anyhow::Result<Universe> {
 }
 
 /// Returns the targets of a change that may be part of a command for all tenants. Its record does not say whether it is.
+#[expect(clippy::wildcard_enum_match_arm, reason = "a command for all tenants locks or deactivates")]
 fn restricted_by(change: &Change) -> Vec<Subject> {
     let mut targets = Vec::new();
     if let (Command::OffboardSubject(offboarding), Ok(_)) = (&change.command, &change.result) {
         targets.push(Subject::Object(offboarding.subject.clone()));
     }
     for effect in &change.effects {
-        if let Effect::PutLock { lock, .. } = effect
-            && lock.end.is_none_or(|end| end > values::now())
-        {
-            targets.push(lock.target.as_subject().clone());
-        } else if let Effect::PutDeactivation { deactivation, .. } = effect {
-            targets.push(Subject::Object(deactivation.subject.clone()));
+        match effect {
+            Effect::PutLock { lock, .. } if lock.end.is_none_or(|end| end > values::now()) => {
+                targets.push(lock.target.as_subject().clone());
+            }
+            Effect::PutDeactivation { deactivation, .. } => targets.push(Subject::Object(deactivation.subject.clone())),
+            _ => {}
         }
     }
     targets

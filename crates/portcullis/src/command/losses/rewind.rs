@@ -169,19 +169,23 @@ impl Review<'_> {
     }
 
     /// Names a reapplied change, or those of its parts, that found nothing to remove.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other unmatched effects are reported as the whole change")]
     fn show_unmatched(&self, change: &Change) -> anyhow::Result<()> {
         let Change { revision, tenant, .. } = change;
         let mut items = Vec::new();
         for effect in &change.effects {
-            if let Effect::PutGrant { tenant, grant } = effect
-                && !grant.state.is_live()
-                && self.point.state().grant(tenant, &grant.id)?.is_none()
-            {
-                items.push(format!("grant {} of {} on {} to {}", grant.id, grant.role, grant.scope, grant.subject));
-            } else if let Effect::DeleteRelationship { tenant, relationship } = effect
-                && !self.point.state().has_relationship(tenant, relationship)?
-            {
-                items.push(relationship.to_string());
+            match effect {
+                Effect::PutGrant { tenant, grant }
+                    if !grant.state.is_live() && self.point.state().grant(tenant, &grant.id)?.is_none() =>
+                {
+                    items.push(format!("grant {} of {} on {} to {}", grant.id, grant.role, grant.scope, grant.subject));
+                }
+                Effect::DeleteRelationship { tenant, relationship }
+                    if !self.point.state().has_relationship(tenant, relationship)? =>
+                {
+                    items.push(relationship.to_string());
+                }
+                _ => {}
             }
         }
         if items.is_empty() && self.choices.unmatched.contains(revision) {

@@ -165,7 +165,8 @@ impl<'a> Copy<'a> {
                 match parsed(key) {
                     Ok(tuple) => drop(changes.insert(tuple.relationship, is_write.then_some(tuple.qualifier))),
                     // It matters only if no later change deletes it.
-                    Err(error) => unparsed.extend(is_write.then_some((name, error))),
+                    Err(error) if is_write => drop(unparsed.insert(name, error)),
+                    Err(_) => {}
                 }
             }
             ensure!(!page.continuation_token.is_empty(), "the source lists changes without a continuation token");

@@ -186,7 +186,9 @@ fn fits_among(held: &Held, others: &[Held], holders_max: Option<u32>, cool_down_
         let end = other.grant.end.unwrap_or(other.until);
         let is_cooling = other.grant.subject == *subject && end <= *start && start - end < cool_down_ms;
         ensure!(!is_cooling, "`{}` starts during the cool-down after `{}`", held.id, other.id);
-        holders.extend((other.grant.start..end - SHORT_MS).contains(start).then_some(&other.grant.subject));
+        if (other.grant.start..end - SHORT_MS).contains(start) {
+            holders.insert(&other.grant.subject);
+        }
     }
     ensure!(
         holders_max.is_none_or(|max| holders.len() as u64 <= max.into()),

@@ -167,7 +167,9 @@ impl Draw<'_> {
             parties.push(&request.requested_by);
             for (name, groups) in parties.into_iter().flat_map(callers::names) {
                 // A lock on the beneficiary stops the request by an older rule, which would hide the others.
-                names.extend((self.tenant == SYSTEM || name != request.beneficiary.to_string()).then_some(name));
+                if self.tenant == SYSTEM || name != request.beneficiary.to_string() {
+                    names.push(name);
+                }
                 names.extend(groups);
             }
         }

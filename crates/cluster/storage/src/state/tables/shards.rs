@@ -113,10 +113,20 @@ impl Batch<'_> {
 }
 
 pub(super) fn update(resident: &mut Resident, put: &Put) {
-    if let Put::Withheld(tenant, is_withheld) = put {
-        resident.withhold(tenant, *is_withheld);
-    } else if let Put::Recoveries(recoveries) = put {
-        resident.put_recoveries(Recoveries::clone(recoveries));
+    match put {
+        Put::Withheld(tenant, is_withheld) => resident.withhold(tenant, *is_withheld),
+        Put::Recoveries(recoveries) => resident.put_recoveries(Recoveries::clone(recoveries)),
+        Put::Shard(_)
+        | Put::Placement(_)
+        | Put::NoPlacement(_)
+        | Put::Node(_)
+        | Put::Head { .. }
+        | Put::Progress(_)
+        | Put::Move(_)
+        | Put::Incarnation(_)
+        | Put::Recovery(_)
+        | Put::Owner(..)
+        | Put::History(_) => {}
     }
 }
 

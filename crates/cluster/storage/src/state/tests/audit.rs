@@ -20,7 +20,9 @@ fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
             let envelope = commands.next(&due);
             let is_evidence = envelope.version >= since::AUDIT;
             let change = bench.apply(envelope).change;
-            changes.extend(is_evidence.then_some(change));
+            if is_evidence {
+                changes.push(change);
+            }
         }
         bench.reopen();
         let present = bench.store.reader().present().unwrap();

@@ -164,7 +164,9 @@ impl portcullis_machine::script::Machine for Pending<'_> {
             let asked = (&asked.0, &asked.1, &asked.2);
             let bounds = query_bounds(before, overlay.in_tenant(), asked);
             assert!(bounds.lower <= query_bounds(after, None, asked).lower, "{holder}: {:?}", applied.change.command);
-            undecided.extend(bounds.decided().is_none().then_some(holder));
+            if bounds.decided().is_none() {
+                undecided.push(holder);
+            }
         }
         self.1.borrow_mut().push(undecided);
         Ok(applied)

@@ -44,6 +44,7 @@ impl<S: State> Importer<'_, S> {
     }
 
     /// Requires that the links from a complete store's newest model lead through all of its models, and end. Lists follow them.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only a store and its models link to models")]
     pub(super) fn check_model_order(&self) -> Result<(), Stop> {
         let Context { state, tenant, version, .. } = *self.context;
         if version < since::OLDER_MODELS || self.progress.is_incomplete() {
@@ -52,10 +53,12 @@ impl<S: State> Importer<'_, S> {
         let mut next = state.store(tenant)?.and_then(|store| store.newest);
         let mut links: BTreeMap<_, _> = state.models(tenant)?.into_iter().map(|it| (it.id, it.previous)).collect();
         for effect in &self.effects {
-            if let Effect::OpenFga { put: Put::Model(model), .. } = effect {
-                links.insert(model.id.clone(), model.previous.clone());
-            } else if let Effect::OpenFga { put: Put::Store(store), .. } = effect {
-                next.clone_from(&store.newest);
+            match effect {
+                Effect::OpenFga { put: Put::Model(model), .. } => {
+                    links.insert(model.id.clone(), model.previous.clone());
+                }
+                Effect::OpenFga { put: Put::Store(store), .. } => next.clone_from(&store.newest),
+                _ => {}
             }
         }
         while let Some(previous) = next.as_ref().and_then(|id| links.remove(id)) {

@@ -362,6 +362,7 @@ impl Evidence {
     }
 
     /// Adds what the root knows beyond the copies. `changes` are its own after `position`, that of the newest copy.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only grants and roles are compared by their age")]
     pub fn add_own<S: State>(
         &mut self,
         root: &S,
@@ -386,14 +387,14 @@ impl Evidence {
             if is_recovery {
                 // An adopted row is stamped with this revision, although a copy had it first.
                 for effect in &effects {
-                    if let Effect::PutGrant { grant, .. } = effect
-                        && grant.created == revision
-                    {
-                        self.older.insert(grant.id.clone());
-                    } else if let Effect::PutRole { role, .. } = effect
-                        && role.created == revision
-                    {
-                        self.older_roles.insert(role.id.clone());
+                    match effect {
+                        Effect::PutGrant { grant, .. } if grant.created == revision => {
+                            self.older.insert(grant.id.clone());
+                        }
+                        Effect::PutRole { role, .. } if role.created == revision => {
+                            self.older_roles.insert(role.id.clone());
+                        }
+                        _ => {}
                     }
                 }
             } else if !is_expiry {

@@ -238,19 +238,22 @@ pub(super) fn key(row: &Row) -> Option<Object> {
 }
 
 /// Returns the relationships that put a member or a descendant under a lock, each with that subject and the lock that ends last.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other row is a lock or leads to one")]
 fn under_locks<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<(&'a Relationship, Subject, &'a Lock)> {
     let mut locks: Vec<&Lock> = Vec::new();
     let mut members: BTreeMap<Subject, BTreeSet<&Relationship>> = BTreeMap::new();
     let mut children: BTreeMap<&Subject, BTreeSet<&Relationship>> = BTreeMap::new();
     for row in rows {
-        if let Row::Lock(_, Some(lock)) = row {
-            locks.push(lock);
-        } else if let Row::Relationship(it, true) = row {
-            let userset = Subject::Userset { object: it.resource.clone(), relation: it.relation.clone() };
-            members.entry(userset).or_default().insert(it);
-            if it.relation.as_str() == PARENT {
-                children.entry(&it.subject).or_default().insert(it);
+        match row {
+            Row::Lock(_, Some(lock)) => locks.push(lock),
+            Row::Relationship(it, true) => {
+                let userset = Subject::Userset { object: it.resource.clone(), relation: it.relation.clone() };
+                members.entry(userset).or_default().insert(it);
+                if it.relation.as_str() == PARENT {
+                    children.entry(&it.subject).or_default().insert(it);
+                }
             }
+            _ => {}
         }
     }
     // The lock that ends last is popped first. Each set is taken once, which also ends a cycle.

@@ -177,15 +177,14 @@ impl<'a> Witness<'a> {
 }
 
 impl<'a> Right<'a> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a right is a grant or a relationship")]
     pub(super) fn of(row: &'a Row) -> Option<Self> {
-        if let Row::Grant(id, Some(grant)) = row
-            && grant.state.is_live()
-        {
-            Some(Self::Grant { id, subject: &grant.subject, role: &grant.role, scope: &grant.scope })
-        } else if let Row::Relationship(relationship, true) = row {
-            Some(Self::Relationship(relationship))
-        } else {
-            None
+        match row {
+            Row::Grant(id, Some(grant)) if grant.state.is_live() => {
+                Some(Self::Grant { id, subject: &grant.subject, role: &grant.role, scope: &grant.scope })
+            }
+            Row::Relationship(relationship, true) => Some(Self::Relationship(relationship)),
+            _ => None,
         }
     }
 
