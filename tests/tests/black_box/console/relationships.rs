@@ -143,6 +143,9 @@ async fn a_reader_is_told_which_right_a_form_needs() -> anyhow::Result<()> {
     node.set_up("role create viewer --permission doc#view\ngrant user:eve viewer doc:a").await?;
     for (subject, role, is_offered) in [("user:rita", "reader", false), ("user:gus", "granter", true)] {
         let user = Browser::with_key(&node.cluster, &node.holder(subject, role, "default").await?).await?;
+        for view in ["role", "entitlement"] {
+            assert_shows(&user.get(&format!("/ui/access/{view}")).await?, &["This change needs the right"]);
+        }
         for view in ["lock?target=user:eve", "revoke?subject=user:eve", "grant/new"] {
             let page = user.get(&format!("/ui/access/{view}")).await?;
             assert_eq!(page.body.contains("name=\"reason\""), is_offered, "{subject}, {view}: {page:?}");
@@ -151,6 +154,8 @@ async fn a_reader_is_told_which_right_a_form_needs() -> anyhow::Result<()> {
     }
     let delegate = Browser::with_key(&node.cluster, &node.holder("user:tom", "admin", "default").await?).await?;
     assert_shows(&delegate.get("/ui/access/grant/new?tenant=system").await?, &["Create grant"]);
+    assert_shows(&delegate.get("/ui/access/role").await?, &["Create role"]);
+    assert_shows(&delegate.get("/ui/access/entitlement").await?, &["Create entitlement"]);
     node.cluster.finish()
 }
 

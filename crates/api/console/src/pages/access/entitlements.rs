@@ -9,7 +9,7 @@ use v1::entitlement::Narrowed;
 
 use super::entitlement_form::{self, GROUPS, Input, Setting, settings};
 use super::roles::{changed_meanwhile, some, unchanged};
-use super::{ENTITLEMENTS, confirmation, listing, name_link, reason_field, record_link, record_url, written};
+use super::{ENTITLEMENTS, confirmation, listing, name_link, needs, reason_field, record_link, record_url, written};
 use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
 use crate::warnings::{self, Change};
@@ -55,7 +55,8 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     let back = cx.url(ENTITLEMENTS, &[]);
     if id.is_empty() {
         let new = v1::Entitlement { strict: Some(true), ..Default::default() };
-        return Ok(Page::new("New entitlement", form(cx, &new)).back("Entitlements", back).into());
+        let body = if cx.may("define") { form(cx, &new) } else { needs("define") };
+        return Ok(Page::new("New entitlement", body).back("Entitlements", back).into());
     }
     let one = get(cx, id).await?;
     let body = if cx.may("define") {

@@ -5,7 +5,9 @@ use portcullis_service::{Code, Error};
 use portcullis_wire::v1;
 use v1::precondition::{Expectation, Target};
 
-use super::{GRANTS, ROLES, confirmation, grants, listing, names, reason_field, record_link, record_url, written};
+use super::{
+    GRANTS, ROLES, confirmation, grants, listing, names, needs, reason_field, record_link, record_url, written,
+};
 use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
 use crate::warnings::{self, Change};
@@ -65,9 +67,11 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     let id = cx.param("id");
     let back = cx.url(ROLES, &[]);
     if id.is_empty() {
-        return Ok(Page::new("New role", html! { div.card { (form(cx, &v1::Role::default())) } })
-            .back("Roles", back)
-            .into());
+        let body = html! {
+            @if may_write(cx, CUSTOM) { div.card { (form(cx, &v1::Role::default())) } }
+            @else { (needs("define")) }
+        };
+        return Ok(Page::new("New role", body).back("Roles", back).into());
     }
     let role = get(cx, id).await?;
     let facts = ui::facts(&[
