@@ -30,6 +30,20 @@ async fn with_schema(cluster: &portcullis_tests::Cluster) -> anyhow::Result<Fold
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_listing_of_an_earlier_state_is_not_checked_against_the_current_schema() -> anyhow::Result<()> {
+    let cluster = portcullis_tests::Cluster::start(1).await?;
+    let folder = with_schema(&cluster).await?;
+    let written = folder.run("relationship create folder:x#viewer@user:ann").await?.done();
+    let revision = written.split_whitespace().next_back().unwrap();
+    folder.pipe("schema write -", SCHEMA.replace("relation owner: user", "").as_bytes()).await?.done();
+    assert!(folder.run("relationship list group#owner").await?.stderr.contains("`owner`"));
+    let earlier = folder.run(&format!("relationship list group#owner --at {revision}")).await?;
+    assert_eq!(earlier.stderr, "");
+    assert_eq!(earlier.done(), "");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_moved_document_has_one_parent_and_a_deleted_one_allows_nothing() -> anyhow::Result<()> {
     let cluster = portcullis_tests::Cluster::start(3).await?;
     let folder = with_schema(&cluster).await?;

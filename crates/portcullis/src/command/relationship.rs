@@ -237,8 +237,12 @@ async fn read(client: &Client, output: Output, filter: &TupleFilter, as_of: &AsO
         }
         request.page_token = page.next_page_token;
     }
+    // An earlier state may have had another schema.
+    if !is_empty || request.consistency.is_some() {
+        return Ok(());
+    }
     // The empty list is correct, so a failure to read the schema does not fail the command.
-    if is_empty && let Ok(text) = schema::stored(client).await {
+    if let Ok(text) = schema::stored(client).await {
         let schema = text.and_then(|text| compile(&text).ok());
         // The name may be one of a store's older models.
         if !schema.as_ref().is_some_and(Schema::is_model)
