@@ -20,6 +20,11 @@ pub fn set_reload_successful(is_successful: bool) {
     gauge!("portcullis_config_last_reload_successful").set(f64::from(u8::from(is_successful)));
 }
 
+/// Exports a count of zero dead letters, because Prometheus sees no increase in the first sample of a series.
+pub(crate) fn webhook_delivery_started() {
+    counter!("portcullis_webhook_deliveries_total", "group" => group(), "result" => "given-up").increment(0);
+}
+
 pub(crate) fn webhook_delivered(settled: Settled, took: Duration) {
     let result = match settled {
         Settled::Delivered => "told",
@@ -27,8 +32,6 @@ pub(crate) fn webhook_delivered(settled: Settled, took: Duration) {
         Settled::GivenUp => "given-up",
     };
     counter!("portcullis_webhook_deliveries_total", "group" => group(), "result" => result).increment(1);
-    // Prometheus sees no increase in the first sample of a series.
-    counter!("portcullis_webhook_deliveries_total", "group" => group(), "result" => "given-up").increment(0);
     histogram!("portcullis_webhook_delivery_seconds", "group" => group()).record(took);
 }
 

@@ -79,6 +79,7 @@ fn every(period: Duration) -> tokio::time::Interval {
 
 /// Keeps one delivery task running per webhook.
 async fn supervise(node: Weak<Node>, post: EventSender, noted: Noted) {
+    meter::webhook_delivery_started();
     let mut ticks = every(POLL_EVERY);
     let mut deliveries: BTreeMap<Key, DeliveryHandle> = BTreeMap::new();
     let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
