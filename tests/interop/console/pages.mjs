@@ -177,11 +177,10 @@ async function reader(t) {
     assert.equal(await page.locator('main :is(form[method=post], .primary, .destructive)').count(), 0, path);
   }
   await t.inspect(page, 'schema-reader');
-  // A link still leads to some forms, which the service then refuses.
-  for (const [path, label] of [['revoke?subject=user:alice', 'Revoke grants'], ['lock?target=user:alice', 'Lock']]) {
+  for (const path of ['revoke?subject=user:alice', 'lock?target=user:alice', 'grant/new', 'role', 'entitlement']) {
     await page.goto(t.url(`/ui/access/${path}`));
-    await button(page, label).click();
-    await page.getByRole('alert').getByText('user:reader').waitFor();
+    await shows(page, 'This change needs the right');
+    assert.equal(await page.locator('main form[method=post]').count(), 0, path);
   }
   for (const path of ['/ui/access/offboard?subject=user:alice', '/ui/audit', '/ui/audit/export', '/ui/cluster']) {
     assert.equal((await page.goto(t.url(path))).status(), 403, path);
