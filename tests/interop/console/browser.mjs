@@ -37,6 +37,8 @@ export async function newPage(browser, options) {
     await context.route(`**/ui/assets/${name}*`, (route) => route.fulfill({ body, contentType }));
   }
   const page = await context.newPage();
+  // A button appears before the script that makes it work has run, so every action first waits for its page to load.
+  await page.addLocatorHandler(page.locator('body'), () => page.waitForLoadState(), { noWaitAfter: true });
   page.on('pageerror', (error) => complaints.push(`${page.url()}: ${error}`));
   // A test that expects a dialog adds its own listener.
   page.on('dialog', (dialog) => page.listenerCount('dialog') === 1 && complaints.push(`${page.url()}: a dialog opened`) && dialog.dismiss());
@@ -66,6 +68,11 @@ export async function inspect(page, name) {
 export async function download(page, control) {
   const [file] = await Promise.all([page.waitForEvent('download'), control.click()]);
   return { path: await file.path(), text: (await (await file.createReadStream()).toArray()).join('') };
+}
+
+/** Clicks a link or submits a GET form, and waits until the new page can be read. */
+export async function follow(page, control) {
+  await Promise.all([page.waitForEvent('load'), control.click()]);
 }
 
 export const button = (scope, name) => scope.getByRole('button', { name, exact: true });

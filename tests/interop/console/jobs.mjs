@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { button, download, link, shows } from './browser.mjs';
+import { button, download, follow, link, shows } from './browser.mjs';
 
 const message = (page, text) => page.locator('#message', { hasText: text }).waitFor();
 const card = (page, name) => page.locator('section.card', { has: page.getByRole('heading', { name, exact: true }) });
@@ -55,7 +55,7 @@ async function auditor(t) {
   await dana.getByLabel('Permission').fill('view');
   await dana.getByLabel('Resource').fill('document:budget');
   await dana.getByLabel('From (Asia/Tokyo)').fill('last Tuesday');
-  await button(dana, 'Show').click();
+  await follow(dana, button(dana, 'Show'));
   const ivan = dana.locator('.timeline details', { hasText: 'user:ivan' });
   assert.match(await ivan.innerText(), /(GMT\+9|JST).*approved by user:bob.*folder:finance is the parent of document:budget/s);
   await t.inspect(dana, 'job-auditor');
@@ -107,7 +107,7 @@ async function responder(t) {
   await button(page, 'Search').click();
   await link(page, 'user:ivan').waitFor();
   await t.inspect(page, 'job-responder-search');
-  await link(page, 'user:ivan').click();
+  await follow(page, link(page, 'user:ivan'));
   assert.match(await card(page, 'All access').innerText(), /database:sandbox.*through group:engineering#member/s);
   assert.match(await card(page, 'Open requests').innerText(), /folder:finance.*Pending/s);
   assert.ok((await card(page, 'API keys').innerText()).includes(key.split('_')[1]));
@@ -135,7 +135,7 @@ async function developer(t) {
     await page.getByLabel(label, { exact: true }).fill(value);
   }
   await button(page, 'Check with the draft').click();
-  assert.match(await card(page, 'Check with the draft').innerText(), /Allowed.*Denied/s);
+  await card(page, 'Check with the draft').filter({ hasText: /Allowed.*Denied/s }).waitFor();
   assert.equal(await t.check(0, 'user:dana', 'view', 'document:runbook'), 'ALLOW');
   await t.inspect(page, 'job-developer-draft');
 
