@@ -5,6 +5,7 @@
 //! caller whose revocation has returned.
 
 pub mod costs;
+pub mod directory;
 pub(crate) mod formation;
 pub mod moves;
 pub mod rules;

@@ -8,7 +8,7 @@ use portcullis_sim::fault::Fault;
 use portcullis_sim::history::{Operation, Outcome};
 use portcullis_sim::run::Run;
 use portcullis_sim::shards::costs::{self, cluster};
-use portcullis_sim::shards::{self, Home, formed, moves, ocean, rules, violations};
+use portcullis_sim::shards::{self, Home, directory, formed, moves, ocean, rules, violations};
 
 use crate::needs;
 
@@ -123,6 +123,11 @@ fn the_messages_of_a_node_do_not_grow_with_the_cluster() -> Result<()> {
 #[test]
 fn a_revocation_waits_for_the_shards() -> Result<()> {
     needs(Mutant::NoWaitForShards, LATE_ALLOW, |faults| shards::run(7, Duration::from_secs(10), faults).map(drop))
+}
+
+#[test]
+fn a_tenant_that_was_deleted_and_created_again_is_found_in_its_shard() -> Result<()> {
+    directory::placed_again()
 }
 
 #[test]

@@ -192,9 +192,13 @@ impl Shards<'_> {
         let process = &self.node.process;
         let _changing = process.shards.changing.lock().await;
         let known = process.directory();
-        if directory.revision < known.revision
-            || (known.revision > Revision::default() && directory.has_content_of(&known))
-        {
+        if directory.revision < known.revision {
+            return Ok(());
+        }
+        // The revision must advance even if the content is the same. It may have changed and changed back, and a node that knows
+        // the directory in between would otherwise seem to know better.
+        if known.revision > Revision::default() && directory.has_content_of(&known) {
+            process.shards.set(directory);
             return Ok(());
         }
         let data_dir = process.config.data_dir.clone();
