@@ -25,6 +25,8 @@ pub(super) struct State {
     pub(super) progress: Option<Progress>,
     /// In the root, the other shards that are not deleted.
     pub(super) shards: BTreeSet<GroupId>,
+    /// In the root, the shard to which the directory routes each tenant that is placed.
+    pub(super) placements: BTreeMap<String, GroupId>,
     records: BTreeMap<String, Arc<Records>>,
     /// The facts of the tenants that are arriving or fenced.
     pub(super) held: BTreeMap<String, Arc<model::Tenant>>,
@@ -148,6 +150,8 @@ impl State {
             Effect::Shard(shard::Put::Progress(progress)) => self.progress = Some(*progress),
             Effect::Shard(shard::Put::Shard(shard)) if shard.is_deleted() => _ = self.shards.remove(&shard.id),
             Effect::Shard(shard::Put::Shard(shard)) => _ = self.shards.insert(shard.id),
+            Effect::Shard(shard::Put::Placement(it)) => _ = self.placements.insert(it.tenant.to_string(), it.shard),
+            Effect::Shard(shard::Put::NoPlacement(tenant)) => _ = self.placements.remove(tenant.as_str()),
             Effect::PutSchema { tenant, schema } => self.edit(tenant).schema = Some(schema.text.as_str().into()),
             Effect::OpenFga { tenant, put: openfga::Put::Store(_) } => self.edit(tenant).is_store = true,
             Effect::OpenFga { tenant, put: openfga::Put::Model(model) } => {

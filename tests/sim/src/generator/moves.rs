@@ -121,6 +121,10 @@ fn remove_positions(method: &Method, value: &mut Value) {
         if fields.get("request").is_some_and(|request| request["state"] == "STATE_CANCELLED") {
             fields.remove("obstacle");
         }
+        // A check names any one of the grants that allow it.
+        if fields.contains_key("decision") && fields.contains_key("grant_id") {
+            fields["grant_id"] = "any".into();
+        }
         // The version of a role or a grant stays, except that a move ends every fencing token.
         let is_token =
             fields.get("id").is_some_and(|id| text(id).starts_with(portcullis_machine::fencing::ROLE_PREFIX));

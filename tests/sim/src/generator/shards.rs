@@ -48,9 +48,12 @@ pub(super) fn candidates(
         let is_live = |group: &&GroupId| states.iter().any(|(_, state)| state.shards.contains(*group));
         return last.keys().filter(is_live).copied().chain([ROOT_GROUP]).collect();
     }
-    let is_by_id = call.method.service() == "Tenants" && !call.method.name().contains("Configuration");
+    // The root answers `CreateTenant`, even if a shard has a tenant of that name.
+    let name = call.method.name();
+    let is_by_id = call.method.service() == "Tenants" && name != "CreateTenant" && !name.contains("Configuration");
     let tenant = if is_by_id { text(&call.request["id"]) } else { &call.tenant };
     let tenant = call.request["store_id"].as_str().unwrap_or(tenant);
+    let in_root = ledgers[&ROOT_GROUP].between(first[&ROOT_GROUP], last[&ROOT_GROUP]);
     let mut found = Vec::new();
     for (group, last) in last.iter().filter(|(group, _)| **group != ROOT_GROUP && tenant != SYSTEM) {
         let states = ledgers[group].between(first.get(group).copied().unwrap_or_default(), *last);
@@ -58,7 +61,8 @@ pub(super) fn candidates(
         if owning == states.len() {
             return vec![*group];
         }
-        if owning > 0 {
+        // A shard gets a tenant's calls before it has created the tenant, and until the root has released the name.
+        if owning > 0 || in_root.iter().any(|(_, state)| state.placements.get(tenant) == Some(group)) {
             found.push(*group);
         }
     }
