@@ -195,8 +195,8 @@ impl Shards<'_> {
         if directory.revision < known.revision {
             return Ok(());
         }
-        // The revision must advance even if the content is the same. It may have changed and changed back, and a node that knows
-        // the directory in between would otherwise seem to know better.
+        // Routing follows the highest revision, so the revision must advance even if the content is the same. For example, if a
+        // tenant was deleted and placed again, the directory of a node that saw only the deletion would otherwise win.
         if known.revision > Revision::default() && directory.has_content_of(&known) {
             process.shards.set(directory);
             return Ok(());
