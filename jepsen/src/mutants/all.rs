@@ -100,7 +100,7 @@ pub const ALL: &[Mutant] = &[
         name: "sync",
         fault: "AckBeforeSync",
         what: "the log reports an entry as durable 200 ms before writing it",
-        hunt: runs("revocation", &[Nemesis::Power, Nemesis::Kill]),
+        hunt: Detection::Scene(Scenario::Blackout),
     },
     Mutant {
         name: "wall-clock",

@@ -2,6 +2,7 @@
 //!
 //! A scenario reports any violation that it observes. With correct nodes it never reports one.
 
+mod blackout;
 mod damaged;
 mod forgetful;
 mod frozen;
@@ -34,6 +35,8 @@ pub enum Scenario {
     Retried,
     /// A node is partitioned until it needs a snapshot, and then an earlier call is retried.
     LeftBehind,
+    /// All nodes lose power as soon as a revocation has returned.
+    Blackout,
     /// All nodes lose power, and a majority have corrupted logs.
     Damaged,
     /// The leader is partitioned, and all other nodes restart.
@@ -50,11 +53,12 @@ pub enum Scenario {
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Frozen,
         Self::Restarted,
         Self::Retried,
         Self::LeftBehind,
+        Self::Blackout,
         Self::Damaged,
         Self::Forgetful,
         Self::Listed,
@@ -70,6 +74,7 @@ impl Scenario {
             Self::Restarted => "restarted",
             Self::Retried => "retried",
             Self::LeftBehind => "left-behind",
+            Self::Blackout => "blackout",
             Self::Damaged => "damaged",
             Self::Forgetful => "forgetful",
             Self::Listed => "listed",
@@ -88,6 +93,7 @@ impl Scenario {
             | Self::Restarted
             | Self::Retried
             | Self::LeftBehind
+            | Self::Blackout
             | Self::Damaged
             | Self::Forgetful
             | Self::Listed
@@ -116,6 +122,7 @@ impl Scenario {
             Self::Frozen
             | Self::Restarted
             | Self::Retried
+            | Self::Blackout
             | Self::Damaged
             | Self::Listed
             | Self::LateGrant
@@ -132,18 +139,16 @@ impl Scenario {
             Self::Stalled => Some(Duration::from_millis(400)),
             // Clients consider a node dead if it is silent for longer.
             Self::Frozen => Some(Duration::from_millis(500)),
-            Self::LeftBehind | Self::Damaged | Self::Listed | Self::Overwritten => None,
+            Self::LeftBehind | Self::Blackout | Self::Damaged | Self::Listed | Self::Overwritten => None,
         }
     }
 
     /// Returns the number of repetitions per cluster. It is limited because a node that repeatedly blocks writes waits
-    /// longer for each new lease, and because corruption is permanent.
+    /// longer for each new lease, and because corruption and failpoints are permanent.
     fn times(self) -> u64 {
         match self {
-            Self::Frozen | Self::Restarted | Self::Retried | Self::LeftBehind | Self::Forgetful | Self::Overwritten => {
-                4
-            }
-            Self::Damaged | Self::Listed | Self::LateGrant | Self::Stalled => 1,
+            Self::Frozen | Self::Restarted | Self::Retried | Self::LeftBehind | Self::Forgetful => 4,
+            Self::Blackout | Self::Damaged | Self::Listed | Self::LateGrant | Self::Overwritten | Self::Stalled => 1,
         }
     }
 
@@ -166,6 +171,7 @@ impl Scenario {
                 Self::Restarted => restarted::play(&mut stage, access).await?,
                 Self::Retried => retried::play(&mut stage, access).await?,
                 Self::LeftBehind => left_behind::play(&mut stage, access).await?,
+                Self::Blackout => blackout::play(&mut stage, access).await?,
                 Self::Damaged => damaged::play(&mut stage, access).await?,
                 Self::Forgetful => forgetful::play(&mut stage, access).await?,
                 Self::Listed => listed::play(&mut stage, access).await?,

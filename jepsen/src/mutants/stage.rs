@@ -1,5 +1,7 @@
 //! The fixture for scenarios: a cluster, and an access to grant and revoke.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -24,8 +26,6 @@ const LOOK_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Stage {
     /// The nodes.
     pub cluster: Cluster,
-    /// The directory with the nodes' data and logs.
-    pub folder: PathBuf,
     began: Instant,
 }
 
@@ -48,7 +48,7 @@ impl Stage {
     /// Starts a cluster with this many nodes.
     pub async fn set(network: Network, rig: Rig, nodes: u64, binary: &Path, folder: &Path) -> anyhow::Result<Self> {
         let cluster = Cluster::start(network, rig, AuthMode::Believed, nodes, binary, folder).await?;
-        let stage = Self { cluster, folder: folder.to_path_buf(), began: Instant::now() };
+        let stage = Self { cluster, began: Instant::now() };
         let (id, permissions) = ("viewer".to_owned(), vec!["document#view".to_owned()]);
         let role = v1::CreateRoleRequest { id, permissions, ..<_>::default() };
         stage.writer(1)?.create_role(role).await?;
@@ -131,6 +131,17 @@ impl Stage {
         self.cluster.restart(node)
     }
 
+    /// Kills all nodes and discards the recent writes of their state stores, which are never synced.
+    pub fn lose_power(&mut self) -> anyhow::Result<()> {
+        for node in self.cluster.ids() {
+            self.cluster.kill(node)?;
+            for path in write_ahead_logs(&self.cluster.data_dir(node).join("state/gen-1"))? {
+                File::create(path)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Isolates one node and heals all other links.
     pub fn cut_off(&mut self, node: u64) -> anyhow::Result<()> {
         self.split(&[node])
@@ -146,6 +157,12 @@ impl Stage {
     /// Heals all partitions.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         self.cluster.cut(&<_>::default())
+    }
+
+    /// Waits until a node answers a check, and returns whether it allows.
+    pub async fn first_answer(&self, node: u64, access: Access) -> anyhow::Result<bool> {
+        let client = self.short_timeout_client(node)?;
+        wait::until("an answer to a check", PATIENCE, async || Ok(access.check(&client).await)).await
     }
 
     /// Waits for a node to deny, and returns whether it did before the timeout.
@@ -191,6 +208,19 @@ impl Access {
     fn document(self) -> String {
         format!("document:d{}", self.0)
     }
+}
+
+/// Returns the write-ahead logs of a RocksDB database, oldest first.
+pub(super) fn write_ahead_logs(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for item in fs::read_dir(folder)? {
+        let path = item?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
 }
 
 fn named(key: &str) -> v1::WriteOptions {

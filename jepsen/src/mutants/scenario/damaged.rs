@@ -1,15 +1,14 @@
 //! All nodes lose power and with it their state, which is rebuilt from the log. Two of the three have a bit flipped in
 //! their log. They must refuse to start, because acknowledged entries may follow the corruption.
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 
-use super::super::stage::{Access, Stage};
+use super::super::stage::{Access, Stage, write_ahead_logs};
 
 /// The number of filler writes after the first grant.
 const WRITES: u64 = 50;
@@ -24,16 +23,9 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
         Access(1_000 + write).grant(&writer, "").await?;
     }
     access.revoke(&writer, "").await?;
-    for node in stage.cluster.ids() {
-        stage.cluster.kill(node)?;
-        let folder = stage.folder.join(format!("node-{node}"));
-        // The state store is never synced.
-        for path in write_ahead_logs(&folder.join("state/gen-1"))? {
-            File::create(path)?;
-        }
-        if node != cast.other {
-            flip_near_the_end(&folder.join("log/entries"))?;
-        }
+    stage.lose_power()?;
+    for node in [cast.leader, cast.holder] {
+        flip_near_the_end(&stage.cluster.data_dir(node).join("log/entries"))?;
     }
     stage.tell("all nodes lost power, and two logs are corrupted");
     for node in [cast.leader, cast.holder] {
@@ -49,18 +41,6 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     }
     stage.tell("nothing was allowed");
     Ok(None)
-}
-
-fn write_ahead_logs(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = Vec::new();
-    for item in fs::read_dir(folder)? {
-        let path = item?.path();
-        if path.extension().is_some_and(|extension| extension == "log") {
-            paths.push(path);
-        }
-    }
-    paths.sort();
-    Ok(paths)
 }
 
 /// Flips a bit near the end of the log, after the grant and before the revocation.

@@ -22,6 +22,9 @@ const ASKING: u64 = 16;
 const ASKED_FOR: Duration = Duration::from_secs(3);
 /// The timeout per check. It is short because the lease may be usable only briefly.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
+/// The failpoint configuration of the follower. It can ask for a lease only if a heartbeat names the new leader before an
+/// append truncates its log. Both arrive together when it reconnects, so random delays let the heartbeat win.
+const REORDERED: &str = "transport.append.received=sleep:300ms:50%";
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
     let cast = stage.cast().await?;
@@ -29,6 +32,8 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     for given in [access, later] {
         given.grant(&stage.writer(cast.leader)?, "").await?;
     }
+    stage.restart_with(cast.holder, REORDERED)?;
+    stage.until_leased(cast.holder, &stage.short_timeout_client(cast.holder)?).await?;
     stage.split(&[cast.leader, cast.holder])?;
     let outvoted = stage.short_timeout_client(cast.leader)?;
     let writes = (0..WRITES).map(|write| Access(access.0 * 1_000_000 + write));
