@@ -457,10 +457,13 @@ impl Replay {
     pub(super) fn json(&self) -> Value {
         let numbers = |revisions: &BTreeSet<Revision>| revisions.iter().map(|revision| revision.0).collect::<Vec<_>>();
         self.archive.as_ref().map_or(Value::Null, |(location, end)| {
-            let chosen = numbers(&self.chosen);
-let skipped = numbers(&self.skipped);
-let erasures = self.reapplied.erasures;
-            json!({ "location": location, "revision": end.0, "reapplied": chosen, "skipped": skipped, "erasures": erasures })
+            json!({
+                "location": location,
+                "revision": end.0,
+                "reapplied": numbers(&self.chosen),
+                "skipped": numbers(&self.skipped),
+                "erasures": self.reapplied.erasures,
+            })
         })
     }
 

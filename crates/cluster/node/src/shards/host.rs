@@ -240,9 +240,12 @@ impl Shards<'_> {
                 }
                 // What an operator has just recovered may be the only copy.
                 let is_recovered = recovered.iter().any(|it| it.id == shard.id);
-if !is_recovered && ShardIdentity::may_be_in(&process.folder_of(shard.id)) {
-tracing::warn!(shard = %shard.name, "keeping the folder of a shard whose mark of recovery cannot be read");
-} else if !is_recovered {
+                if !is_recovered && ShardIdentity::may_be_in(&process.folder_of(shard.id)) {
+                    tracing::warn!(
+                        shard = %shard.name,
+                        "keeping the folder of a shard whose mark of recovery cannot be read"
+                    );
+                } else if !is_recovered {
                     leave(&root, shard).await;
                 } else if shard.is_deleted() {
                     stop(&root, shard.id).await;
