@@ -1,8 +1,9 @@
 //! Scenarios in which nodes have read the directory at different revisions.
 
 use anyhow::{Result, ensure};
+use futures::FutureExt;
 use portcullis_machine::shard::{PlaceTenant, ReleaseTenant};
-use portcullis_model::TenantId;
+use portcullis_model::{NodeId, TenantId};
 use portcullis_node::{Location, Node, ROOT_GROUP};
 
 use super::costs::cluster;
@@ -36,6 +37,26 @@ pub fn placed_again() -> Result<()> {
     }
     ensure!(after == before, "the tenant is in {before:?}, and calls go to {after:?}");
     Ok(())
+}
+
+/// A read of the directory pauses after it has got the root's members. A member's address changes before the read continues.
+pub fn members_change_during_read() -> Result<()> {
+    const MEMBER: NodeId = NodeId(3);
+    const ADDRESS: &str = "moved:7400";
+    let mut run = formed(1, cluster(4, 1, 0))?;
+    run.at(1, async |root| {
+        let shards = root.shards();
+        let mut read = shards.refresh(deadline());
+        ensure!((&mut read).now_or_never().is_none(), "the read did not pause");
+        let mut peer = root.process().directory().nodes[&MEMBER].clone();
+        ADDRESS.clone_into(&mut peer.client);
+        root.admin().update_node(MEMBER, peer, deadline()).await?;
+        shards.refresh(deadline()).await?;
+        read.await?;
+        let address = &root.process().directory().nodes[&MEMBER].client;
+        ensure!(address == ADDRESS, "the directory went back to the address {address}");
+        Ok(())
+    })?
 }
 
 fn tenant() -> TenantId {

@@ -131,6 +131,11 @@ fn a_tenant_that_was_deleted_and_created_again_is_found_in_its_shard() -> Result
 }
 
 #[test]
+fn a_slow_read_of_the_directory_does_not_restore_old_members() -> Result<()> {
+    directory::members_change_during_read()
+}
+
+#[test]
 fn a_late_batch_restores_no_right() -> Result<()> {
     needs(Mutant::CopyOfAnyPosition, LATE_ALLOW, rules::late_batch)
 }

@@ -170,7 +170,15 @@ impl<'n> Shards<'n> {
         }
         let present = node.reader.present().map_err(|error| ShardError::failed(&error))?;
         let listing = present.listing().map_err(|error| ShardError::failed(&error))?;
-        let directory = Directory::new(node.cluster(), present.revision(), listing, members.clone());
+        let revision = present.revision();
+        drop(present);
+        // The members may have changed since they were read. If the revision includes that change, so must the directory, because a
+        // node outside the root gets each revision only once. A group that has stopped returns no members.
+        let (listed_at, latest) = node.group.membership().await;
+        if listed_at <= revision.0 && !latest.is_empty() {
+            members = latest;
+        }
+        let directory = Directory::new(node.cluster(), revision, listing, members.clone());
         self.adopt(directory).await.map_err(|error| ShardError::failed(&error))?;
         *read_at() = Some((head, members));
         Ok(())
