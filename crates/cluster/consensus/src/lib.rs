@@ -56,6 +56,7 @@ pub use delay::Reached;
 pub use error::{AnswerError, CallError, ReadError};
 pub use group::{Application, Group, Options, Parts, StartError};
 pub use leases::{Awaited, LeaseCounts, LeaseStatus, ReadWatermark, Ticket, Unsettled, View};
+pub use members::decode_members;
 pub use membership::MembershipError;
 pub use propose::ProposeError;
 pub use purge::PurgeError;

@@ -1,6 +1,7 @@
 //! The members of a group, and the addresses at which they are reached.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,8 +12,15 @@ use portcullis_storage::codec;
 use crate::error::CallError;
 use crate::group::{Group, application_reply};
 use crate::membership::{self, MembershipError};
-use crate::peer::Request;
+use crate::peer::{Position, Request, WireMembership};
 use crate::types::Peer;
+
+/// Decodes the members of a stored membership. Returns no members for `None`, and fails if the bytes are malformed.
+pub fn decode_members(stored: Option<&[u8]>) -> io::Result<BTreeMap<NodeId, Peer>> {
+    let Some(bytes) = stored else { return Ok(BTreeMap::new()) };
+    let (_, membership): (Position, WireMembership) = codec::decode(bytes).map_err(io::Error::other)?;
+    Ok(membership.nodes.into_iter().map(|(id, peer)| (NodeId(id), peer)).collect())
+}
 
 impl Group {
     /// Returns the address to which this node sends the messages for a member.
@@ -49,15 +57,9 @@ impl Group {
 
     /// Returns the members according to the log, or none if the group has stopped. The status lags behind it at start-up.
     pub fn members(&self) -> BoxFuture<'_, BTreeMap<NodeId, Peer>> {
-        self.membership().map(|(_, members)| members).boxed()
-    }
-
-    /// Like [`Self::members`], with the index of the entry that lists them.
-    pub fn membership(&self) -> BoxFuture<'_, (u64, BTreeMap<NodeId, Peer>)> {
         let members = self.raft.with_raft_state(|state| {
-            let effective = state.membership_state.effective();
-            let nodes = effective.membership().nodes().map(|(id, peer)| (NodeId(*id), peer.clone()));
-            (effective.log_id().as_ref().map_or(0, |id| id.index), nodes.collect::<BTreeMap<_, _>>())
+            let nodes = state.membership_state.effective().membership().nodes();
+            nodes.map(|(id, peer)| (NodeId(*id), peer.clone())).collect::<BTreeMap<_, _>>()
         });
         members.map(Result::unwrap_or_default).boxed()
     }

@@ -11,6 +11,7 @@ use portcullis_storage::codec;
 use portcullis_storage::log::{self, Log, LogId};
 use portcullis_storage::state::Store;
 
+use crate::members::decode_members;
 use crate::peer::{Payload, Position, WireMembership};
 use crate::state_machine::envelope;
 use crate::types::Peer;
@@ -52,9 +53,7 @@ pub fn replace_command(log: Log, index: u64, envelope: &Envelope) -> io::Result<
 
 /// Returns the members as of the last applied entry.
 pub fn members(store: &Store) -> io::Result<BTreeMap<NodeId, Peer>> {
-    let Some(bytes) = store.membership() else { return Ok(BTreeMap::new()) };
-    let (_, membership): (Position, WireMembership) = codec::decode(bytes).map_err(io::Error::other)?;
-    Ok(membership.nodes.into_iter().map(|(id, peer)| (NodeId(id), peer)).collect())
+    decode_members(store.membership())
 }
 
 /// Applies an entry that makes `node` the only member. It has no address until [`register_address`] is called.

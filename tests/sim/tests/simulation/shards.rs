@@ -136,6 +136,11 @@ fn a_slow_read_of_the_directory_does_not_restore_old_members() -> Result<()> {
 }
 
 #[test]
+fn a_stopped_leader_does_not_empty_the_members_of_the_directory() -> Result<()> {
+    directory::leader_stops()
+}
+
+#[test]
 fn a_late_batch_restores_no_right() -> Result<()> {
     needs(Mutant::CopyOfAnyPosition, LATE_ALLOW, rules::late_batch)
 }

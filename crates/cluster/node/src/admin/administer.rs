@@ -276,7 +276,9 @@ impl Admin<'_> {
         if self.node.is_root()
             && let Err(error) = self.node.shards().read_directory().boxed().await
         {
-            return Answer::Failed(error.to_string());
+            // A restored node that has just been elected is still catching up. The caller retries only if there is no leader yet.
+            let is_catching_up = matches!(error, ShardError::Unreachable { .. });
+            return if is_catching_up { Answer::NotLeader } else { Answer::Failed(error.to_string()) };
         }
         let done = match change {
             Change::Join { id, peer, client, region, command_version } => {

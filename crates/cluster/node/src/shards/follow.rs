@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_consensus::{NodeRole, NodeStatus, decode_members};
 use portcullis_model::{NodeId, Revision};
 use portcullis_storage::ROOT_GROUP;
 use tokio::task::JoinHandle;
@@ -26,10 +26,6 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 /// How many nodes a node calls each time that it does not reach the root.
 const PINGED_MAX: usize = 5;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a change of the root's members may take to be applied before the directory is read without it.
-const MEMBERS_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long a node that knows no earlier members waits instead.
-const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The difference from the root's time up to which a node's own clock is good enough to issue its certificates.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 60_000;
 
@@ -49,7 +45,7 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
     loop {
         let Some(node) = node.upgrade() else { return };
         let shards = node.shards();
-        if let Err(error) = shards.read_directory_within(Instant::now() + MEMBERS_TIMEOUT).await
+        if let Err(error) = shards.read_directory().await
             && !matches!(error, ShardError::Unreachable { .. })
         {
             tracing::warn!(%error, "cannot read the directory of shards");
@@ -127,7 +123,7 @@ impl<'n> Shards<'n> {
             if !root.is_outside() {
                 let fresh = root.reads().prove_system_fresh(deadline).await;
                 fresh.map_err(|error| root.shards().unreachable(ROOT_GROUP, &error))?;
-                return root.shards().read_directory_within(deadline).await;
+                return root.shards().read_directory().await;
             }
             let known = root.process.directory().revision;
             let Reply::Directory(directory, time) = self.call(ROOT_GROUP, Request::Follow(known), deadline).await?
@@ -145,42 +141,31 @@ impl<'n> Shards<'n> {
         .boxed()
     }
 
-    /// Reads the directory from this replica of the root, if it may have changed.
+    /// Reads the directory from this replica of the root, if it may have changed. Succeeds only if the directory has everything in
+    /// this replica's state.
+    ///
+    /// INVARIANT: the members and the revision come from one snapshot. Other nodes ask only for higher revisions, so they would keep a
+    /// directory whose members are older than its revision.
     pub(crate) async fn read_directory(self) -> Result<(), ShardError> {
-        self.read_directory_within(Instant::now() + FIRST_READ_TIMEOUT).await
-    }
-
-    /// Succeeds only if the directory has everything in this replica's state.
-    pub(super) async fn read_directory_within(self, deadline: Instant) -> Result<(), ShardError> {
         let node = self.node;
         let read_at = || node.process.shards.read_at.lock().expect("INVARIANT: nothing panics while holding it");
         let Some(head) = node.reader.shard_head().map_err(|error| ShardError::failed(&error))? else { return Ok(()) };
-        let (listed_at, mut members) = node.group.membership().await;
-        let before = read_at().clone();
-        if before.as_ref().is_none_or(|(_, before)| *before != members) {
-            // The members are those of the log. Other nodes order directories by their revisions, so those must include them.
-            let deadline = if before.is_some() { Instant::now() + MEMBERS_TIMEOUT } else { deadline };
-            if let Err(error) = node.group.wait_published(listed_at, deadline).await {
-                let Some((_, before)) = &before else { return Err(self.unreachable(ROOT_GROUP, &error)) };
-                members = before.clone();
-            }
-        }
-        if before.is_some_and(|before| before.0 == head && before.1 == members) {
+        let present = node.reader.present().map_err(|error| ShardError::failed(&error))?;
+        let membership = present.membership().map_err(|error| ShardError::failed(&error))?;
+        let members = decode_members(membership.as_deref()).map_err(|error| ShardError::failed(&error))?;
+        let source = Some((head, membership));
+        if *read_at() == source || present.revision() < node.process.directory().revision {
             return Ok(());
         }
-        let present = node.reader.present().map_err(|error| ShardError::failed(&error))?;
         let listing = present.listing().map_err(|error| ShardError::failed(&error))?;
-        let revision = present.revision();
-        drop(present);
-        // The members may have changed since they were read. If the revision includes that change, so must the directory, because a
-        // node outside the root gets each revision only once. A group that has stopped returns no members.
-        let (listed_at, latest) = node.group.membership().await;
-        if listed_at <= revision.0 && !latest.is_empty() {
-            members = latest;
+        // A new member replays entries from before it joined, and would take itself for a node outside the root. A restored member
+        // has no address until it has elected itself.
+        if members.get(&node.id()).is_none_or(|own| own.peer.is_empty()) && !listing.retired.contains(&node.id()) {
+            return Err(self.unreachable(ROOT_GROUP, &format!("node {} is still catching up", node.id())));
         }
-        let directory = Directory::new(node.cluster(), revision, listing, members.clone());
+        let directory = Directory::new(node.cluster(), present.revision(), listing, members);
         self.adopt(directory).await.map_err(|error| ShardError::failed(&error))?;
-        *read_at() = Some((head, members));
+        *read_at() = source;
         Ok(())
     }
 

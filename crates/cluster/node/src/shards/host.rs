@@ -38,8 +38,8 @@ pub(crate) struct Host {
     changing: tokio::sync::Mutex<()>,
     replicas_changed: watch::Sender<()>,
     transport: Arc<dyn Transport>,
-    /// The head and the members from which the directory was last read, on a member of the root.
-    pub(super) read_at: Mutex<Option<(Revision, BTreeMap<NodeId, Peer>)>>,
+    /// The head and the stored membership from which the directory was last read, on a member of the root.
+    pub(super) read_at: Mutex<Option<(Revision, Option<Vec<u8>>)>>,
     /// For each shard, the node that last reported that it serves it, and when.
     pub(super) reached: Mutex<BTreeMap<GroupId, (NodeId, Instant)>>,
     /// For each shard, a position that is known to be visible there.

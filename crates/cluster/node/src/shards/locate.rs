@@ -151,7 +151,7 @@ impl Shards<'_> {
         if self.node.cluster().is_none() || self.node.prove_fresh(deadline).await.is_err() {
             return Ok(());
         }
-        self.read_directory_within(deadline).await
+        self.read_directory().await
     }
 
     /// Returns whether this replica's state has shards. Unlike [`Process::is_sharded`](crate::Process::is_sharded), it does not lag.

@@ -14,7 +14,7 @@ use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Tenant, TenantId, T
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{
-    ADMITTED_NODE, CHANGE, CLUSTER, LINEAGE, NOT_BEFORE, RETIRED_NODE, RIGHTS_REDUCED, TRUST, VERSION,
+    ADMITTED_NODE, CHANGE, CLUSTER, LINEAGE, MEMBERSHIP, NOT_BEFORE, RETIRED_NODE, RIGHTS_REDUCED, TRUST, VERSION,
 };
 use super::constraints::TERMS;
 use super::deactivations::DEACTIVATION;
@@ -255,6 +255,11 @@ impl LatestReader {
     /// Returns a shard's progress, and its own last revision at which a caller lost a right.
     pub fn copied_rights(&self) -> Result<(Option<Progress>, Revision), StoreError> {
         Ok((self.rows.get(&PROGRESS, Global, ())?, self.rows.get(&RIGHTS_REDUCED, Global, ())?.unwrap_or_default()))
+    }
+
+    /// Returns the encoded membership as of this revision.
+    pub fn membership(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        self.rows.get(&MEMBERSHIP, Global, ())
     }
 
     pub fn listing(&self) -> Result<Listing, StoreError> {
