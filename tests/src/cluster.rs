@@ -292,11 +292,22 @@ impl Cluster {
 
     /// Starts a node with its own flags, which joins through node `join`. Does not wait for it to serve requests.
     pub fn launch_flagged(&mut self, id: u64, join: Option<u64>, flags: &[&str]) -> anyhow::Result<()> {
+        self.launch_adjusted(id, join, flags, |_| {})
+    }
+
+    /// Like [`Self::launch_flagged`], but `adjust` first changes the command.
+    pub fn launch_adjusted(
+        &mut self,
+        id: u64,
+        join: Option<u64>,
+        flags: &[&str],
+        adjust: impl FnOnce(&mut Command),
+    ) -> anyhow::Result<()> {
         ensure!(!self.nodes.contains_key(&id), "there is a node {id} already");
         let join = join.map(|join| self.node(join).client_address.clone());
         let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let mut node = Node::new(id, self.folder.path(), join, &flags)?;
-        node.start()?;
+        node.start_adjusted(adjust)?;
         self.nodes.insert(id, node);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Tenants in shards other than the root, on a secured cluster.
 
 mod callers;
+mod joining;
 mod lifecycle;
 mod moves;
 mod outages;

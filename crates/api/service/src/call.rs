@@ -29,7 +29,7 @@ use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
 use crate::relationships::fencing;
-use crate::shards::routing::Routed;
+use crate::shards::routing::{Routed, may_belong_to_shard};
 use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
 use preconditions::preconditions;
@@ -146,10 +146,10 @@ impl CallContext {
     ) -> Result<Self, Error> {
         check_serves(&service.node)?;
         let is_read = service.is_read(message);
+        if !service.node.shards().has_learnt_of_shards() && may_belong_to_shard(message, &request.headers) {
+            Box::pin(service.node.shards().learn_of_shards(deadline)).await?;
+        }
         if let Some(tenant) = message.tenant_field() {
-            if !service.node.shards().has_learnt_of_shards() {
-                Box::pin(service.node.shards().learn_of_shards(deadline)).await?;
-            }
             service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), is_read, deadline).await?;
         }
         if !service.is_sharded() && service.lacks_home(message, &request.headers) {
@@ -225,11 +225,11 @@ impl CallContext {
         Ok(source)
     }
 
-    /// Fails if a read is from before the call's tenant moved here, or the call was not routed although tenants have moved.
+    /// Fails if a read is from before the call's tenant moved here, or the call was not routed although tenants may have moved.
     fn check_moves(&self, freshness: Freshness, source: Option<&Source>) -> Result<(), Error> {
         let shards = self.node.shards();
         match (&self.routed, freshness, source) {
-            (Routed::Not, ..) if shards.has_moved_tenants() => {
+            (Routed::Not, ..) if shards.has_moved_tenants() || shards.awaits_shards() => {
                 Err(reason::NOT_FRESH.error("this node has just learnt of shards: retry".to_owned()))
             }
             (Routed::ToTenant(tenant), Freshness::AtLeast(token), Some(_)) => {
@@ -291,6 +291,12 @@ impl CallContext {
         Ok(self)
     }
 
+    /// A new member of the root may receive its state while a call waits there. Such a call was not routed, so it must be repeated if
+    /// that state waits for lost shards.
+    fn is_routed(&self) -> bool {
+        !matches!(self.routed, Routed::Not)
+    }
+
     /// Guards a response: it is sent only while the caller is still authorized and `holds` returns `true`.
     pub(crate) fn guard<R>(
         &self,
@@ -300,7 +306,12 @@ impl CallContext {
         let node = Arc::clone(&self.node);
         let admission = self.admission.clone();
         let deadline = self.deadline;
-        Guarded::new(response, move || node.auth().revalidate_admission(&admission, deadline) && holds(&node, deadline))
+        let is_routed = self.is_routed();
+        Guarded::new(response, move || {
+            (is_routed || !node.shards().awaits_shards())
+                && node.auth().revalidate_admission(&admission, deadline)
+                && holds(&node, deadline)
+        })
     }
 
     /// Like [`Self::guard`], for a list of results that are sent one by one.
@@ -308,8 +319,11 @@ impl CallContext {
         let node = Arc::clone(&self.node);
         let admission = self.admission.clone();
         let deadline = self.deadline;
+        let is_routed = self.is_routed();
         ListGuard::new(move |positions| {
-            node.auth().revalidate_admission(&admission, deadline) && holds(&node, positions)
+            (is_routed || !node.shards().awaits_shards())
+                && node.auth().revalidate_admission(&admission, deadline)
+                && holds(&node, positions)
         })
     }
 

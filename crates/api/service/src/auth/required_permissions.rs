@@ -363,7 +363,7 @@ needs! { |_, headers| headers.get(TENANT_HEADER).map_or(Cow::Borrowed(""), |valu
     authzed::WatchRequest: [Read];
 }
 
-const SYSTEM: &str = "system";
+pub(crate) const SYSTEM: &str = "system";
 
 fn selected<T>(_: &T) -> Home<'_> {
     Home::Selected

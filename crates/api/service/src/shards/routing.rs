@@ -20,7 +20,7 @@ use portcullis_node::{Location, ROOT_GROUP};
 use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
-use crate::auth::required_permissions::RequiresPermissions;
+use crate::auth::required_permissions::{RequiresPermissions, SYSTEM};
 use crate::{Error, Request, Service, Streamed, error, reason};
 
 /// Where a call is answered.
@@ -39,6 +39,16 @@ pub enum Home<'a> {
     Nearest,
     /// Its handler routes it, once it knows the tenant.
     Later,
+}
+
+/// Returns whether a message may be about a tenant in another shard. Calls about the cluster are not, and must work without a leader.
+pub(crate) fn may_belong_to_shard(message: &mut dyn RequiresPermissions, headers: &HeaderMap) -> bool {
+    message.tenant_field().is_some()
+        || match message.home() {
+            Home::OfRights => message.over(headers) != SYSTEM,
+            Home::Tenant(_) | Home::Later => true,
+            Home::Named(_) | Home::Selected | Home::Shard(_) | Home::Nearest => false,
+        }
 }
 
 /// How a call came to its replica.

@@ -102,6 +102,11 @@ impl Shards<'_> {
         gap.map_or(Ok(()), |gap| Err(ViewError::Lost { requested: token.revision, kept: gap.after }))
     }
 
+    /// Returns whether this replica must not answer for tenants yet, because a shard may have newer data.
+    pub fn awaits_shards(self) -> bool {
+        self.require_recovered(true).is_err()
+    }
+
     /// Returns whether this replica may authorize callers.
     pub fn is_serving(self) -> bool {
         self.require_serving(None).is_ok()
