@@ -147,7 +147,7 @@ impl CallContext {
         check_serves(&service.node)?;
         let is_read = service.is_read(message);
         if !service.node.shards().has_learnt_of_shards() && may_belong_to_shard(message, &request.headers) {
-            Box::pin(service.node.shards().learn_of_shards(deadline)).await?;
+            Box::pin(service.learn_of_shards(is_read, deadline)).await?;
         }
         if let Some(tenant) = message.tenant_field() {
             service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), is_read, deadline).await?;

@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use anyhow::{bail, ensure};
+use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
 use portcullis_wire::authzed::v1::consistency::Requirement;
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -102,11 +103,20 @@ async fn a_node_that_joins_a_restored_root_waits_for_the_lost_shards() -> anyhow
     // Node 3 asks to join before node 2 has applied the entry with its own address.
     cluster.launch_adjusted(2, None, &[], delay("state.entry.before-apply").await?)?;
     cluster.launch_adjusted(3, Some(2), &[], delay("state.entry.before-apply").await?)?;
-    wait::until_true("node 3 to wait for `eu`", WAIT_TIMEOUT, async || match check_bob(&cluster, 3).await? {
-        Ok(answer) => bail!("node 3 answered {answer:?}"),
-        Err(status) => Ok(status.message().contains("has yet to hear from these shards: eu")),
-    })
-    .await?;
+    let refusal = "has yet to hear from these shards: eu";
+    let checks =
+        wait::until_true("node 3 to refuse checks", WAIT_TIMEOUT, async || match check_bob(&cluster, 3).await? {
+            Ok(answer) => bail!("node 3 answered {answer:?}"),
+            Err(status) => Ok(status.message().contains(refusal)),
+        });
+    let writes = wait::until_true("node 3 to refuse writes", WAIT_TIMEOUT, async || {
+        let request = v1::CreateRoleRequest { tenant: "acme".to_owned(), ..requests::role("viewer", ["doc#reader"]) };
+        match v1::roles_client::RolesClient::new(cluster.client(3).channel()).create_role(request).await {
+            Ok(_) => bail!("node 3 acknowledged a write that the restore of `eu` would undo"),
+            Err(status) => Ok(status.message().contains(refusal)),
+        }
+    });
+    futures::try_join!(checks, writes)?;
     cluster.finish_unchecked();
     Ok(())
 }

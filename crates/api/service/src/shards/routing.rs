@@ -16,11 +16,12 @@ use http::HeaderMap;
 use portcullis_call::routing::{self, OwnershipGuard, Redirect, Undelivered};
 use portcullis_machine::shard::{ROOT_NAME, Refusal};
 use portcullis_model::{GroupId, Revision, TenantId, limit};
-use portcullis_node::{Location, ROOT_GROUP};
+use portcullis_node::{Location, ROOT_GROUP, WriteError};
 use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
 use crate::auth::required_permissions::{RequiresPermissions, SYSTEM};
+use crate::call::with_leader_hint;
 use crate::{Error, Request, Service, Streamed, error, reason};
 
 /// Where a call is answered.
@@ -95,6 +96,27 @@ impl Service {
         Box::pin(self.route(Home::Tenant(tenant), &HeaderMap::new(), false, deadline)).await.map(drop)
     }
 
+    /// Makes a node that has just started or joined find out whether there are shards, before it answers for a tenant.
+    ///
+    /// A node without a state cannot know, so it fails if the state does not arrive in time. Otherwise the call could go on unrouted,
+    /// and read or change a restored root's outdated copy of the tenant.
+    pub(crate) async fn learn_of_shards(&self, is_read: bool, deadline: Instant) -> Result<(), Error> {
+        let shards = self.node.shards();
+        if !shards.has_learnt_of_shards()
+            && !shards.has_state()
+            && let Err(stale) = self.node.prove_fresh(deadline).await
+            && !self.is_sharded()
+        {
+            let unwritten = if self.node.cluster().is_some() { WriteError::NoLeader } else { WriteError::NoCluster };
+            let error = if is_read { error::view(&stale) } else { error::write(&unwritten) };
+            return Err(with_leader_hint(&self.node, error));
+        }
+        if !shards.has_learnt_of_shards() {
+            shards.learn_of_shards(deadline).await?;
+        }
+        Ok(())
+    }
+
     /// Continues only at a replica of the message's shard.
     pub(crate) async fn route_message(
         &self,
@@ -145,6 +167,7 @@ impl Service {
         tenant: fn(&M) -> &str,
     ) -> Result<Request<Streamed<M>>, Error> {
         let deadline = crate::call::deadline(&request);
+        Box::pin(self.learn_of_shards(false, deadline)).await?;
         if !self.node.shards().exist().await? && !request.headers.contains_key(SHARD_HEADER) {
             return Ok(request);
         }
@@ -164,6 +187,9 @@ impl Service {
         is_read: bool,
         deadline: Instant,
     ) -> Result<Routed, Error> {
+        if !self.is_sharded() && matches!(home, Home::Tenant(_)) {
+            Box::pin(self.learn_of_shards(is_read, deadline)).await?;
+        }
         if !self.is_sharded() && matches!(home, Home::Tenant(tenant) if self.lacks(tenant)) {
             self.node.shards().look_for_shards(deadline).await?;
         }

@@ -136,7 +136,7 @@ impl Shards<'_> {
     /// that a recovered root must not serve yet.
     pub async fn learn_of_shards(self, deadline: Instant) -> Result<(), ShardError> {
         let node = self.node;
-        if node.cluster().is_none() || (node.incarnation().is_none() && node.prove_fresh(deadline).await.is_err()) {
+        if !self.has_state() || (node.incarnation().is_none() && node.prove_fresh(deadline).await.is_err()) {
             return Ok(());
         }
         if self.root_recovery()?.is_pending() || node.reader.shard_head().is_ok_and(|head| head.is_some()) {
@@ -160,6 +160,11 @@ impl Shards<'_> {
             self.read_directory().await?;
         }
         Ok(self.node.process.is_sharded())
+    }
+
+    /// Returns whether this replica has applied the creation of the cluster.
+    pub fn has_state(self) -> bool {
+        self.node.reader.cluster().is_ok_and(|cluster| cluster.is_some())
     }
 
     /// Returns whether [`Self::learn_of_shards`] has nothing to do.

@@ -76,7 +76,7 @@ impl Shards<'_> {
             return Ok(());
         }
         // The state may arrive between the two reads.
-        let has_state = node.reader.cluster().is_ok_and(|cluster| cluster.is_some());
+        let has_state = self.has_state();
         if node.is_root() {
             let recovery = self.root_recovery()?;
             // V2: a running shard may know of a revoked caller, and a lost one may have a newer copy of a tenant.
