@@ -50,7 +50,7 @@ pub(crate) const PACKAGES: [Package; 4] = [PYTHON, GO, TYPESCRIPT, APPLICATION];
 pub(crate) const LISTS: Package = Package {
     name: "lists",
     folder: "tests/interop/lists",
-    inputs: &["proto/", "sdk/", "examples/lists/"],
+    inputs: &["proto/", "sdk/", "examples/lists/", "examples/documents/"],
     probe: &["sh", "-c", "python3 -m ensurepip --version && go version && npm version"],
     needs: "Python with `venv`, Go, and Node.js with npm",
 };
@@ -84,7 +84,11 @@ impl Package {
         let _lock = files::lock(&folder.with_added_extension("lock"), &format!("tests `{}`", self.folder))?;
         std::fs::create_dir_all(&folder)?;
         let mut command = Command::new(checkout.join(self.folder).join(script));
-        command.arg(&folder).args(args).env("PORTCULLIS_BIN", cargo.binary("portcullis"));
+        command.arg(&folder).args(args);
+        // `lint` builds no binary. If it named one, a script that needs it would fail only with an empty cache.
+        if args != ["lint"] {
+            command.env("PORTCULLIS_BIN", cargo.binary("portcullis"));
+        }
         subprocess::finish(command)?;
         Ok(folder)
     }

@@ -39,7 +39,7 @@ built=$root/built
     "$(go -C "$sdk/tools" tool -n staticcheck)" ./...
     go build -o "$built/driver" .
 )
-. "$checkout/examples/documents/environment.sh" "$root/python"
+. "$checkout/examples/documents/environment.sh" "$root/python" "${2:-}"
 mypy --strict --cache-dir "$cache/mypy" "$recipes/recipe.py"
 [ "${2:-}" != lint ] || exit 0
 PYTHONPATH=$PYTHONPATH:$PWD/tests:$recipes python "$here/suite.py" --built "$built" "${@:2}"
