@@ -47,6 +47,17 @@ impl Fleet {
 
     /// Starts, or kills and restarts, the node with the data folder `DIR/name` at the address `NET.host`.
     pub(crate) fn start(&mut self, name: char, host: u8, flags: &str) -> anyhow::Result<()> {
+        self.start_adjusted(name, host, flags, |_| {})
+    }
+
+    /// Like [`Self::start`], but `adjust` first changes the command.
+    pub(crate) fn start_adjusted(
+        &mut self,
+        name: char,
+        host: u8,
+        flags: &str,
+        adjust: impl FnOnce(&mut Command),
+    ) -> anyhow::Result<()> {
         self.kill(name)?;
         let line = format!(
             "serve --clock-sync ignore --data-dir DIR/{name} --listen NET.{host}:8620 --peer-listen NET.{host}:8621 \
@@ -55,6 +66,7 @@ impl Fleet {
         let log = File::create(self.expand(&format!("DIR/{name}.log")))?;
         let mut command = Command::new(binary::portcullis()?);
         command.args(self.expand(&line).split_whitespace()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        adjust(&mut command);
         self.processes.insert(name, command.spawn()?);
         Ok(())
     }

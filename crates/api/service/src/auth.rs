@@ -193,16 +193,14 @@ impl Service {
         let auth_cache = arrived.map(ConnectionInfo::state::<AuthCache>);
         let named = named(&request.headers)?;
         let source = arrived.and_then(|arrived| arrived.from);
-        let claim = authentication.claim(&request.headers, arrived, &self.node).await;
-        let Some(claim) = claim.map_err(|why| why.into_error(|why| authentication.failed(source, why)))? else {
-            meter::not_authenticated();
-            return Err(error::unauthenticated(NO_CREDENTIAL.to_owned()));
-        };
+        let claim = authentication.required_claim(&request.headers, arrived, &self.node).await?;
         let needed = needed()?;
         let RequiredPermissions { rights, tenant } = needed.clone();
         let auth_request = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
         match self.node.auth().admit(auth_request.clone(), deadline).await {
             Ok(admission) => {
+                // A new node may have just received a restored root's state. Then only a shard may know that the caller is revoked.
+                self.node.shards().require_serving(None)?;
                 if let Some(auth_cache) = auth_cache {
                     auth_cache.remember(presented, needed, &admission);
                 }
@@ -217,6 +215,16 @@ impl Service {
                 Err(error)
             }
         }
+    }
+
+    /// Fails if callers are authenticated, and this one's credential is missing or can be refused without the state.
+    pub(crate) async fn require_credential(
+        &self,
+        headers: &HeaderMap,
+        arrived: Option<&ConnectionInfo>,
+    ) -> Result<(), Error> {
+        let Some(authentication) = self.callers.current() else { return Ok(()) };
+        authentication.required_claim(headers, arrived, &self.node).await.map(drop)
     }
 
     /// Authorizes a request for the node's metrics, which requires `read` on the `system` tenant.
@@ -256,6 +264,20 @@ pub(crate) fn default_caller() -> Subject {
 }
 
 impl Authentication {
+    async fn required_claim(
+        &self,
+        headers: &HeaderMap,
+        arrived: Option<&ConnectionInfo>,
+        node: &Node,
+    ) -> Result<Credential, Error> {
+        let source = arrived.and_then(|arrived| arrived.from);
+        let claim = self.claim(headers, arrived, node).await;
+        claim.map_err(|why| why.into_error(|why| self.failed(source, why)))?.ok_or_else(|| {
+            meter::not_authenticated();
+            error::unauthenticated(NO_CREDENTIAL.to_owned())
+        })
+    }
+
     fn new(trusted: &Trusted, previous: Option<&Self>) -> Result<Arc<Self>, TrustedError> {
         Self::with_alarms(trusted, previous, previous.map(|previous| previous.alarms.clone()).unwrap_or_default())
     }

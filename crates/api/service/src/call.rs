@@ -29,7 +29,8 @@ use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
 use crate::relationships::fencing;
-use crate::shards::routing::{Routed, may_belong_to_shard};
+use crate::shards::routing::Routed;
+use crate::shards::starting::may_belong_to_shard;
 use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
 use preconditions::preconditions;
@@ -147,7 +148,7 @@ impl CallContext {
         check_serves(&service.node)?;
         let is_read = service.is_read(message);
         if !service.node.shards().has_learnt_of_shards() && may_belong_to_shard(message, &request.headers) {
-            Box::pin(service.learn_of_shards(is_read, deadline)).await?;
+            Box::pin(service.learn_of_shards(request, message.is_read(), deadline)).await?;
         }
         if let Some(tenant) = message.tenant_field() {
             service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), is_read, deadline).await?;

@@ -57,6 +57,7 @@ impl Service {
             self.callers.are_authenticated() && !has_certificate && !request.headers.contains_key(AUTHORIZATION);
         let (call, message) = if is_anonymous {
             let deadline = crate::call::deadline(&request);
+            Box::pin(self.learn_of_shards_for_anybody(false, deadline)).await?;
             self.route(crate::Home::Tenant(&request.message.tenant), &request.headers, false, deadline).await?;
             Call::unauthenticated(&self.node, request, default_caller())?.split()
         } else {

@@ -1,9 +1,10 @@
-//! A node that joins the root of a cluster that already has shards.
+//! A node that does not know yet whether its cluster has shards.
 
 use std::process::Command;
 
 use anyhow::{bail, ensure};
-use portcullis_client::v1;
+use futures::stream;
+use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
@@ -13,7 +14,10 @@ use portcullis_wire::authzed::v1::{CheckPermissionRequest, Consistency};
 use serde_json::Value;
 
 use crate::authzed::question;
+use crate::checks::views;
 use crate::credentials::write;
+use crate::fleet::Fleet;
+use crate::recovery::must;
 use crate::shell::run_in;
 
 /// Returns a change to a node's command that slows it down at a failpoint, if the binary has failpoints.
@@ -117,6 +121,107 @@ async fn a_node_that_joins_a_restored_root_waits_for_the_lost_shards() -> anyhow
         }
     });
     futures::try_join!(checks, writes)?;
+    cluster.finish_unchecked();
+    Ok(())
+}
+
+/// The root's backup has a key whose revocation only `eu` knows, and `eu` is down. A restore voids join tokens, but a cluster that
+/// forms itself needs none.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_joins_a_restored_root_accepts_no_revoked_key() -> anyhow::Result<()> {
+    const FORMED: &str = "--tls --bootstrap-expect 1 --bootstrap-peers NET.1 --authority-file DIR/secrets/authority.pem \
+         --bootstrap-secret-file DIR/secrets/secret --bootstrap-admin-key-file DIR/secrets/admin.key";
+    let mut fleet = Fleet::new().await?;
+    must(&fleet, 1, "cluster bootstrap-files DIR/secrets").await?;
+    fleet.start('a', 1, FORMED)?;
+    fleet.until_voters(&[1]).await?;
+    std::fs::write(fleet.expand("DIR/token"), must(&fleet, 1, "cluster join-token create").await?)?;
+    fleet.start('b', 2, "--tls --node-id 20 --join NET.1:8620 --join-token-file DIR/token --without-root")?;
+    fleet.until_done(2, "tenant list").await?;
+    must(&fleet, 1, "shard create eu --nodes 20 --timeout 25s").await?;
+    let leaked = must(&fleet, 1, "key create user:root").await?.trim().to_owned();
+    let recipient = must(&fleet, 1, "backup keygen DIR/identity").await?;
+    must(&fleet, 1, &format!("backup create DIR/root.pcb --recipient {recipient}")).await?;
+    must(&fleet, 1, &format!("key revoke {}", leaked.split('_').nth(1).unwrap_or_default())).await?;
+    fleet.kill('b')?;
+    fleet.wipe('a')?;
+    let target = "--data-dir DIR/a --node-id 10 --running-shards eu --confirm-others-stopped";
+    must(&fleet, 1, &format!("backup restore DIR/root.pcb --identity-file DIR/identity {target}")).await?;
+
+    fleet.start_adjusted('a', 1, FORMED, delay("state.entry.before-apply").await?)?;
+    fleet.start_adjusted('c', 3, FORMED, delay("state.entry.before-apply").await?)?;
+    let trust = fleet.read("DIR/secrets/ca.crt").map(Trust::Authorities);
+    let channel = Client::new(Options { trust, ..Options::new([fleet.expand("NET.3:8620")]) })?.channel();
+    let is_refused = |call: &str, answer: Result<(), tonic::Status>| match answer {
+        Ok(()) => bail!("the new node accepts a revoked key in `{call}`"),
+        Err(status) => Ok(status.message().contains("has yet to hear from these shards: eu")),
+    };
+    let unrouted = wait::until_true("the new node to refuse new keys", WAIT_TIMEOUT, async || {
+        let request = with_key(v1::CreateApiKeyRequest { subject: "user:root".to_owned(), ..<_>::default() }, &leaked)?;
+        let answer = v1::credentials_client::CredentialsClient::new(channel.clone()).create_api_key(request).await;
+        is_refused("CreateApiKey", answer.map(drop))
+    });
+    let routed = wait::until_true("the new node to refuse calls for the root", WAIT_TIMEOUT, async || {
+        let mut request = with_key(v1::StatusRequest {}, &leaked)?;
+        request.metadata_mut().insert("portcullis-shard", "root".parse()?);
+        is_refused("Status", v1::cluster_client::ClusterClient::new(channel.clone()).status(request).await.map(drop))
+    });
+    futures::try_join!(unrouted, routed).map(drop)
+}
+
+fn with_key<T>(message: T, key: &str) -> anyhow::Result<tonic::Request<T>> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("authorization", format!("Bearer {key}").parse()?);
+    request.set_timeout(WAIT_TIMEOUT);
+    Ok(request)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_state_answers_like_one_without_a_leader() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.kill(1)?;
+    cluster.launch_flagged(2, Some(1), &[])?;
+    let channel = cluster.client(2).channel();
+    let mut checks = v1::authorization_client::AuthorizationClient::new(channel.clone());
+    wait::until_true("node 2 to refuse checks", WAIT_TIMEOUT, async || {
+        let answer = checks.clone().check(views("ann", "plan")).await;
+        Ok(answer.is_err_and(|status| status.message().contains("belongs to no cluster")))
+    })
+    .await?;
+    cluster.client(2).who_am_i(v1::WhoAmIRequest::default()).await?;
+    let streamed = v1::StreamCheckRequest { id: 1, item: views("ann", "plan").item, ..<_>::default() };
+    let answer = checks.stream_check(stream::iter([streamed])).await?.into_inner().message().await?;
+    assert_eq!(answer.unwrap_or_default().error_reason, "NOT_FRESH");
+
+    // This client does not retry, so the node must keep the write until it has joined.
+    let mut request = tonic::Request::new(requests::role("viewer", ["doc#reader"]));
+    request.set_timeout(WAIT_TIMEOUT);
+    let mut roles = v1::roles_client::RolesClient::new(channel);
+    let (written, restarted) = tokio::join!(roles.create_role(request), cluster.restart(1));
+    restarted?;
+    written?;
+    cluster.until_ready(2).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_state_asks_for_a_credential_first() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.launch_flagged(2, None, &["--tls"])?;
+    wait::until_true("node 2 to create a certificate authority", WAIT_TIMEOUT, async || {
+        let pem = std::fs::read_to_string(cluster.authorities(2));
+        Ok(pem.is_ok_and(|pem| pem.ends_with("-----END CERTIFICATE-----\n")))
+    })
+    .await?;
+    let authorities = cluster.authorities(2).display().to_string();
+    let environment =
+        [("PORTCULLIS_ENDPOINT", cluster.node(2).client_address.as_str()), ("PORTCULLIS_CA_FILE", &authorities)];
+    let folder = tempfile::tempdir()?;
+    write(folder.path(), "a.txt", "doc:a#reader@user:bob")?;
+    let import = format!("relationship import {}/a.txt", folder.path().display());
+    for line in ["check user:bob reader doc:a", "role create viewer --permission doc#reader", &import] {
+        run_in(&environment, &line.split(' ').collect::<Vec<_>>()).await?.assert_refused(&["no credential"]);
+    }
     cluster.finish_unchecked();
     Ok(())
 }

@@ -111,7 +111,11 @@ impl Service {
             ("", "") => crate::Home::Selected,
             ("", tenant) | (tenant, _) => crate::Home::Tenant(tenant),
         };
-        self.route(home, &request.headers, true, crate::call::deadline(request)).await.map(drop)
+        let deadline = crate::call::deadline(request);
+        if matches!(home, crate::Home::Tenant(_)) {
+            Box::pin(self.learn_of_shards(request, true, deadline)).await?;
+        }
+        self.route(home, &request.headers, true, deadline).await.map(drop)
     }
 }
 

@@ -16,12 +16,11 @@ use http::HeaderMap;
 use portcullis_call::routing::{self, OwnershipGuard, Redirect, Undelivered};
 use portcullis_machine::shard::{ROOT_NAME, Refusal};
 use portcullis_model::{GroupId, Revision, TenantId, limit};
-use portcullis_node::{Location, ROOT_GROUP, WriteError};
+use portcullis_node::{Location, ROOT_GROUP};
 use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
-use crate::auth::required_permissions::{RequiresPermissions, SYSTEM};
-use crate::call::with_leader_hint;
+use crate::auth::required_permissions::RequiresPermissions;
 use crate::{Error, Request, Service, Streamed, error, reason};
 
 /// Where a call is answered.
@@ -40,16 +39,6 @@ pub enum Home<'a> {
     Nearest,
     /// Its handler routes it, once it knows the tenant.
     Later,
-}
-
-/// Returns whether a message may be about a tenant in another shard. Calls about the cluster are not, and must work without a leader.
-pub(crate) fn may_belong_to_shard(message: &mut dyn RequiresPermissions, headers: &HeaderMap) -> bool {
-    message.tenant_field().is_some()
-        || match message.home() {
-            Home::OfRights => message.over(headers) != SYSTEM,
-            Home::Tenant(_) | Home::Later => true,
-            Home::Named(_) | Home::Selected | Home::Shard(_) | Home::Nearest => false,
-        }
 }
 
 /// How a call came to its replica.
@@ -94,27 +83,6 @@ impl Service {
         }
         let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
         Box::pin(self.route(Home::Tenant(tenant), &HeaderMap::new(), false, deadline)).await.map(drop)
-    }
-
-    /// Makes a node that has just started or joined find out whether there are shards, before it answers for a tenant.
-    ///
-    /// A node without a state cannot know, so it fails if the state does not arrive in time. Otherwise the call could go on unrouted,
-    /// and read or change a restored root's outdated copy of the tenant.
-    pub(crate) async fn learn_of_shards(&self, is_read: bool, deadline: Instant) -> Result<(), Error> {
-        let shards = self.node.shards();
-        if !shards.has_learnt_of_shards()
-            && !shards.has_state()
-            && let Err(stale) = self.node.prove_fresh(deadline).await
-            && !self.is_sharded()
-        {
-            let unwritten = if self.node.cluster().is_some() { WriteError::NoLeader } else { WriteError::NoCluster };
-            let error = if is_read { error::view(&stale) } else { error::write(&unwritten) };
-            return Err(with_leader_hint(&self.node, error));
-        }
-        if !shards.has_learnt_of_shards() {
-            shards.learn_of_shards(deadline).await?;
-        }
-        Ok(())
     }
 
     /// Continues only at a replica of the message's shard.
@@ -167,7 +135,7 @@ impl Service {
         tenant: fn(&M) -> &str,
     ) -> Result<Request<Streamed<M>>, Error> {
         let deadline = crate::call::deadline(&request);
-        Box::pin(self.learn_of_shards(false, deadline)).await?;
+        Box::pin(self.learn_of_shards(&request, false, deadline)).await?;
         if !self.node.shards().exist().await? && !request.headers.contains_key(SHARD_HEADER) {
             return Ok(request);
         }
@@ -187,9 +155,6 @@ impl Service {
         is_read: bool,
         deadline: Instant,
     ) -> Result<Routed, Error> {
-        if !self.is_sharded() && matches!(home, Home::Tenant(_)) {
-            Box::pin(self.learn_of_shards(is_read, deadline)).await?;
-        }
         if !self.is_sharded() && matches!(home, Home::Tenant(tenant) if self.lacks(tenant)) {
             self.node.shards().look_for_shards(deadline).await?;
         }
