@@ -197,10 +197,11 @@ impl Service {
         let needed = needed()?;
         let RequiredPermissions { rights, tenant } = needed.clone();
         let auth_request = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
-        match self.node.auth().admit(auth_request.clone(), deadline).await {
+        let admitted = self.node.auth().admit(auth_request.clone(), deadline).await;
+        // A new node may have just received a restored root's state, which lacks newer keys and revocations that a shard has.
+        self.node.shards().require_serving(None)?;
+        match admitted {
             Ok(admission) => {
-                // A new node may have just received a restored root's state. Then only a shard may know that the caller is revoked.
-                self.node.shards().require_serving(None)?;
                 if let Some(auth_cache) = auth_cache {
                     auth_cache.remember(presented, needed, &admission);
                 }

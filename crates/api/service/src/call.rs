@@ -30,7 +30,6 @@ use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
 use crate::relationships::fencing;
 use crate::shards::routing::Routed;
-use crate::shards::starting::may_belong_to_shard;
 use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
 use preconditions::preconditions;
@@ -147,7 +146,7 @@ impl CallContext {
     ) -> Result<Self, Error> {
         check_serves(&service.node)?;
         let is_read = service.is_read(message);
-        if !service.node.shards().has_learnt_of_shards() && may_belong_to_shard(message, &request.headers) {
+        if !service.node.shards().has_learnt_of_shards() && service.may_belong_to_shard(message, &request.headers) {
             Box::pin(service.learn_of_shards(request, message.is_read(), deadline)).await?;
         }
         if let Some(tenant) = message.tenant_field() {

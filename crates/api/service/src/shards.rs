@@ -4,7 +4,7 @@ mod choice;
 mod listing;
 mod moves;
 pub(crate) mod routing;
-pub(crate) mod starting;
+mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -11,7 +11,9 @@ use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
 use portcullis_wire::authzed::v1::consistency::Requirement;
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use portcullis_wire::authzed::v1::{CheckPermissionRequest, Consistency};
+use portcullis_wire::v1::credentials_client::CredentialsClient;
 use serde_json::Value;
+use tonic::transport::Channel;
 
 use crate::authzed::question;
 use crate::checks::views;
@@ -125,55 +127,101 @@ async fn a_node_that_joins_a_restored_root_waits_for_the_lost_shards() -> anyhow
     Ok(())
 }
 
-/// The root's backup has a key whose revocation only `eu` knows, and `eu` is down. A restore voids join tokens, but a cluster that
-/// forms itself needs none.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_joins_a_restored_root_accepts_no_revoked_key() -> anyhow::Result<()> {
-    const FORMED: &str = "--tls --bootstrap-expect 1 --bootstrap-peers NET.1 --authority-file DIR/secrets/authority.pem \
-         --bootstrap-secret-file DIR/secrets/secret --bootstrap-admin-key-file DIR/secrets/admin.key";
-    let mut fleet = Fleet::new().await?;
-    must(&fleet, 1, "cluster bootstrap-files DIR/secrets").await?;
-    fleet.start('a', 1, FORMED)?;
-    fleet.until_voters(&[1]).await?;
-    std::fs::write(fleet.expand("DIR/token"), must(&fleet, 1, "cluster join-token create").await?)?;
-    fleet.start('b', 2, "--tls --node-id 20 --join NET.1:8620 --join-token-file DIR/token --without-root")?;
-    fleet.until_done(2, "tenant list").await?;
-    must(&fleet, 1, "shard create eu --nodes 20 --timeout 25s").await?;
-    let leaked = must(&fleet, 1, "key create user:root").await?.trim().to_owned();
-    let recipient = must(&fleet, 1, "backup keygen DIR/identity").await?;
-    must(&fleet, 1, &format!("backup create DIR/root.pcb --recipient {recipient}")).await?;
-    must(&fleet, 1, &format!("key revoke {}", leaked.split('_').nth(1).unwrap_or_default())).await?;
-    fleet.kill('b')?;
-    fleet.wipe('a')?;
-    let target = "--data-dir DIR/a --node-id 10 --running-shards eu --confirm-others-stopped";
-    must(&fleet, 1, &format!("backup restore DIR/root.pcb --identity-file DIR/identity {target}")).await?;
+/// A secured node that is about to join a restored root, while `eu` is down.
+struct Joining {
+    _fleet: Fleet,
+    channel: Channel,
+    /// The administrator's key.
+    admin: String,
+    /// A key that was revoked after the backup.
+    revoked: String,
+    /// A key that was created after the backup.
+    newer: String,
+}
 
-    fleet.start_adjusted('a', 1, FORMED, delay("state.entry.before-apply").await?)?;
-    fleet.start_adjusted('c', 3, FORMED, delay("state.entry.before-apply").await?)?;
-    let trust = fleet.read("DIR/secrets/ca.crt").map(Trust::Authorities);
-    let channel = Client::new(Options { trust, ..Options::new([fleet.expand("NET.3:8620")]) })?.channel();
-    let is_refused = |call: &str, answer: Result<(), tonic::Status>| match answer {
-        Ok(()) => bail!("the new node accepts a revoked key in `{call}`"),
-        Err(status) => Ok(status.message().contains("has yet to hear from these shards: eu")),
-    };
-    let unrouted = wait::until_true("the new node to refuse new keys", WAIT_TIMEOUT, async || {
-        let request = with_key(v1::CreateApiKeyRequest { subject: "user:root".to_owned(), ..<_>::default() }, &leaked)?;
-        let answer = v1::credentials_client::CredentialsClient::new(channel.clone()).create_api_key(request).await;
-        is_refused("CreateApiKey", answer.map(drop))
-    });
-    let routed = wait::until_true("the new node to refuse calls for the root", WAIT_TIMEOUT, async || {
-        let mut request = with_key(v1::StatusRequest {}, &leaked)?;
-        request.metadata_mut().insert("portcullis-shard", "root".parse()?);
-        is_refused("Status", v1::cluster_client::ClusterClient::new(channel.clone()).status(request).await.map(drop))
-    });
-    futures::try_join!(unrouted, routed).map(drop)
+impl Joining {
+    /// A restore voids join tokens, so this cluster forms itself. `shards` is the restore's flag for `eu`.
+    async fn start(shards: &str) -> anyhow::Result<Self> {
+        const FORMED: &str = "--tls --bootstrap-expect 1 --bootstrap-peers NET.1 --authority-file DIR/secrets/authority.pem \
+             --bootstrap-secret-file DIR/secrets/secret --bootstrap-admin-key-file DIR/secrets/admin.key";
+        let mut fleet = Fleet::new().await?;
+        must(&fleet, 1, "cluster bootstrap-files DIR/secrets").await?;
+        fleet.start('a', 1, FORMED)?;
+        fleet.until_voters(&[1]).await?;
+        must(&fleet, 1, "tenant create acme").await?;
+        std::fs::write(fleet.expand("DIR/token"), must(&fleet, 1, "cluster join-token create").await?)?;
+        fleet.start('b', 2, "--tls --node-id 20 --join NET.1:8620 --join-token-file DIR/token --without-root")?;
+        fleet.until_done(2, "tenant list").await?;
+        must(&fleet, 1, "shard create eu --nodes 20 --timeout 25s").await?;
+        let revoked = must(&fleet, 1, "key create user:root").await?;
+        let recipient = must(&fleet, 1, "backup keygen DIR/identity").await?;
+        must(&fleet, 1, &format!("backup create DIR/root.pcb --recipient {recipient}")).await?;
+        must(&fleet, 1, &format!("key revoke {}", revoked.split('_').nth(1).unwrap_or_default())).await?;
+        let newer = must(&fleet, 1, "key create user:root").await?;
+        fleet.kill('b')?;
+        fleet.wipe('a')?;
+        let target = format!("--data-dir DIR/a --node-id 10 {shards} eu --confirm-others-stopped");
+        must(&fleet, 1, &format!("backup restore DIR/root.pcb --identity-file DIR/identity {target}")).await?;
+
+        fleet.start_adjusted('a', 1, FORMED, delay("state.entry.before-apply").await?)?;
+        fleet.start_adjusted('c', 3, FORMED, delay("state.entry.before-apply").await?)?;
+        let trust = fleet.read("DIR/secrets/ca.crt").map(Trust::Authorities);
+        let channel = Client::new(Options { trust, ..Options::new([fleet.expand("NET.3:8620")]) })?.channel();
+        let admin = fleet.read("DIR/secrets/admin.key").unwrap_or_default();
+        Ok(Self { _fleet: fleet, channel, admin, revoked, newer })
+    }
 }
 
 fn with_key<T>(message: T, key: &str) -> anyhow::Result<tonic::Request<T>> {
     let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert("authorization", format!("Bearer {key}").parse()?);
+    request.metadata_mut().insert("authorization", format!("Bearer {}", key.trim()).parse()?);
     request.set_timeout(WAIT_TIMEOUT);
     Ok(request)
+}
+
+/// Repeats a call until the node says that it waits for `eu`. Fails if the node answers from the backup before that.
+async fn until_refused<T>(
+    what: &str,
+    call: impl AsyncFn() -> anyhow::Result<Result<T, tonic::Status>>,
+) -> anyhow::Result<()> {
+    wait::until_true(&format!("the new node to refuse {what}"), WAIT_TIMEOUT, async || match call().await? {
+        Ok(_) => bail!("the new node accepts {what}"),
+        Err(status) if status.code() == tonic::Code::Unauthenticated => {
+            bail!("the new node has judged {what}: {status}")
+        }
+        Err(status) => Ok(status.message().contains("has yet to hear from these shards: eu")),
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_joins_a_restored_root_judges_no_key_before_the_running_shards_report() -> anyhow::Result<()> {
+    let node = Joining::start("--running-shards").await?;
+    let create_key = async |key| {
+        let request = with_key(v1::CreateApiKeyRequest { subject: "user:root".to_owned(), ..<_>::default() }, key)?;
+        Ok(CredentialsClient::new(node.channel.clone()).create_api_key(request).await)
+    };
+    futures::try_join!(
+        until_refused("a revoked key", async || create_key(&node.revoked).await),
+        until_refused("a newer key", async || create_key(&node.newer).await),
+        until_refused("a revoked key in a call for the root", async || {
+            let mut request = with_key(v1::StatusRequest {}, &node.revoked)?;
+            request.metadata_mut().insert("portcullis-shard", "root".parse()?);
+            Ok(v1::cluster_client::ClusterClient::new(node.channel.clone()).status(request).await)
+        }),
+    )
+    .map(drop)
+}
+
+/// The tenant may have moved to the lost shard, and locked the caller there.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_joins_a_restored_root_lists_no_rights_before_the_lost_shards_are_back() -> anyhow::Result<()> {
+    let node = Joining::start("--lost-shards").await?;
+    until_refused("a question about rights", async || {
+        let request = with_key(v1::WhoAmIRequest { tenant: "acme".to_owned() }, &node.admin)?;
+        Ok(CredentialsClient::new(node.channel.clone()).who_am_i(request).await)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,21 +18,22 @@ use crate::{Error, Request, Service, error};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns whether a message must wait, because it may be about a tenant in another shard. Calls about the cluster or the caller
-/// must work without a leader. A handler that routes its call also makes it wait.
-pub(crate) fn may_belong_to_shard(message: &mut dyn RequiresPermissions, headers: &HeaderMap) -> bool {
-    if message.type_name() == type_name::<v1::WhoAmIRequest>() {
-        return false;
-    }
-    message.tenant_field().is_some()
-        || match message.home() {
-            Home::OfRights => message.over(headers) != SYSTEM,
-            Home::Tenant(_) => true,
-            Home::Named(_) | Home::Selected | Home::Shard(_) | Home::Nearest | Home::Later => false,
-        }
-}
-
 impl Service {
+    /// Returns whether a message must wait, because it may be about a tenant in another shard. Calls about the cluster must work
+    /// without a leader. A handler that routes its call also makes it wait.
+    pub(crate) fn may_belong_to_shard(&self, message: &mut dyn RequiresPermissions, headers: &HeaderMap) -> bool {
+        // Without authentication, it reads nothing.
+        if !self.callers.are_authenticated() && message.type_name() == type_name::<v1::WhoAmIRequest>() {
+            return false;
+        }
+        message.tenant_field().is_some()
+            || match message.home() {
+                Home::OfRights => message.over(headers) != SYSTEM,
+                Home::Tenant(_) => true,
+                Home::Named(_) | Home::Selected | Home::Shard(_) | Home::Nearest | Home::Later => false,
+            }
+    }
+
     /// Makes the node find out whether there are shards. A caller without a credential is refused instead of waiting for the state.
     pub(crate) async fn learn_of_shards<T>(
         &self,
