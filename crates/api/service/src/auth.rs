@@ -237,8 +237,9 @@ impl Service {
         let replica = process.replicas().into_iter().filter(serves).min_by_key(|replica| !replica.holds_lease());
         let Some(replica) = replica.or_else(|| (!self.callers.are_authenticated()).then(|| Arc::clone(&self.node)))
         else {
-            let why = "this node hosts no shard, so it cannot authorize callers by itself".to_owned();
-            return Err(reason::NOT_FRESH.error(why));
+            let obstacle = process.replicas().iter().find_map(|replica| replica.shards().require_serving(None).err());
+            let why = obstacle.map_or_else(|| "it hosts no shard".to_owned(), |error| error.to_string());
+            return Err(reason::NOT_FRESH.error(format!("this node cannot authorize callers by itself: {why}")));
         };
         let service = Self { node: replica.into(), ..self.clone() };
         service.admit(request, refusals::Origin::of(request), &needed, deadline).await.map(drop)

@@ -106,18 +106,36 @@ impl Service {
     ) -> Result<Option<Option<TenantId>>, Error> {
         let mut replicas = self.node.process().replicas();
         replicas.retain(|replica| replica.shards().is_serving());
-        let Some(freshest) = replicas.iter().min_by_key(|replica| !replica.holds_lease()) else {
-            return self.route_to(ROOT_GROUP, is_read).await.map(|()| None);
-        };
+        let freshest = replicas.iter().min_by_key(|replica| !replica.holds_lease());
         let stale = replicas.iter().map(|replica| (replica, Freshness::MinimizeLatency));
-        let reads: Vec<_> = stale.chain([(freshest, Freshness::Linearizable)]).collect();
+        let reads: Vec<_> = stale.chain(freshest.map(|replica| (replica, Freshness::Linearizable))).collect();
         for (node, freshness) in reads {
-            let source = node.reads().source(freshness, deadline).await;
-            let source = source.map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
-            if !stored_secrets(node, &source, id, 1)?.is_empty() {
-                return of_key(node, &source, id).map(Some);
+            if let Some(found) = read_default(node, id, freshness, deadline).await? {
+                return Ok(Some(found));
             }
         }
-        Ok(None)
+        // A call for `default` goes to the root, which looks again.
+        if !self.node.is_root() || self.node.is_outside() {
+            return if replicas.is_empty() {
+                self.route_to(ROOT_GROUP, is_read).await.map(|()| None)
+            } else {
+                Ok(None)
+            };
+        }
+        // An import is authorized at its first message. If a shard has brought the key back by then, it would write to `default`.
+        self.node.shards().require_all_shards()?;
+        read_default(&self.node, id, Freshness::Linearizable, deadline).await
     }
+}
+
+/// Returns the default tenant of a key, or `None` if this replica lacks the key.
+async fn read_default(
+    node: &Node,
+    id: KeyId,
+    freshness: Freshness,
+    deadline: Instant,
+) -> Result<Option<Option<TenantId>>, Error> {
+    let source = node.reads().source(freshness, deadline).await;
+    let source = source.map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
+    if stored_secrets(node, &source, id, 1)?.is_empty() { Ok(None) } else { of_key(node, &source, id).map(Some) }
 }

@@ -142,7 +142,7 @@ impl Shards<'_> {
         if self.root_recovery()?.is_pending() || node.reader.shard_head().is_ok_and(|head| head.is_some()) {
             self.read_directory().await?;
         }
-        if node.process.is_sharded() { Ok(()) } else { self.require_recovered(true) }
+        if node.process.is_sharded() { Ok(()) } else { self.require_all_shards() }
     }
 
     /// Makes a node that knows of no shard find out whether there is one, before it denies that a tenant or a shard exists. A

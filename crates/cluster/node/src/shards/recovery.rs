@@ -67,7 +67,7 @@ impl Shards<'_> {
         self.require_recovered(tenant.is_some_and(|tenant| !matches!(tenant.as_str(), "system" | "default")))
     }
 
-    pub(super) fn require_recovered(self, may_have_moved: bool) -> Result<(), ShardError> {
+    fn require_recovered(self, may_have_moved: bool) -> Result<(), ShardError> {
         let node = self.node;
         if node.is_superseded() {
             return Err(self.unreachable(node.group_id, &"it was recovered without this node"));
@@ -102,9 +102,14 @@ impl Shards<'_> {
         gap.map_or(Ok(()), |gap| Err(ViewError::Lost { requested: token.revision, kept: gap.after }))
     }
 
-    /// Returns whether this replica must not answer for tenants yet, because a shard may have newer data.
+    /// Fails while a shard that this replica has yet to hear from may have newer tenants or keys.
+    pub fn require_all_shards(self) -> Result<(), ShardError> {
+        self.require_recovered(true)
+    }
+
+    /// Returns whether [`Self::require_all_shards`] fails.
     pub fn awaits_shards(self) -> bool {
-        self.require_recovered(true).is_err()
+        self.require_all_shards().is_err()
     }
 
     /// Returns whether this replica may authorize callers.

@@ -12,7 +12,7 @@ impl Drill {
     }
 
     /// Starts a cluster whose only shard besides the root is `eu`.
-    async fn without_us() -> anyhow::Result<Self> {
+    pub(super) async fn without_us() -> anyhow::Result<Self> {
         let drill = Self::start("").await?;
         drill.must("shard delete us").await?;
         Ok(drill)

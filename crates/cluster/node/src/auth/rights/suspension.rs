@@ -231,7 +231,10 @@ impl<'n> Auth<'n> {
         served: &Served,
         deadline: Instant,
     ) -> Result<bool, RightsError> {
-        if self.node.is_root() && !served.view.resident.owns(tenant) {
+        // Asked before the owner, because a recovery that ends in between may give the tenant to another shard.
+        let serving = self.node.shards().require_serving(Some(tenant));
+        if self.node.is_root() && !(served.view.resident.owns(tenant) && self.node.reader.view().resident.owns(tenant))
+        {
             let placed = self.node.shards().placement(tenant).map_err(DecideError::from)?;
             let transit = served.view.resident.transit(tenant).filter(|transit| transit.stage.is_held());
             // The shard that is asked passes the question on if a move has overtaken this.
@@ -244,6 +247,10 @@ impl<'n> Auth<'n> {
             if let Some(location) = location {
                 return self.check_in_shard(holder, tenant, location, deadline).await.map(|()| true);
             }
+        }
+        // During a recovery, the rows here may lack a lock.
+        if let Err(error) = serving {
+            return if self.holds_over_system(holder, deadline).await? { Ok(true) } else { Err(error.into()) };
         }
         // Behind a long command, whether a lock covers the holder may stay undecided. An administrator's removal must not wait to
         // find out about a lock that cannot suspend it.
