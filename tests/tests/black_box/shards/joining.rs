@@ -23,7 +23,7 @@ use crate::recovery::must;
 use crate::shell::run_in;
 
 /// Returns a change to a node's command that slows it down at a failpoint, if the binary has failpoints.
-async fn delay(point: &'static str) -> anyhow::Result<impl FnOnce(&mut Command)> {
+pub(super) async fn delay(point: &'static str) -> anyhow::Result<impl FnOnce(&mut Command)> {
     let has_hooks = run_in(&[], &["version"]).await?.done().contains("planted faults");
     Ok(move |command: &mut Command| {
         if has_hooks {
@@ -172,7 +172,7 @@ impl Joining {
     }
 }
 
-fn with_key<T>(message: T, key: &str) -> anyhow::Result<tonic::Request<T>> {
+pub(super) fn with_key<T>(message: T, key: &str) -> anyhow::Result<tonic::Request<T>> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert("authorization", format!("Bearer {}", key.trim()).parse()?);
     request.set_timeout(WAIT_TIMEOUT);

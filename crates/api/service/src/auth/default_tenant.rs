@@ -124,7 +124,7 @@ impl Service {
         }
         // An import is authorized at its first message. If a shard has brought the key back by then, it would write to `default`.
         self.node.shards().require_all_shards()?;
-        read_default(&self.node, id, Freshness::Linearizable, deadline).await
+        read_default(&self.node, id, Freshness::MinimizeLatency, deadline).await
     }
 }
 

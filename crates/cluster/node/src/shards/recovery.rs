@@ -78,7 +78,9 @@ impl Shards<'_> {
         // The state may arrive between the two reads.
         let has_state = self.has_state();
         if node.is_root() {
-            let recovery = self.root_recovery()?;
+            // The rows are written before checks can read them, so the published version may still have an outdated tenant.
+            let published = node.reader.view().pending_recovery.clone();
+            let recovery = published.map_or_else(|| self.root_recovery(), Ok)?;
             // V2: a running shard may know of a revoked caller, and a lost one may have a newer copy of a tenant.
             if !recovery.running.is_empty() || (recovery.is_pending() && may_have_moved) {
                 return Err(self.unreachable(ROOT_GROUP, &Refusal::AwaitsShards(recovery.awaited())));

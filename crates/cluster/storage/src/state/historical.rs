@@ -112,7 +112,7 @@ impl HistoricalReader {
         let resident = load::spilled(&counted(), tenant)?;
         let earlier = frozen.since(tenant, &counted())?;
         let Frozen { snapshot, revision } = frozen;
-        Ok(View { resident, revision, snapshot: Some(snapshot), earlier: Some(earlier) })
+        Ok(View { snapshot: Some(snapshot), earlier: Some(earlier), ..View::in_memory(resident, revision) })
     }
 }
 

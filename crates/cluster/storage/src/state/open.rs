@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Faults, Points};
+use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_model::{GroupId, Revision};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions,
@@ -129,7 +130,7 @@ impl Store {
         let path = folder.generation(generation);
         let loaded = Loaded::open(&path, options, progress)?;
         let view = Arc::new(loaded.view());
-        let Loaded { reads, resident, applied, membership, sum } = loaded;
+        let Loaded { reads, resident, applied, membership, sum, .. } = loaded;
         let owned = reads.owned(Some(resident));
         let shared = Shared {
             reads: ArcSwap::from_pointee(reads),
@@ -165,6 +166,7 @@ pub(super) struct Loaded {
     pub(super) applied: Option<LogId>,
     pub(super) membership: Option<Vec<u8>>,
     pub(super) sum: Sum,
+    pending_recovery: Option<RootRecovery>,
 }
 
 impl Loaded {
@@ -188,12 +190,14 @@ impl Loaded {
         let sum = reads.get(&STATE_HASH, Global, ())?.map(Sum::from_bytes).unwrap_or_default();
         reindex::rebuild_if_stale(&reads, applied)?;
         let resident = load::everything(&reads, budget, progress)?;
-        Ok(Self { reads, resident, applied, membership, sum })
+        let pending_recovery = reads.pending_recovery()?;
+        Ok(Self { reads, resident, applied, membership, sum, pending_recovery })
     }
 
     /// Returns the view as of the last applied entry.
     pub(super) fn view(&self) -> View {
-        View::published(self.resident.clone(), Revision(self.applied.map_or(0, |id| id.index)), &self.reads)
+        let view = View::published(self.resident.clone(), Revision(self.applied.map_or(0, |id| id.index)), &self.reads);
+        View { pending_recovery: self.pending_recovery.clone(), ..view }
     }
 }
 

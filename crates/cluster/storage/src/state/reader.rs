@@ -10,6 +10,7 @@ use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess, ReviewOf};
 use portcullis_machine::membership::Graph;
+use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
 use portcullis_model::{
     AccessRequest, Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision,
@@ -44,19 +45,21 @@ pub struct View {
     pub(super) snapshot: Option<Arc<DbSnapshot>>,
     /// The relationships changed since `revision`, if the database snapshot is newer.
     pub(super) earlier: Option<Earlier>,
+    /// The root's recovery, from the opening of the database until the first published version in which it has ended.
+    pub pending_recovery: Option<RootRecovery>,
 }
 
 impl View {
     /// Creates a view without a database snapshot. It must be entirely in memory, or never be used to read a spilled
     /// tenant.
     pub fn in_memory(resident: Resident, revision: Revision) -> Self {
-        Self { resident, revision, snapshot: None, earlier: None }
+        Self { resident, revision, snapshot: None, earlier: None, pending_recovery: None }
     }
 
     /// Creates the latest view. Must be called right after its rows were written.
     pub(super) fn published(resident: Resident, revision: Revision, reads: &Reads) -> Self {
         let snapshot = (resident.spilled() > 0).then(|| Arc::new(DbSnapshot::now(Arc::clone(&reads.db), reads.keys)));
-        Self { resident, revision, snapshot, earlier: None }
+        Self { snapshot, ..Self::in_memory(resident, revision) }
     }
 
     /// Returns this view with one tenant's effects applied, for queries about that tenant. Returns `None` if the tenant
@@ -91,7 +94,11 @@ impl View {
         if resident.tenant(tenant).is_some() {
             change(&mut resident);
         }
-        Self { resident, revision: self.revision, snapshot: self.snapshot.clone(), earlier: self.earlier.clone() }
+        Self {
+            snapshot: self.snapshot.clone(),
+            earlier: self.earlier.clone(),
+            ..Self::in_memory(resident, self.revision)
+        }
     }
 
     /// A tenant, unless this shard does not own it or its import is incomplete. Every evaluation gets its data here.

@@ -267,7 +267,10 @@ impl Store {
     pub fn publish(&mut self) -> Result<(), StoreError> {
         self.flush()?;
         self.shared.erasures.publish();
-        let view = View::published(self.resident().clone(), self.revision(), &self.reads);
+        let mut view = View::published(self.resident().clone(), self.revision(), &self.reads);
+        if self.shared.view.load().pending_recovery.is_some() {
+            view.pending_recovery = self.reads.pending_recovery()?;
+        }
         self.shared.view.store(Arc::new(view));
         self.options.points.pass(Point::StateViewPublished);
         Ok(())

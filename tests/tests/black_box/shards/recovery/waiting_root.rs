@@ -8,7 +8,8 @@ use portcullis_tests::wait;
 
 use super::Drill;
 use crate::credentials::write;
-use crate::shards::HOST;
+use crate::shards::joining::{delay, with_key};
+use crate::shards::{HOST, views};
 
 const WAITS: &str = "has yet to hear from these shards: eu";
 
@@ -56,6 +57,34 @@ async fn an_administrator_whom_a_lost_shard_has_locked_cannot_use_the_roots_old_
         let control = drill.sharded.run_by(&dave, root, line).await?;
         assert_eq!(control.status, Some(0), "{control:?}");
     }
+    drill.sharded.cluster.finish_unchecked();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_check_does_not_read_the_roots_old_copy_as_the_recovery_ends() -> anyhow::Result<()> {
+    let mut drill = Drill::without_us().await?;
+    drill.create("moved", "root").await?;
+    drill.must("backup create DIR/root.pcb").await?;
+    drill.must("tenant move moved --to eu").await?;
+    drill.must("--tenant moved revoke g1").await?;
+    drill.wait_for_eu("--lost-shards").await?;
+    let root = drill.lose("root")?;
+    drill.sharded.cluster.restart_adjusted(root, delay("state.batch.written").await?)?;
+    drill.until_done("shard list").await?;
+
+    let mode = Some(v1::consistency::Mode::MinimizeLatency(true));
+    let consistency = Some(v1::Consistency { mode });
+    let question = v1::CheckRequest { tenant: "moved".to_owned(), consistency, ..views("alice") };
+    // The client would pause between its attempts, and could miss the moment.
+    let checks = v1::authorization_client::AuthorizationClient::new(drill.sharded.cluster.client(root).channel());
+    let admin = drill.sharded.admin.clone();
+    let denied = wait::closely_until_true("`moved` to answer", 2 * WAIT_TIMEOUT, async || {
+        let Ok(answer) = checks.clone().check(with_key(question.clone(), &admin)?).await else { return Ok(false) };
+        anyhow::ensure!(answer.get_ref().decision() == v1::Decision::Deny, "the root answers from its backup");
+        Ok(true)
+    });
+    futures::try_join!(denied, drill.restore("eu", "DIR/eu.pcb"))?;
     drill.sharded.cluster.finish_unchecked();
     Ok(())
 }
