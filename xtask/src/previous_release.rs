@@ -9,7 +9,7 @@ use crate::cargo::Cargo;
 use crate::{cache, files, subprocess, toolchain};
 
 /// The commit of the last release.
-const COMMIT: &str = "3bd89b92";
+const COMMIT: &str = "80c24293";
 const WRAPPER: &str = ".cargo/rustc";
 
 /// The release runs only for a minute under a light load, so optimising it would cost far more than it saves.

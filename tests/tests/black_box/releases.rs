@@ -12,6 +12,8 @@ mod names_1439a51e;
 mod names_3bd89b92;
 #[path = "../../releases/7b660416/names.rs"]
 mod names_7b660416;
+#[path = "../../releases/80c24293/names.rs"]
+mod names_80c24293;
 #[path = "../../releases/8c7dcba/names.rs"]
 mod names_8c7dcba;
 #[path = "../../releases/1439a51e/program.rs"]
@@ -20,6 +22,8 @@ mod program_1439a51e;
 mod program_3bd89b92;
 #[path = "../../releases/7b660416/program.rs"]
 mod program_7b660416;
+#[path = "../../releases/80c24293/program.rs"]
+mod program_80c24293;
 #[path = "../../releases/8c7dcba/program.rs"]
 mod program_8c7dcba;
 
@@ -64,6 +68,13 @@ async fn a_program_written_against_3bd89b92_works() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let server = server::Server::initialised(folder.path()).await?;
     program_3bd89b92::run(&server.endpoint).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_written_against_80c24293_works() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = server::Server::initialised(folder.path()).await?;
+    program_80c24293::run(&server.endpoint).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

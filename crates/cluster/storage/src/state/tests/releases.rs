@@ -20,8 +20,8 @@ use crate::{codec, log, state};
 use recorder::{STATE_ENTRIES_MAX, open_log, open_state, record, replay};
 
 /// Refusals at limits that no recording reaches. State machine tests cover them in memory.
-const NOT_RECORDED: [&str; 3] =
-    ["Elevation/Refusal::TooManyGrants", "IdpRefusal::TransmittersFull", "Refusal::RoutesFull"];
+const NOT_RECORDED: [&str; 4] =
+    ["Elevation/Refusal::TooManyGrants", "IdpRefusal::TransmittersFull", "Refusal::NoSafeStep", "Refusal::RoutesFull"];
 
 /// Identifies a variant by its enum's name and its position, which unlike the variant's name never changes.
 type Kind = (&'static str, u8);
