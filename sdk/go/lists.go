@@ -10,8 +10,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 )
@@ -25,6 +27,11 @@ const (
 	idsPerRow = 32
 	// While at least one row in rowsPerAllowMax is allowed, the page fills sooner than a lookup would end.
 	rowsPerAllowMax = 32
+	// quotaWaitMax is the longest that one list waits for quotas in total.
+	quotaWaitMax = 30 * time.Second
+	// A margin is added to each retry delay. It doubles from marginMin to marginMax, and half of it is random.
+	marginMin = 10 * time.Millisecond
+	marginMax = time.Second
 )
 
 // rowReasons are those for which one row can fail a whole lookup.
@@ -69,7 +76,8 @@ type RowPage[Row any] struct {
 }
 
 // PermittedPage returns the next rows that the subject may see, in the order of Fetch. One batch of checks allows all of
-// them, after the last query. The errors of Fetch and OnError are returned unchanged.
+// them, after the last query. The errors of Fetch and OnError are returned unchanged. It waits for the tenant's quota,
+// for at most 30 s in total and not beyond the context's deadline.
 func PermittedPage[Row any](ctx context.Context, client *Client, request RowPageRequest[Row]) (RowPage[Row], error) {
 	var none RowPage[Row]
 	switch {
@@ -80,7 +88,7 @@ func PermittedPage[Row any](ctx context.Context, client *Client, request RowPage
 	case request.Fetch == nil || request.IDOf == nil:
 		return none, invalid("Fetch or IDOf is nil: give both")
 	}
-	scan := rowScan[Row]{RowPageRequest: request, client: client, ids: []string{}}
+	scan := rowScan[Row]{RowPageRequest: request, client: client, wait: newQuotaWait(client), ids: []string{}}
 	scan.query = RowQuery[Row]{After: request.After, Limit: min(max(2*(request.Size+1), batchRowsMin), batchRowsMax)}
 	var earlier []Row
 	for scanned := 0; ; {
@@ -109,7 +117,8 @@ func PermittedPage[Row any](ctx context.Context, client *Client, request RowPage
 }
 
 // PermittedIDs returns the unescaped IDs of all results of a lookup, for a query's `id = ANY(…)`. None is conditional. If
-// there are more than limit, it fails with [ErrResourceExhausted] and the reason `LIST_LIMIT_EXCEEDED`.
+// there are more than limit, it fails with [ErrResourceExhausted] and the reason `LIST_LIMIT_EXCEEDED`. It waits for the
+// tenant's quota as [PermittedPage] does.
 func (c *Client) PermittedIDs(ctx context.Context, lookup ResourceLookup, limit int, options ...ReadOption) ([]string, error) {
 	if limit < 1 {
 		return nil, invalid("the limit is %d: give a positive number", limit)
@@ -117,6 +126,10 @@ func (c *Client) PermittedIDs(ctx context.Context, lookup ResourceLookup, limit 
 	if lookup.IncludeConditional {
 		return nil, invalid("a conditional result is not permitted: unset IncludeConditional, or use LookupResources")
 	}
+	return withinQuota(ctx, newQuotaWait(c), func() ([]string, error) { return c.permittedIDs(ctx, lookup, limit, options) })
+}
+
+func (c *Client) permittedIDs(ctx context.Context, lookup ResourceLookup, limit int, options []ReadOption) ([]string, error) {
 	// A driver sends a nil slice as NULL, which some queries take for no filter.
 	ids := []string{}
 	for found, err := range c.LookupResources(ctx, lookup, options...) {
@@ -137,6 +150,7 @@ func (c *Client) PermittedIDs(ctx context.Context, lookup ResourceLookup, limit 
 type rowScan[Row any] struct {
 	RowPageRequest[Row]
 	client *Client
+	wait   *quotaWait
 	query  RowQuery[Row]
 	// ids has the lookup's results so far. It is not nil, so that query.IDs can tell an empty lookup from an incomplete one.
 	ids       []string
@@ -169,7 +183,9 @@ func (s *rowScan[Row]) check(ctx context.Context, rows []Row) (RowPage[Row], err
 			return RowPage[Row]{}, err
 		}
 	}
-	results, err := s.client.CheckBatch(ctx, checks, WithContextualRelationships(s.Relationships...))
+	results, err := withinQuota(ctx, s.wait, func() ([]BatchResult, error) {
+		return s.client.CheckBatch(ctx, checks, WithContextualRelationships(s.Relationships...))
+	})
 	if err != nil {
 		return RowPage[Row]{}, err
 	}
@@ -193,7 +209,9 @@ func (s *rowScan[Row]) check(ctx context.Context, rows []Row) (RowPage[Row], err
 // lookUp reads more IDs, and narrows the query once it has all.
 func (s *rowScan[Row]) lookUp(ctx context.Context, count int) error {
 	lookup := ResourceLookup{Subject: s.Subject, Permission: s.Permission, ResourceType: s.ResourceType, Context: s.Context}
-	page, err := s.client.LookupResourcesPage(ctx, lookup, PageRequest{Size: count, Token: s.pageToken}, WithContextualRelationships(s.Relationships...))
+	page, err := withinQuota(ctx, s.wait, func() (Page[FoundResource], error) {
+		return s.client.LookupResourcesPage(ctx, lookup, PageRequest{Size: count, Token: s.pageToken}, WithContextualRelationships(s.Relationships...))
+	})
 	if s.OnError != nil && slices.Contains(rowReasons, Reason(err)) {
 		s.hasLookupFailed = true
 		return nil
@@ -211,6 +229,43 @@ func (s *rowScan[Row]) lookUp(ctx context.Context, count int) error {
 		s.query.Limit = s.Size + 1
 	}
 	return nil
+}
+
+// quotaWait is the time that one list may still wait. A node admits a batch of any size on credit, and refuses the next call
+// until that is paid off. Starting the list again would therefore fail at the same call.
+type quotaWait struct {
+	pool         *pool
+	left, margin time.Duration
+}
+
+func newQuotaWait(client *Client) *quotaWait {
+	return &quotaWait{pool: client.pool, left: quotaWaitMax, margin: marginMin}
+}
+
+// withinQuota repeats a call after each retry delay, unless waiting cannot help in time.
+func withinQuota[Result any](ctx context.Context, wait *quotaWait, call func() (Result, error)) (Result, error) {
+	for {
+		result, err := call()
+		if err == nil {
+			return result, nil
+		}
+		refusal := fromGRPC(err)
+		// After the delay alone there is quota for one call. Every waiting caller would try to take it, and a lookup in a
+		// tenant without a schema needs two.
+		pause := refusal.RetryAfter + wait.margin/2 + rand.N(wait.margin/2)
+		deadline, hasDeadline := ctx.Deadline()
+		isTooLate := pause > wait.left || hasDeadline && pause >= time.Until(deadline)
+		if refusal.Code != codes.ResourceExhausted || refusal.RetryAfter <= 0 || isTooLate {
+			return result, err
+		}
+		wait.left, wait.margin = wait.left-pause, min(2*wait.margin, marginMax)
+		// The next call reports an interruption.
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		case <-wait.pool.lifetime.Done():
+		}
+	}
 }
 
 func appendID(ids []string, found FoundResource) ([]string, error) {

@@ -8,8 +8,11 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"time"
 
 	"portcullis.invalid/portcullis"
+	"portcullis.invalid/portcullis/portcullistest"
+	pb "portcullis.invalid/portcullis/portcullisv1"
 )
 
 const rowCount = 3_000
@@ -129,6 +132,49 @@ func TestALimitFailsInsteadOfTruncating(t *testing.T) {
 	request.Fetch = func(_ context.Context, query rowQuery) ([]int, error) { return rowRange(0, query.Limit, 1), nil }
 	fails(t, errorOf(portcullis.PermittedPage(ctx, client, request)), portcullis.ErrResourceExhausted, "LIST_LIMIT_EXCEEDED")
 	equal(t, must(client.PermittedIDs(ctx, annViews.LimitedTo(portcullis.Object("document", rowID(901))), 1))(t), []string{rowID(901)})
+}
+
+func withQuota(t *testing.T, client *portcullis.Client, checksPerSecond uint64) *portcullis.Client {
+	request := &pb.ConfigureTenantRequest{Id: client.Tenant(), Quotas: &pb.Quotas{ChecksPerSecond: &checksPerSecond}}
+	must(pb.NewTenantsClient(client).ConfigureTenant(t.Context(), request))(t)
+	return client
+}
+
+func TestListsWaitForTheQuota(t *testing.T) {
+	// Without a schema, each lookup makes two calls.
+	ctx, withRoles := t.Context(), portcullistest.NewClient(t)
+	equal(t, withRoles.CreateRole(ctx, "viewer", []string{"document#view"}), nil)
+	for _, row := range []int{0, 900} {
+		must(withRoles.Grant(ctx, portcullis.Grant{Subject: "user:ann", Role: "viewer", Scope: portcullis.Object("document", rowID(row))}))(t)
+	}
+	for _, client := range []*portcullis.Client{withRoles, withSchema(t, shares("", 0, 900)...)} {
+		equal(t, must(portcullis.PermittedPage(ctx, withQuota(t, client, 40), firstRows(5)))(t).Rows, []int{0, 900})
+		request := firstRows(40)
+		request.Fetch = func(context.Context, rowQuery) ([]int, error) { return make([]int, 40), nil }
+		equal(t, len(must(portcullis.PermittedPage(ctx, client, request))(t).Rows), 40)
+		equal(t, must(client.PermittedIDs(ctx, annViews, 2))(t), []string{rowID(0), rowID(900)})
+	}
+}
+
+func TestAWaitThatCannotHelpInTimeFails(t *testing.T) {
+	for checksPerSecond, timeout := range map[uint64]time.Duration{0: time.Hour, 1: time.Hour, 3: 10 * time.Second} {
+		t.Run(fmt.Sprint(checksPerSecond), func(t *testing.T) {
+			client := withQuota(t, withSchema(t), checksPerSecond)
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			fails(t, errorOf(portcullis.PermittedPage(ctx, client, firstRows(5))), portcullis.ErrResourceExhausted, "QUOTA_EXCEEDED")
+			fails(t, errorOf(client.PermittedIDs(ctx, annViews, 1)), portcullis.ErrResourceExhausted, "QUOTA_EXCEEDED")
+		})
+	}
+}
+
+func TestAWaitCanBeCancelled(t *testing.T) {
+	client, began := withQuota(t, withSchema(t), 3), time.Now()
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(time.Second, cancel)
+	fails(t, errorOf(portcullis.PermittedPage(ctx, client, firstRows(5))), context.Canceled, "")
+	// The first batch takes 21 s to pay off.
+	equal(t, time.Since(began) < 20*time.Second, true)
 }
 
 func TestWrongArgumentsOfAList(t *testing.T) {

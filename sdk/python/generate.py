@@ -16,6 +16,8 @@ RULES = [
     (r"\basync (?=def |for |with )|\bawait ", ""),
     (r"AsyncGenerator\[(.*), None\]", r"Generator[\1, None, None]"),
     (r" \| Awaitable\[str\]", ""),
+    (r"Awaitable\[T\]", "T"),
+    (r"(?<=import )asyncio\b|\basyncio(?=\.sleep)", "time"),
     (r"\bAsync(?=[A-Z])|(?<=\._)async_", ""),
     (r"\ba(?=closing\b)|(?<=__)a(?=enter__|exit__)", ""),
     (r"from grpc import aio", "import grpc"),

@@ -1,5 +1,7 @@
 """`lists.test.js` and `lists_test.go` have the same cases. tests/interop/lists adds a database and concurrent writes."""
 
+import asyncio
+
 import pytest
 from portcullis_client import (
     AsyncClient,
@@ -11,6 +13,8 @@ from portcullis_client import (
     object_ref,
 )
 from portcullis_client.v1.authorization_pb2 import LookupResourcesResponse
+from portcullis_client.v1.tenants_pb2 import ConfigureTenantRequest
+from portcullis_client.v1.tenants_pb2_grpc import TenantsStub
 
 COUNT = 3_000
 ANN = ("user:ann", "view", "document")
@@ -117,6 +121,48 @@ def test_a_limit_fails_instead_of_truncating(client):
             call()
         assert refused.value.reason == "LIST_LIMIT_EXCEEDED"
     assert client.permitted_ids(*ANN, limit=1, within=object_ref("document", id_of(901))) == [id_of(901)]
+
+
+def set_quota(client, tenant, checks_per_second):
+    request = ConfigureTenantRequest(id=tenant, quotas={"checks_per_second": checks_per_second})
+    TenantsStub(client.channel).ConfigureTenant(request)
+
+
+# Without a schema, each lookup makes two calls.
+@pytest.mark.parametrize("has_schema", [True, False])
+def test_lists_wait_for_the_quota(connect, portcullis, portcullis_node, portcullis_tenant, has_schema):
+    if has_schema:
+        portcullis.write_schema(
+            "definition user {} definition document { relation viewer: user permission view = viewer }"
+        )
+        portcullis.write_relationships(touch=shares([0, 900]))
+    else:
+        portcullis.create_role("viewer", ["document#view"])
+        for row in [0, 900]:
+            portcullis.grant("user:ann", "viewer", object_ref("document", id_of(row)))
+    set_quota(portcullis, portcullis_tenant, 40)
+    client = connect(portcullis_node.endpoint, tenant=portcullis_tenant)
+    assert page(client).rows == [0, 900]
+    assert len(page(client, lambda _: [0] * 40, size=40).rows) == 40
+    assert client.permitted_ids(*ANN, limit=2) == [id_of(0), id_of(900)]
+
+
+@pytest.mark.parametrize(("checks_per_second", "options"), [(0, {}), (1, {}), (4, {"max_wait": 1})])
+def test_a_wait_that_cannot_help_in_time_fails(client, documents, portcullis_tenant, checks_per_second, options):
+    set_quota(documents, portcullis_tenant, checks_per_second)
+    for call in [lambda: page(client, **options), lambda: client.permitted_ids(*ANN, limit=1, **options)]:
+        with pytest.raises(ResourceExhaustedError) as refused:
+            call()
+        assert refused.value.reason == "QUOTA_EXCEEDED"
+
+
+def test_a_wait_can_be_cancelled(documents, portcullis_async, portcullis_tenant):
+    set_quota(documents, portcullis_tenant, 3)
+    page_in_time = portcullis_async.permitted_page(
+        *ANN, fetch=lambda query: asyncio.to_thread(select, query), id_of=id_of, size=5
+    )
+    with pytest.raises(TimeoutError):
+        asyncio.run(asyncio.wait_for(page_in_time, 1))
 
 
 def test_a_pseudonym_is_no_id(connect, fake_node):

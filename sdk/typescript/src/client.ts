@@ -278,7 +278,7 @@ export class Client {
 
   /**
    * Returns the next of the application's rows that the subject may see, in the order of `fetch`. One batch of checks
-   * allows all of them, after the last query.
+   * allows all of them, after the last query. It waits for the tenant's quota, for at most 30 s in total.
    */
   async permittedPage<Row>(
     subject: string,
@@ -289,7 +289,10 @@ export class Client {
     return lists.permittedPage(this, { subject, permission, resourceType }, options);
   }
 
-  /** Returns the unescaped IDs of all results of {@link lookupResources}, for `id = ANY(…)`. None is conditional. */
+  /**
+   * Returns the unescaped IDs of all results of {@link lookupResources}, for `id = ANY(…)`. None is conditional. It waits
+   * for the tenant's quota as {@link permittedPage} does.
+   */
   async permittedIds(
     subject: string,
     permission: string,

@@ -6,6 +6,7 @@
 //
 // `_lists.py` and `lists.go` take the same steps.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { known, list, text } from "./arguments.js";
 import type { Client, FoundResource } from "./client.js";
 import type { FailedCheck } from "./decisions.js";
@@ -21,6 +22,11 @@ const SCAN_ROWS_DEFAULT = 50_000;
 const IDS_PER_ROW = 32;
 /** While at least one row in this many is allowed, the page fills sooner than a lookup would end. */
 const ROWS_PER_ALLOW_MAX = 32;
+/** The longest that one list waits for quotas in total. */
+const QUOTA_WAIT_MAX_MS = 30_000;
+/** A margin is added to each retry delay. It doubles, and half of it is random. */
+const MARGIN_MIN_MS = 10;
+const MARGIN_MAX_MS = 1_000;
 /** The reasons for which one row can fail a whole lookup. */
 const ROW_REASONS = ["CAVEAT_EVALUATION_FAILED", "DEPTH_EXCEEDED", "VISITED_EXCEEDED", "NESTING_EXCEEDED"];
 
@@ -98,6 +104,7 @@ export async function permittedPage<Row>(
   const ids: string[] = [];
   let pageToken: string | undefined;
   let canLookUp = true;
+  const wait = new QuotaWait(call.signal);
   for (;;) {
     call.signal?.throwIfAborted();
     const { limit } = query;
@@ -108,7 +115,7 @@ export async function permittedPage<Row>(
     // The decisions of earlier rounds would otherwise age while a slow query runs.
     const rows = [...allowed, ...fetched];
     const checks = rows.map((row) => ({ subject, permission, resource: objectRef(resourceType, idOf(row)), context }));
-    const decisions = await client.getDecisions(checks, call);
+    const decisions = await wait.repeat(() => client.getDecisions(checks, call));
     const earlier = allowed.length;
     allowed = [];
     for (const [index, row] of rows.entries()) {
@@ -130,7 +137,7 @@ export async function permittedPage<Row>(
     if (canLookUp && !query.ids && (allowed.length - earlier) * ROWS_PER_ALLOW_MAX < limit) {
       const next = { ...call, context, pageSize: IDS_PER_ROW * limit, pageToken };
       try {
-        const page = await client.lookupResourcesPage(subject, permission, resourceType, next);
+        const page = await wait.repeat(() => client.lookupResourcesPage(subject, permission, resourceType, next));
         for (const found of page.items) addId(ids, found);
         pageToken = page.nextPageToken;
         if (pageToken === undefined) query = { ...query, limit: size + 1, ids };
@@ -153,15 +160,47 @@ export async function permittedIds(
   positive("limit", limit);
   const scope = "within" in options ? { within: text("within", options.within) } : {};
   const lookup = { signal, consistency, relationships, context, strict, ...scope };
-  const ids: string[] = [];
-  for await (const found of client.lookupResources(subject, permission, resourceType, lookup)) {
-    addId(ids, found);
-    if (ids.length > limit) {
-      const remedy = "raise `limit`, give `within`, or use `permittedPage`";
-      throw limitExceeded(`\`${subject}\` has more than ${String(limit)} permitted IDs: ${remedy}`);
+  return new QuotaWait(signal).repeat(async () => {
+    const ids: string[] = [];
+    for await (const found of client.lookupResources(subject, permission, resourceType, lookup)) {
+      addId(ids, found);
+      if (ids.length > limit) {
+        const remedy = "raise `limit`, give `within`, or use `permittedPage`";
+        throw limitExceeded(`\`${subject}\` has more than ${String(limit)} permitted IDs: ${remedy}`);
+      }
+    }
+    return ids;
+  });
+}
+
+/**
+ * The time that one list may still wait. A node admits a batch of any size on credit, and refuses the next call until
+ * that is paid off. Starting the list again would therefore fail at the same call.
+ */
+class QuotaWait {
+  #leftMs = QUOTA_WAIT_MAX_MS;
+  #marginMs = MARGIN_MIN_MS;
+
+  constructor(private readonly signal: AbortSignal | undefined) {}
+
+  /** Repeats a call after each retry delay, unless waiting cannot help in time. */
+  async repeat<T>(call: () => Promise<T>): Promise<T> {
+    for (;;) {
+      try {
+        return await call();
+      } catch (error) {
+        if (!(error instanceof PortcullisError) || error.kind !== "resource_exhausted") throw error;
+        // After the delay alone there is quota for one call. Every waiting caller would try to take it, and a lookup in
+        // a tenant without a schema needs two.
+        const pauseMs = (error.retryAfterMs ?? Infinity) + (this.#marginMs * (1 + Math.random())) / 2;
+        if (pauseMs > this.#leftMs) throw error;
+        this.#leftMs -= pauseMs;
+        this.#marginMs = Math.min(2 * this.#marginMs, MARGIN_MAX_MS);
+        // Like every call, this throws the signal's own reason.
+        await sleep(pauseMs, undefined, { signal: this.signal }).catch(() => this.signal?.throwIfAborted());
+      }
     }
   }
-  return ids;
 }
 
 /** Skips the validation of `parseObjectRef`, which the node has done, and which would dominate a long list. */

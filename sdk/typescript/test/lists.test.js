@@ -5,6 +5,7 @@ import { after, test } from "node:test";
 import { objectRef } from "Portcullis-SDK";
 import { startTestServer } from "Portcullis-SDK/testing";
 import { Lookups } from "Portcullis-SDK/v1/lookups";
+import { Tenants } from "Portcullis-SDK/v1/tenants";
 import { clientFor, fakeNode, SCHEMA } from "./fixtures.js";
 
 const server = await startTestServer();
@@ -85,6 +86,41 @@ test("a limit fails instead of truncating", async (t) => {
   await assert.rejects(page(client, { fetch: ({ limit }) => select({ limit }), scanLimit: 100 }), exceeded);
   const within = objectRef("document", idOf(901));
   assert.deepEqual(await client.permittedIds(...ANN, { limit: 1, within }), [idOf(901)]);
+});
+
+async function tenantWithQuota(t, checksPerSecond, schema) {
+  const { id } = await server.createTenant({ schema });
+  const client = clientFor(t, { endpoints: server.endpoints }).forTenant(id);
+  await client.stub(Tenants).configureTenant({ id, quotas: { checksPerSecond } });
+  return client;
+}
+
+test("lists wait for the quota", async (t) => {
+  const withSchema = await tenantWithQuota(t, 40n, SCHEMA);
+  await withSchema.writeRelationships({ touch: shares([0, 900]) });
+  // Without a schema, each lookup makes two calls.
+  const withRoles = await tenantWithQuota(t, 40n);
+  await withRoles.createRole("viewer", ["document#view"]);
+  for (const row of [0, 900]) await withRoles.grant("user:ann", "viewer", objectRef("document", idOf(row)));
+  for (const client of [withSchema, withRoles]) {
+    assert.deepEqual((await page(client)).rows, [0, 900]);
+    assert.equal((await page(client, { fetch: () => Array(40).fill(0), size: 40 })).rows.length, 40);
+    assert.deepEqual(await client.permittedIds(...ANN, { limit: 2 }), [0, 900].map(idOf));
+  }
+});
+
+test("a wait that cannot help in time fails", async (t) => {
+  for (const checksPerSecond of [0n, 1n]) {
+    const client = await tenantWithQuota(t, checksPerSecond, SCHEMA);
+    await assert.rejects(page(client), { reason: "QUOTA_EXCEEDED" });
+    await assert.rejects(client.permittedIds(...ANN, { limit: 1 }), { reason: "QUOTA_EXCEEDED" });
+  }
+});
+
+// The first batch takes 21 s to pay off.
+test("a wait can be cancelled", { timeout: 20_000 }, async (t) => {
+  const client = await tenantWithQuota(t, 3n, SCHEMA);
+  await assert.rejects(page(client, { signal: AbortSignal.timeout(1_000) }), { name: "TimeoutError" });
 });
 
 test("a pseudonym is no ID", async (t) => {

@@ -1,11 +1,13 @@
 """The client for asyncio. `generate.py` makes `_client.py` from it."""
 
+import asyncio
 import copy
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from contextlib import aclosing
 from datetime import datetime
+from functools import partial
 from types import EllipsisType
-from typing import Any, Self, Unpack, cast
+from typing import Any, Self, TypeVar, Unpack, cast
 from uuid import UUID
 
 from grpc import aio
@@ -19,8 +21,10 @@ from ._cursors import LookupCursor
 from ._errors import Error
 from ._lists import (
     SCAN_ROWS_DEFAULT,
+    WAIT_DEFAULT_S,
     AsyncFetch,
     OnError,
+    QuotaWait,
     Row,
     RowPage,
     Scan,
@@ -31,7 +35,7 @@ from ._objects import object_ref
 from ._requests import Check, Json, Selector, WriteOptions
 from ._results import Decision, FoundResource, FoundSubject, Page
 from ._security import File
-from ._settings import Seconds, Settings
+from ._settings import Seconds, Settings, seconds
 from .v1.access_requests_pb2 import AccessRequest, ApprovalStatus
 from .v1.common_pb2 import Consistency, Grant, Position, RelationshipFilter, Role
 from .v1.grants_pb2 import RevokeGrantsResponse
@@ -42,6 +46,8 @@ from .v1.relationships_pb2 import (
     WriteRelationshipsResponse,
 )
 from .v1.watch_pb2 import ChangeKind, WatchResponse
+
+T = TypeVar("T")
 
 
 class AsyncClient:
@@ -297,6 +303,7 @@ class AsyncClient:
         relationships: Iterable[str] = (),
         scan_limit: int = SCAN_ROWS_DEFAULT,
         on_error: OnError[Row] | None = None,
+        max_wait: Seconds = WAIT_DEFAULT_S,
     ) -> RowPage[Row]:
         """Returns the next `size` rows, at most 1,000, that the subject may see. `after` ends the previous page.
 
@@ -305,13 +312,16 @@ class AsyncClient:
 
         A row whose check fails is passed to `on_error` and left out. Without it, the error is raised. If `scan_limit`
         rows do not fill the page, this raises `ResourceExhaustedError` with the reason `LIST_LIMIT_EXCEEDED`.
+        It waits for the tenant's quota, for at most `max_wait` in total.
         """
         scan, relationships = Scan(size, after, scan_limit, on_error), requests.reusable(relationships)
+        wait = QuotaWait(seconds("max_wait", max_wait))
         while True:
             query = scan.query()
             rows = scan.to_check(await fetch(query) if query else [])
             checks = [Check(subject, permission, object_ref(resource_type, id_of(row)), context) for row in rows]
-            if page := scan.advance(await self.check_batch(checks, relationships=relationships) if checks else []):
+            check = partial(self.check_batch, checks, relationships=relationships)
+            if page := scan.advance(await _within_quota(wait, check) if checks else []):
                 return page
             if not scan.ids_wanted:
                 continue
@@ -328,7 +338,7 @@ class AsyncClient:
             )
             ids, token = [], None
             try:
-                async for message in self._look_up(cursor):
+                async for message in self._look_up(cursor, wait):
                     ids += results.permitted_ids(message)
                     token = message.next_page_token or None
             except Error as error:
@@ -348,12 +358,15 @@ class AsyncClient:
         relationships: Iterable[str] = (),
         strict: bool | None = None,
         consistency: Consistency | None = None,
+        max_wait: Seconds = WAIT_DEFAULT_S,
     ) -> list[str]:
         """Returns the unescaped IDs of all results of `lookup_resources`, for `id = ANY(…)`. None is conditional.
 
         If there are more than `limit`, this raises `ResourceExhaustedError` with the reason `LIST_LIMIT_EXCEEDED`.
+        It waits for the tenant's quota, for at most `max_wait` in total.
         """
         positive("limit", limit)
+        wait = QuotaWait(seconds("max_wait", max_wait))
         cursor = requests.lookup_resources(
             self._settings.tenant,
             requests.narrowing("within", within) or ...,
@@ -366,7 +379,7 @@ class AsyncClient:
             consistency=consistency,
         )
         ids: list[str] = []
-        async with aclosing(self._look_up(cursor)) as messages:
+        async with aclosing(self._look_up(cursor, wait)) as messages:
             async for message in messages:
                 ids += results.permitted_ids(message)
                 if len(ids) > limit:
@@ -554,12 +567,23 @@ class AsyncClient:
         response = await self._transport.unary(self._settings, *requests.deny_request(id, options))
         return cast(AccessRequest, response.request)
 
-    async def _look_up(self, cursor: LookupCursor) -> AsyncGenerator[Any, None]:
+    async def _look_up(self, cursor: LookupCursor, wait: QuotaWait | None = None) -> AsyncGenerator[Any, None]:
         while not cursor.is_complete:
             try:
                 async with aclosing(self._transport.stream(self._settings, cursor)) as messages:
                     async for message in messages:
                         yield message
             except Error as error:
-                if not cursor.relax(error):
+                if cursor.relax(error):
+                    continue
+                if wait is None:
                     raise
+                await asyncio.sleep(wait.pause_after(error))
+
+
+async def _within_quota(wait: QuotaWait, call: Callable[[], Awaitable[T]]) -> T:
+    while True:
+        try:
+            return await call()
+        except Error as error:
+            await asyncio.sleep(wait.pause_after(error))

@@ -1,11 +1,13 @@
 """The blocking client. Do not edit it: `generate.py` makes it from `_async_client.py`."""
 
 import copy
+import time
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
 from datetime import datetime
+from functools import partial
 from types import EllipsisType
-from typing import Any, Self, Unpack, cast
+from typing import Any, Self, TypeVar, Unpack, cast
 from uuid import UUID
 
 import grpc
@@ -17,8 +19,10 @@ from ._cursors import LookupCursor
 from ._errors import Error
 from ._lists import (
     SCAN_ROWS_DEFAULT,
+    WAIT_DEFAULT_S,
     Fetch,
     OnError,
+    QuotaWait,
     Row,
     RowPage,
     Scan,
@@ -29,7 +33,7 @@ from ._objects import object_ref
 from ._requests import Check, Json, Selector, WriteOptions
 from ._results import Decision, FoundResource, FoundSubject, Page
 from ._security import File
-from ._settings import Seconds, Settings
+from ._settings import Seconds, Settings, seconds
 from ._transport import Transport
 from .v1.access_requests_pb2 import AccessRequest, ApprovalStatus
 from .v1.common_pb2 import Consistency, Grant, Position, RelationshipFilter, Role
@@ -41,6 +45,8 @@ from .v1.relationships_pb2 import (
     WriteRelationshipsResponse,
 )
 from .v1.watch_pb2 import ChangeKind, WatchResponse
+
+T = TypeVar("T")
 
 
 class Client:
@@ -291,6 +297,7 @@ class Client:
         relationships: Iterable[str] = (),
         scan_limit: int = SCAN_ROWS_DEFAULT,
         on_error: OnError[Row] | None = None,
+        max_wait: Seconds = WAIT_DEFAULT_S,
     ) -> RowPage[Row]:
         """Returns the next `size` rows, at most 1,000, that the subject may see. `after` ends the previous page.
 
@@ -299,13 +306,16 @@ class Client:
 
         A row whose check fails is passed to `on_error` and left out. Without it, the error is raised. If `scan_limit`
         rows do not fill the page, this raises `ResourceExhaustedError` with the reason `LIST_LIMIT_EXCEEDED`.
+        It waits for the tenant's quota, for at most `max_wait` in total.
         """
         scan, relationships = Scan(size, after, scan_limit, on_error), requests.reusable(relationships)
+        wait = QuotaWait(seconds("max_wait", max_wait))
         while True:
             query = scan.query()
             rows = scan.to_check(fetch(query) if query else [])
             checks = [Check(subject, permission, object_ref(resource_type, id_of(row)), context) for row in rows]
-            if page := scan.advance(self.check_batch(checks, relationships=relationships) if checks else []):
+            check = partial(self.check_batch, checks, relationships=relationships)
+            if page := scan.advance(_within_quota(wait, check) if checks else []):
                 return page
             if not scan.ids_wanted:
                 continue
@@ -322,7 +332,7 @@ class Client:
             )
             ids, token = [], None
             try:
-                for message in self._look_up(cursor):
+                for message in self._look_up(cursor, wait):
                     ids += results.permitted_ids(message)
                     token = message.next_page_token or None
             except Error as error:
@@ -342,12 +352,15 @@ class Client:
         relationships: Iterable[str] = (),
         strict: bool | None = None,
         consistency: Consistency | None = None,
+        max_wait: Seconds = WAIT_DEFAULT_S,
     ) -> list[str]:
         """Returns the unescaped IDs of all results of `lookup_resources`, for `id = ANY(…)`. None is conditional.
 
         If there are more than `limit`, this raises `ResourceExhaustedError` with the reason `LIST_LIMIT_EXCEEDED`.
+        It waits for the tenant's quota, for at most `max_wait` in total.
         """
         positive("limit", limit)
+        wait = QuotaWait(seconds("max_wait", max_wait))
         cursor = requests.lookup_resources(
             self._settings.tenant,
             requests.narrowing("within", within) or ...,
@@ -360,7 +373,7 @@ class Client:
             consistency=consistency,
         )
         ids: list[str] = []
-        with closing(self._look_up(cursor)) as messages:
+        with closing(self._look_up(cursor, wait)) as messages:
             for message in messages:
                 ids += results.permitted_ids(message)
                 if len(ids) > limit:
@@ -546,11 +559,22 @@ class Client:
         response = self._transport.unary(self._settings, *requests.deny_request(id, options))
         return cast(AccessRequest, response.request)
 
-    def _look_up(self, cursor: LookupCursor) -> Generator[Any, None, None]:
+    def _look_up(self, cursor: LookupCursor, wait: QuotaWait | None = None) -> Generator[Any, None, None]:
         while not cursor.is_complete:
             try:
                 with closing(self._transport.stream(self._settings, cursor)) as messages:
                     yield from messages
             except Error as error:
-                if not cursor.relax(error):
+                if cursor.relax(error):
+                    continue
+                if wait is None:
                     raise
+                time.sleep(wait.pause_after(error))
+
+
+def _within_quota(wait: QuotaWait, call: Callable[[], T]) -> T:
+    while True:
+        try:
+            return call()
+        except Error as error:
+            time.sleep(wait.pause_after(error))

@@ -7,6 +7,7 @@ the page. The lookup only narrows the query: a row is listed because a check all
 `lists.ts` and `lists.go` take the same steps.
 """
 
+import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from inspect import isawaitable
@@ -23,6 +24,11 @@ SCAN_ROWS_DEFAULT = 50_000
 IDS_PER_ROW = 32
 # While at least one row in this many is allowed, the page fills sooner than a lookup would end.
 ROWS_PER_ALLOW_MAX = 32
+# The longest that one list waits for quotas in total.
+WAIT_DEFAULT_S = 30.0
+# A margin is added to each retry delay. It doubles, and half of it is random.
+MARGIN_MIN_S = 0.01
+MARGIN_MAX_S = 1.0
 LIMIT_EXCEEDED = "LIST_LIMIT_EXCEEDED"
 # The reasons for which one row can fail a whole lookup.
 ROW_REASONS = {"CAVEAT_EVALUATION_FAILED", "DEPTH_EXCEEDED", "VISITED_EXCEEDED", "NESTING_EXCEEDED"}
@@ -123,6 +129,32 @@ class Scan(Generic[Row]):
         if self._on_error is None or error.reason not in ROW_REASONS:
             raise error
         self._can_look_up = False
+
+
+class QuotaWait:
+    """The time that one list may still wait.
+
+    A node admits a batch of any size on credit, and refuses the next call until that is paid off. Starting the list
+    again would therefore fail at the same call.
+    """
+
+    def __init__(self, wait_max: float) -> None:
+        self._left = wait_max
+        self._margin = MARGIN_MIN_S
+
+    def pause_after(self, error: Error) -> float:
+        """Returns the seconds after which to repeat the call. Raises its error if waiting cannot help in time."""
+        if (
+            not isinstance(error, ResourceExhaustedError)
+            or error.retry_after is None
+            or error.retry_after >= self._left
+        ):
+            raise error
+        # After the delay alone there is quota for one call, which every waiting caller would try to take.
+        pause = min(error.retry_after + self._margin * random.uniform(0.5, 1), self._left)
+        self._left -= pause
+        self._margin = min(2 * self._margin, MARGIN_MAX_S)
+        return pause
 
 
 def positive(name: str, value: int, most: int = 2**31 - 1) -> int:
