@@ -16,7 +16,7 @@ if [ "$part" != test ]; then
     fi
 
     staticcheck=$(go -C "$sdk/tools" tool -n staticcheck)
-    for module in sdk/go sdk/go/tools tests/interop/sdk/drivers/go examples/go; do
+    for module in sdk/go sdk/go/tools sdk/go/oteltest tests/interop/sdk/drivers/go examples/go; do
         cd "$repository/$module"
         gofmt -d .
         go vet ./...
@@ -25,4 +25,5 @@ if [ "$part" != test ]; then
 fi
 if [ "$part" != lint ]; then
     go -C "$sdk" test -race -count=1 ./...
+    go -C "$sdk/oteltest" test -race -count=1 ./...
 fi

@@ -1,4 +1,5 @@
 import asyncio
+import contextvars
 import inspect
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -42,7 +43,7 @@ class Blocking:
             return [each async for each in result] if inspect.isasyncgen(result) else await result
 
         if inspect.isasyncgen(result) or inspect.isawaitable(result):
-            return self.runner.run(wait())
+            return self.runner.run(wait(), context=contextvars.copy_context())
         return list(result) if inspect.isgenerator(result) else result
 
 

@@ -3,6 +3,7 @@
 // It replaces Connect's session manager, which has no connection timeout, and whose errors do not tell whether a request
 // was sent. Whether a write may have been applied depends on that.
 
+import type { Interceptor } from "@connectrpc/connect";
 import http2 from "node:http2";
 import net from "node:net";
 import tls from "node:tls";
@@ -23,6 +24,7 @@ export interface Target {
   /** The address to connect to, if the host has several. */
   address?: string;
   tls?: TlsSettings;
+  interceptors: Interceptor[];
 }
 
 export interface TlsSettings {

@@ -39,8 +39,8 @@ export class Node {
     this.target = target;
     this.label = `${net.isIPv6(host) ? `[${host}]` : host}:${String(target.port)}`;
     this.connections = [new Connection(target), new Connection(target)];
-    this.calls = transportOn(this.connections[0]);
-    this.streams = transportOn(this.connections[1]);
+    this.calls = transportOn(this.connections[0], target);
+    this.streams = transportOn(this.connections[1], target);
   }
 
   get latencyMs(): number {
@@ -91,11 +91,12 @@ export class Node {
   }
 }
 
-function transportOn(connection: Connection): Transport {
+function transportOn(connection: Connection, { interceptors }: Target): Transport {
   return createGrpcTransport({
     baseUrl: connection.authority,
     sessionManager: connection,
     readMaxBytes: MESSAGE_BYTES_MAX,
     acceptCompression: [],
+    interceptors,
   });
 }

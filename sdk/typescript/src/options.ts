@@ -1,5 +1,6 @@
 // Parses the options of a client.
 
+import type { Interceptor } from "@connectrpc/connect";
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import net from "node:net";
@@ -36,6 +37,8 @@ export interface ClientOptions {
   apiKey?: string;
   /** Returns a bearer token, such as a JWT. It is called for every call, so it should cache the token. */
   token?: () => string | Promise<string>;
+  /** Connect's interceptors, for example for tracing. They see each attempt. */
+  interceptors?: readonly Interceptor[];
 }
 
 export interface Settings {
@@ -59,6 +62,7 @@ export function parseOptions(options: ClientOptions): Settings {
     "removalTimeoutMs",
     "maxDecisionAgeMs",
     "caFile",
+    "interceptors",
     ...TLS_OPTIONS,
   ]);
   const tls = tlsSettings(options);
@@ -68,8 +72,10 @@ export function parseOptions(options: ClientOptions): Settings {
   const removalDefaultMs = timeoutMs === TIMEOUT_DEFAULT_MS ? REMOVAL_TIMEOUT_DEFAULT_MS : timeoutMs;
   const removalTimeoutMs = duration("removalTimeoutMs", options.removalTimeoutMs ?? removalDefaultMs);
   if (removalTimeoutMs < timeoutMs) throw usage("`removalTimeoutMs` cannot be shorter than `timeoutMs`");
+  const interceptors = [...list("interceptors", options.interceptors ?? [])];
+  if (interceptors.some((each) => typeof each !== "function")) throw usage("`interceptors` must be functions");
   return {
-    targets: [...endpoints].map((endpoint) => ({ ...hostAndPort(endpoint), tls })),
+    targets: [...endpoints].map((endpoint) => ({ ...hostAndPort(endpoint), tls, interceptors })),
     isSecure: tls !== undefined,
     tenant: options.tenant === undefined ? "" : text("tenant", options.tenant),
     timeoutMs,

@@ -50,6 +50,9 @@ class Channel:
 
     def _with(self, metadata: Pairs | None) -> Settings:
         pairs = (*self._settings.metadata, *(metadata or ()))
-        if self._settings.tls is None and any(key == "authorization" for key, _ in pairs):
+        if all(key != "authorization" for key, _ in pairs):
+            return replace(self._settings, metadata=pairs)
+        if self._settings.tls is None:
             raise UsageError("`authorization` metadata is sent over TLS only: give `ca_file`")
-        return replace(self._settings, metadata=pairs)
+        # Of two credentials, a node reads the first, but OpenTelemetry's instrumentation keeps only the last.
+        return replace(self._settings, metadata=pairs, credential=None)

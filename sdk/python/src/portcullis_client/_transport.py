@@ -132,8 +132,7 @@ class Transport:
                 continue
             with ExitStack() as opening:
                 channel = self._channel(settings, attempt.node, opening if is_watch else None)
-                send: Any = channel.unary_stream(method.path, None, method.response_class.FromString)
-                rpc: Any = send(cursor.request.SerializeToString(), method.lifetime, attempt.metadata)
+                rpc = _start_stream(channel, method, cursor.request.SerializeToString(), attempt)
                 opening.callback(rpc.cancel)
                 watchdog = opening.enter_context(Watchdog(rpc.cancel))
                 try:
@@ -179,6 +178,16 @@ def _begin(settings: Settings, method: Method, request: Any) -> Call:
     settings.cluster.refresh()
     settings.cluster.resolved.wait(settings.timeout * LOOKUP_SHARE)
     return call
+
+
+def _start_stream(channel: Any, method: Method, payload: bytes, attempt: Attempt) -> Any:
+    parse = method.response_class.FromString
+    rpc = channel.unary_stream(method.path, None, parse)(payload, method.lifetime, attempt.metadata)
+    if not isinstance(rpc, Generator):
+        return rpc
+    # OpenTelemetry's instrumentation hides the call in a generator, which has no headers and cannot be cancelled. That has
+    # sent nothing yet. A bidirectional call sends the same bytes and is not hidden, but it costs a thread.
+    return channel.stream_stream(method.path, None, parse)(iter([payload]), method.lifetime, attempt.metadata)
 
 
 def _failure(rpc: Any) -> Failure:
