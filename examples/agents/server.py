@@ -12,11 +12,14 @@ from typing import Any
 import httpx2
 from fastmcp import FastMCP
 from fastmcp.exceptions import ToolError
+from fastmcp.server.auth import AuthProvider, RemoteAuthProvider
 from fastmcp.server.auth.providers.jwt import JWTVerifier
 from fastmcp.server.dependencies import get_access_token
 from fastmcp.server.middleware import CallNext, Middleware, MiddlewareContext
 from fastmcp.tools import Tool, ToolResult
+from pydantic import AnyHttpUrl, ConfigDict, TypeAdapter
 
+ISSUER = "https://login.example.org"
 # A node that is cut off gives up after 5 s.
 NODE_TIMEOUT_S = 6
 DOCUMENTS = {"roadmap": "The plan is to ship in May.", "salaries": "The plan is to raise pay by 3%."}
@@ -86,8 +89,8 @@ class Guard(Middleware):
         return [tool for tool, is_allowed in zip(tools, decisions, strict=True) if is_allowed]
 
 
-def create_server(portcullis: Portcullis, verifier: JWTVerifier) -> FastMCP:
-    server = FastMCP("tools", auth=verifier, middleware=[Guard(portcullis)])
+def create_server(portcullis: Portcullis, auth: AuthProvider) -> FastMCP:
+    server = FastMCP("tools", auth=auth, middleware=[Guard(portcullis)])
 
     @server.tool(output_schema=None)
     async def search(query: str) -> str:
@@ -108,19 +111,26 @@ def create_server(portcullis: Portcullis, verifier: JWTVerifier) -> FastMCP:
     return server
 
 
+def authentication(public_url: str) -> AuthProvider:
+    """Verifies tokens, and serves the metadata that tells a client where to sign in (RFC 9728)."""
+    verifier = JWTVerifier(public_key=Path("issuer.pem").read_text(), issuer=ISSUER, audience="tools")
+    # Clients compare the issuer exactly, and `AnyHttpUrl(ISSUER)` would append a slash.
+    issuer = TypeAdapter(AnyHttpUrl, config=ConfigDict(url_preserve_empty_path=True)).validate_python(ISSUER)
+    return RemoteAuthProvider(verifier, authorization_servers=[issuer], base_url=public_url)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("nodes", nargs="+", help="the HTTP address of each node, as HOST:PORT")
     parser.add_argument("--port", type=int, required=True, help="the port to listen on")
+    parser.add_argument("--url", default="http://127.0.0.1:8080", help="the URL of Envoy, as clients reach it")
     arguments = parser.parse_args()
     http = httpx2.AsyncClient(
         headers={"Authorization": f"Bearer {Path('server.key').read_text().strip()}"},
         verify=ssl.create_default_context(cafile=os.environ["PORTCULLIS_CA_FILE"]),
         timeout=NODE_TIMEOUT_S,
     )
-    public_key = Path("issuer.pem").read_text()
-    verifier = JWTVerifier(public_key=public_key, issuer="https://login.example.org", audience="tools")
-    server = create_server(Portcullis(http, arguments.nodes), verifier)
+    server = create_server(Portcullis(http, arguments.nodes), authentication(arguments.url))
     server.run("http", host="127.0.0.1", port=arguments.port, show_banner=False)
 
 

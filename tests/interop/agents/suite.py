@@ -21,11 +21,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import httpx2
 import issuer
 from cluster import Partitionable
 from fastmcp import Client
+from fastmcp.client.auth import OAuth
 from fastmcp.client.transports import StreamableHttpTransport
 from joserfc.jwk import RSAKey
 from local import (
@@ -39,6 +41,7 @@ from local import (
     until,
 )
 from mcp import MCPError
+from mcp.shared.auth import AuthorizationCodeResult
 
 PORTCULLIS = Path(sys.argv[1]).resolve()
 ROOT = Path(__file__).resolve().parents[3]
@@ -95,6 +98,7 @@ class Deployment:
         (self.folder / f"{envoy}.yaml").write_text(text)
         changes = {
             "--port 8000": f"--port {server}",
+            "127.0.0.1:8080": f"127.0.0.1:{envoy}",
             "127.0.0.1:{8622,8632,8642}": " ".join(node["http"] for node in nodes),
             "gateway.yaml": f"{envoy}.yaml --concurrency 1 --disable-hot-restart",
         }
@@ -237,6 +241,57 @@ class Guide(unittest.TestCase):
             self.assertTrue(blocks, language)
             for block in blocks:
                 self.assertTrue(any(textwrap.indent(block, " " * width) in source for width in (0, 4, 8)), block)
+
+
+class SignIn(OAuth):
+    """FastMCP's OAuth client, with a user who consents at once in place of a browser."""
+
+    async def redirect_handler(self, authorization_url: str) -> None:
+        self.page = httpx2.URL(authorization_url)
+
+    async def callback_handler(self) -> AuthorizationCodeResult:
+        return AuthorizationCodeResult(code="consent", state=self.page.params["state"])
+
+
+class Discovery(Case):
+    ISSUER = "https://login.example.org"
+
+    def test_a_client_that_knows_only_the_url_signs_in(self) -> None:
+        user = self.new_user()
+        self.new_task(user)
+        answers = {
+            f"{self.ISSUER}/.well-known/oauth-authorization-server": {
+                "issuer": self.ISSUER,
+                "authorization_endpoint": f"{self.ISSUER}/authorize",
+                "token_endpoint": f"{self.ISSUER}/token",
+                "response_types_supported": ["code"],
+                "code_challenge_methods_supported": ["S256"],
+            },
+            f"{self.ISSUER}/token": {"access_token": self.token(user, "tools", "coder"), "token_type": "Bearer"},
+        }
+
+        def http(**options: Any) -> httpx2.AsyncClient:
+            # Only requests to loopback leave the process.
+            provider = httpx2.MockTransport(lambda request: httpx2.Response(200, json=answers[str(request.url)]))
+            mounts = {"http://127.0.0.1": httpx2.AsyncHTTPTransport()}
+            return httpx2.AsyncClient(**options, transport=provider, mounts=mounts, trust_env=False)
+
+        async def deploy() -> str:
+            async with Client(StreamableHttpTransport(url, auth=auth, httpx_client_factory=http)) as client:
+                return (await client.call_tool_mcp("deploy", {})).content[0].text
+
+        url = f"http://127.0.0.1:{self.site.gateway.port}/mcp"
+        auth = SignIn(url, client_id="coder", httpx_client_factory=http)
+        self.assertEqual(self.loop.run(deploy()), ALLOWED)
+        self.assertEqual(auth.page.params["resource"], url)
+
+    def test_only_the_metadata_is_public(self) -> None:
+        origin, path = f"http://127.0.0.1:{self.site.gateway.port}", "/.well-known/oauth-protected-resource/mcp"
+        http = self.enterContext(httpx2.Client(base_url=origin, trust_env=False))
+        metadata = http.get(path).raise_for_status().json()
+        self.assertEqual((metadata["resource"], metadata["authorization_servers"]), (f"{origin}/mcp", [self.ISSUER]))
+        for method, other in [("POST", "/mcp"), ("GET", "/mcp"), ("POST", path), ("GET", f"{path}/more")]:
+            self.assertEqual(http.request(method, other).status_code, 401, (method, other))
 
 
 class Limits(Case):
