@@ -285,11 +285,11 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
             return Ok(ExitCode::SUCCESS);
         }
         Command::Cluster(cluster::Command::Recover(recover)) => {
-            recover::run(&recover)?;
+            recover::run(output, &recover)?;
             return Ok(ExitCode::SUCCESS);
         }
         Command::Cluster(cluster::Command::BootstrapFiles { folder }) => {
-            return bootstrap_files::run(&folder).map(|()| ExitCode::SUCCESS);
+            return bootstrap_files::run(output, &folder).map(|()| ExitCode::SUCCESS);
         }
         Command::Cluster(cluster::Command::ForceNew(flags)) => return force_new::run(output, flags).await,
         Command::Cluster(cluster::Command::SkipEntry(flags)) => return skip_entry::run(output, flags).await,

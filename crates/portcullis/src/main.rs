@@ -21,10 +21,11 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::FromArgMatches;
-use portcullis_cli::{Global, output};
+use portcullis_cli::{Global, Output, output};
 use portcullis_dev::demo;
 use portcullis_node::Process;
 use portcullis_settings::secret;
+use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::command::{Cli, Command};
@@ -133,13 +134,20 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut help::command(), "portcullis", &mut script);
-            output::line(String::from_utf8(script)?);
+            let script = String::from_utf8(script)?;
+            match global.output {
+                Output::Json => output::line(json!({ "shell": shell.to_string(), "script": script })),
+                Output::Table | Output::Csv => output::line(script),
+            }
             Ok(ExitCode::SUCCESS)
         }
         Command::Man { folder } => {
             std::fs::create_dir_all(&folder)
                 .and_then(|()| clap_mangen::generate_to(help::command(), &folder))
                 .with_context(|| format!("cannot write man pages to `{}`: give a writable folder", folder.display()))?;
+            if global.output == Output::Json {
+                output::line(json!({ "folder": folder.to_string_lossy() }));
+            }
             Ok(ExitCode::SUCCESS)
         }
         Command::Version => {

@@ -7,11 +7,13 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, ensure};
+use portcullis_cli::{Output, output};
 use portcullis_identity::api_key::{ApiKey, RANDOM_BYTES};
 use portcullis_pki::authority;
+use serde_json::json;
 
 /// Writes the files from which a cluster forms itself. Never overwrites one.
-pub(crate) fn run(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, folder: &Path) -> anyhow::Result<()> {
     let mut random = [0; RANDOM_BYTES];
     rand::fill(&mut random[..]);
     let (certificate, private) = authority::generate_pem(SystemTime::now())?;
@@ -37,5 +39,9 @@ pub(crate) fn run(folder: &Path) -> anyhow::Result<()> {
         written.with_context(|| format!("cannot write `{}`", path.display()))?;
     }
     eprintln!("wrote secret, admin.key, authority.pem and ca.crt to `{}`; only ca.crt is public", folder.display());
+    if output == Output::Json {
+        let names: Vec<&str> = files.iter().map(|(name, _)| *name).collect();
+        output::line(json!({ "folder": folder.to_string_lossy(), "files": names }));
+    }
     Ok(())
 }

@@ -10,10 +10,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use portcullis_cli::output;
+use portcullis_cli::{Output, output};
 use portcullis_identity::api_key::{ApiKey, RANDOM_BYTES};
 use portcullis_model::Object;
 use portcullis_node::Recovery;
+use serde_json::json;
 
 /// `portcullis cluster recover`.
 #[derive(Args, Debug)]
@@ -30,7 +31,7 @@ pub(crate) struct Recover {
 }
 
 /// Writes a recovery request, which the node submits when it starts.
-pub(crate) fn run(recover: &Recover) -> anyhow::Result<()> {
+pub(crate) fn run(output: Output, recover: &Recover) -> anyhow::Result<()> {
     let Recover { data_dir, admin, key_file } = recover;
     ensure!(
         data_dir.join("log").is_dir(),
@@ -52,8 +53,11 @@ pub(crate) fn run(recover: &Recover) -> anyhow::Result<()> {
     let written = Recovery { admin: admin.clone(), key: key.object() }.write(data_dir);
     written.with_context(|| format!("cannot write to `{}`", data_dir.display()))?;
     eprintln!("{admin} becomes an administrator once a majority of voters have started with this recovery request");
-    if key_file.is_none() {
-        output::line(key.reveal());
+    let new_key = key_file.is_none().then(|| key.reveal());
+    if output == Output::Json {
+        output::line(json!({ "admin": admin.to_string(), "apiKey": new_key }));
+    } else if let Some(new_key) = new_key {
+        output::line(new_key);
     }
     Ok(())
 }

@@ -137,7 +137,11 @@ pub(super) async fn stored(client: &Client) -> anyhow::Result<Option<String>> {
 pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Fmt { file, write: false } => {
-            output::line(print(&compiled(&file, &validation_file::read_schema(&file)?)?).trim_end());
+            let text = print(&compiled(&file, &validation_file::read_schema(&file)?)?);
+            match output {
+                Output::Json => output::line(json!({ "schema": text })),
+                Output::Table | Output::Csv => output::line(text.trim_end()),
+            }
         }
         Command::Fmt { file, write: true } => {
             if portcullis_input::is_stdin(&file) {
@@ -159,6 +163,9 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
                 );
             }
             std::fs::write(&file, text).with_context(|| format!("cannot write `{}`", file.display()))?;
+            if output == Output::Json {
+                output::line(json!({ "file": file.to_string_lossy() }));
+            }
         }
         Command::Lint { file } => {
             let source = validation_file::read_schema(&file)?;

@@ -85,7 +85,13 @@ pub(crate) struct RepairFlags {
 
 pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Init { relation, print: true, .. } => output::line(installation_sql(&relation)),
+        Command::Init { relation, print: true, .. } => {
+            let sql = installation_sql(&relation);
+            match global.output {
+                Output::Json => output::line(serde_json::json!({ "sql": sql })),
+                Output::Table | Output::Csv => output::line(sql),
+            }
+        }
         Command::Init { database, relation, print: false } => {
             let owned = database.synchronizer(global).await?.init(&relation).await?;
             let owned: Vec<String> = owned.iter().map(ToString::to_string).collect();

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Error, ensure};
 use clap::Args;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
-use portcullis_cli::{Global, output};
+use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_service::audit_export::{self, Io, Messages, Pending};
+use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::command::all_shards;
@@ -52,8 +53,17 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Export) -> anyh
     let file = io.file.into_inner()?;
     file.as_file().sync_all()?;
     file.persist_noclobber(&out).with_context(unmade)?;
-    let what = if records { "leaves with their records" } else { "leaves" };
-    output::line(format!("{} {what}, signed by key {}", head.tree_size - from, head.key_id));
+    let leaves = head.tree_size - from;
+    match global.output {
+        Output::Json => output::line(json!({
+            "file": out.to_string_lossy(), "from": from, "treeSize": head.tree_size, "leaves": leaves,
+            "withRecords": records, "keyId": head.key_id,
+        })),
+        Output::Table | Output::Csv => {
+            let what = if records { "leaves with their records" } else { "leaves" };
+            output::line(format!("{leaves} {what}, signed by key {}", head.key_id));
+        }
+    }
     if shard.shard.is_none()
         && let shards = or_unknown(all_shards::list(client, &[]).await, "there are other shards")
         && shards.len() > 1
