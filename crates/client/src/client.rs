@@ -314,6 +314,11 @@ impl Client {
         if age > most { Err(Error::TooOld { age, most }) } else { Ok(answer) }
     }
 
+    pub(crate) fn check_credential(&self) -> Result<(), Error> {
+        let bytes = self.authorization.as_ref().map_or(0, MetadataValue::len);
+        crate::too_large::check_credential(bytes).map_err(|status| Error::answered(&status))
+    }
+
     pub(crate) fn request<M>(&self, message: M, lasting: Duration) -> Request<M> {
         let mut request = Request::new(message);
         request.set_timeout(lasting);
@@ -369,5 +374,7 @@ pub(crate) fn is_retryable(status: &Status) -> bool {
     let may_pass =
         matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown);
     // OpenFGA's own codes arrive as `Unknown`, and are final.
-    (may_pass && !status.metadata().contains_key("portcullis-grpc-status")) || is_transport_error(status)
+    let is_final =
+        || status.metadata().contains_key("portcullis-grpc-status") || crate::too_large::refusal_in(status).is_some();
+    (may_pass && !is_final()) || is_transport_error(status)
 }

@@ -6,6 +6,7 @@ use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt;
 
 use crate::tls::TlsError;
+use crate::too_large;
 
 /// The category of an error, which determines how a caller should handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl Kind {
 ///   serves it before the timeout.
 /// - `UNAUTHENTICATED` or `PERMISSION_DENIED`. In self-service calls, a caller without the right `read` gets the latter
 ///   instead of a reason that would reveal what exists.
-/// - `INVALID_FIELD` or `MESSAGE_TOO_LARGE` if the request is malformed.
+/// - `INVALID_FIELD`, `MESSAGE_TOO_LARGE` or `HEADERS_TOO_LARGE` if the request is malformed.
 /// - `TENANT_NOT_FOUND` or `TENANT_IMPORTING` if its tenant is not usable.
 /// - `QUOTA_EXCEEDED`, `TENANT_CROWDED` or `CONNECTION_CROWDED` at a limit. See [`Error::retry_after`].
 ///
@@ -137,6 +138,9 @@ impl Error {
     }
 
     pub(crate) fn answered(status: &Status) -> Self {
+        // A stream learns of such a refusal only with its first message.
+        let refusal = too_large::refusal_in(status);
+        let status = refusal.as_ref().unwrap_or(status);
         let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
         let kind = match status.code() {
             _ if is_transport_error(status) => Kind::Unavailable,

@@ -91,6 +91,7 @@ impl Client {
     /// polled after the first success.
     pub(crate) fn run<'a>(&'a self, send: &'a Sender<'a>, policy: Policy) -> BoxFuture<'a, Result<Arc<Node>, Error>> {
         Box::pin(async move {
+            self.check_credential()?;
             let mut call = Call::new(self, policy);
             self.endpoints.resolve(self.options.timeout / LOOKUP_SHARE).await;
             let mut attempts = FuturesUnordered::new();

@@ -83,6 +83,7 @@ impl Client {
     /// Returns the channel to a node that has just responded, for a request stream, which cannot be sent twice.
     fn responsive_channel(&self) -> BoxFuture<'_, Result<Channel, Error>> {
         async move {
+            self.check_credential()?;
             self.endpoints.resolve(self.options.timeout / LOOKUP_SHARE).await;
             if self.endpoints.nodes().len() == 1 {
                 return Ok(self.channel());

@@ -46,6 +46,7 @@ mod rpc;
 mod shortcuts;
 mod streams;
 mod tls;
+mod too_large;
 mod watch;
 mod write;
 

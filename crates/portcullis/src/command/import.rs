@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, bail};
-use futures::{TryStreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use portcullis_cli::{Global, output};
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_machine::Command;
 use portcullis_machine::command::{Update, WriteRelationships};
 use portcullis_model::limit;
+use portcullis_wire::Message;
 
 use super::tenant_copy::check_quotas;
 use super::{revision, write_options};
@@ -26,6 +28,16 @@ use spool::Spool;
 /// Maximum bytes per batch, unless a single relationship is longer. A batch is one log entry, and a revocation may have
 /// to wait until it has been sent: 13 ms at 20 Mbit/s.
 const BATCH_BYTES_MAX: usize = 32 * 1_024;
+/// Maximum bytes per call where a proxy cuts a longer one off. nginx counts a whole stream as one request, and allows 1 MiB.
+const PROXIED_CALL_BYTES_MAX: usize = 960 * 1_024;
+
+/// How an import is divided into calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Calls {
+    /// One stream is fastest, and the node keeps all of it in the tenant in which it began.
+    One,
+    Short,
+}
 
 /// `portcullis relationship import`.
 #[derive(Debug, clap::Args)]
@@ -70,7 +82,7 @@ pub(crate) async fn run(client: &Client, global: &Global, import: Import) -> any
     };
     let options = Some(write_options(import.write));
     let template = v1::LoadRelationshipsRequest { options, on_conflict: on_conflict.into(), ..Default::default() };
-    let mut last = validate(client, &import.file, &spool, format, template.clone()).await?;
+    let (mut last, calls) = validate(client, &import.file, &spool, format, template.clone()).await?;
     if import.dry_run {
         // Quotas count only new relationships, whatever happens to existing ones.
         let command = || {
@@ -83,7 +95,7 @@ pub(crate) async fn run(client: &Client, global: &Global, import: Import) -> any
     }
     let mut failure = None;
     if spool.count > 0 {
-        (last, failure) = load(client, &spool, template).await?;
+        (last, failure) = load(client, &spool, template, calls).await?;
     }
     if let Some(error) = failure {
         if last.written == 0 && error.kind() == Kind::Invalid {
@@ -117,17 +129,26 @@ pub(super) fn parse(path: &Path, table: &TableOptions) -> anyhow::Result<(Spool,
     Ok((writer.finish().map_err(|error| in_spool(&error))?, format))
 }
 
-/// Has the cluster check every relationship against the schema. An error names the line.
+/// Has the cluster check every relationship against the schema. An error names the line. That sends as much as the import does, so
+/// it also finds out which calls reach the cluster.
 pub(super) async fn validate(
     client: &Client,
     path: &Path,
     spool: &Spool,
     format: Format,
     template: v1::LoadRelationshipsRequest,
-) -> anyhow::Result<v1::ImportRelationshipsResponse> {
-    let (last, failure) = load(client, spool, v1::LoadRelationshipsRequest { validate_only: true, ..template }).await?;
-    let Some(error) = failure else { return Ok(last) };
-    let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable;
+) -> anyhow::Result<(v1::ImportRelationshipsResponse, Calls)> {
+    let template = v1::LoadRelationshipsRequest { validate_only: true, ..template };
+    let mut calls = Calls::One;
+    let (mut last, mut failure) = load(client, spool, template.clone(), calls).await?;
+    // Once the response has begun, a proxy can only reset the stream, which gives no reason.
+    let may_be_cut_off = |error: &Error| matches!(error.reason(), "" | "MESSAGE_TOO_LARGE");
+    if failure.as_ref().is_some_and(may_be_cut_off) && spool.bytes > PROXIED_CALL_BYTES_MAX as u64 {
+        calls = Calls::Short;
+        (last, failure) = load(client, spool, template, calls).await?;
+    }
+    let Some(error) = failure else { return Ok((last, calls)) };
+    let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable && !may_be_cut_off(&error);
     let written = usize::try_from(last.written)?;
     let line = if is_of_line { spool.relationships().nth(written).transpose()? } else { None };
     let location = line.map(|(number, tuple)| format!("{}: ", format.location(number, &tuple))).unwrap_or_default();
@@ -144,6 +165,7 @@ async fn load(
     client: &Client,
     spool: &Spool,
     template: v1::LoadRelationshipsRequest,
+    calls: Calls,
 ) -> io::Result<(v1::ImportRelationshipsResponse, Option<Error>)> {
     let message = move |relationships| v1::LoadRelationshipsRequest { relationships, ..template.clone() };
     let unreadable = Arc::new(OnceLock::new());
@@ -155,32 +177,72 @@ async fn load(
     let messages = batches(relationships.fuse(), BATCH_BYTES_MAX).chain((spool.count == 0).then(Vec::new)).map(message);
     let progress = ProgressBar::new(spool.count);
     let mut last = v1::ImportRelationshipsResponse::default();
-    let sent = async {
-        let mut reports = client.load_relationships(stream::iter(messages)).await?;
+    let mut send = async |messages: BoxStream<'static, v1::LoadRelationshipsRequest>| {
+        let (written, created) = (last.written, last.created);
+        let mut reports = client.load_relationships(messages).await?;
         while let Some(report) = reports.try_next().await? {
-            progress.set_position(report.written);
-            last = report;
+            last = v1::ImportRelationshipsResponse {
+                written: written + report.written,
+                created: created + report.created,
+                ..report
+            };
+            progress.set_position(last.written);
         }
-        Ok(())
+        Ok::<_, Error>(())
     };
-    let failure = sent.await.err();
+    let mut failure = None;
+    if calls == Calls::One {
+        failure = send(stream::iter(messages).boxed()).await.err();
+    } else {
+        for call in short_calls(messages) {
+            failure = send(stream::iter(call).boxed()).await.err();
+            if failure.is_some() {
+                break;
+            }
+        }
+    }
     progress.finish_and_clear();
     unreadable.get().map_or(Ok((last, failure)), |error| Err(in_spool(error)))
 }
 
+/// Divides messages into calls that a proxy lets through.
+fn short_calls(
+    messages: impl Iterator<Item = v1::LoadRelationshipsRequest>,
+) -> impl Iterator<Item = Vec<v1::LoadRelationshipsRequest>> {
+    let calls = groups(messages, usize::MAX, PROXIED_CALL_BYTES_MAX, Message::encoded_len);
+    calls.enumerate().map(|(number, mut call)| {
+        // The node numbers the writes of each call from zero, so the calls must not share a key.
+        let options = call.iter_mut().filter_map(|message| message.options.as_mut());
+        for options in options.filter(|options| !options.idempotency_key.is_empty()) {
+            options.idempotency_key = format!("{}-call-{number}", options.idempotency_key);
+        }
+        call
+    })
+}
+
 /// Divides relationships into writes of at most `bytes_max` bytes, unless a single one is longer.
 fn batches(relationships: impl Iterator<Item = String>, bytes_max: usize) -> impl Iterator<Item = Vec<String>> {
-    let mut relationships = relationships.peekable();
+    groups(relationships, limit::UPDATES_MAX, bytes_max, String::len)
+}
+
+/// Divides items into groups within two limits, which only a single item exceeds.
+fn groups<T>(
+    items: impl Iterator<Item = T>,
+    count_max: usize,
+    bytes_max: usize,
+    size: fn(&T) -> usize,
+) -> impl Iterator<Item = Vec<T>> {
+    let mut items = items.peekable();
     std::iter::from_fn(move || {
-        let mut batch = vec![relationships.next()?];
-        let mut bytes = batch[0].len();
-        while batch.len() < limit::UPDATES_MAX
-            && let Some(next) = relationships.next_if(|next| bytes + next.len() <= bytes_max)
+        let mut group = vec![items.next()?];
+        let mut bytes = size(&group[0]);
+        while group.len() < count_max
+            && let Some(next) = items.next_if(|next| bytes + size(next) <= bytes_max)
         {
-            bytes += next.len();
-            batch.push(next);
+            bytes += size(&next);
+            group.push(next);
         }
-        Some(batch)
+        Some(group)
     })
 }
 

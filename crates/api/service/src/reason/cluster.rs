@@ -137,8 +137,11 @@ reasons! {
             "The caller's deadline passed.",
             "Retry with a longer deadline.";
         MESSAGE_TOO_LARGE: ResourceExhausted,
-            "The message is larger than 4 MiB.",
-            "Split the call.";
+            "The message is larger than 4 MiB. The clients also give this reason when a proxy answers with status 413.",
+            "Split the call, or raise the proxy's limit.";
+        HEADERS_TOO_LARGE: ResourceExhausted,
+            "The headers, including the token, exceed 16 KiB or a proxy's limit. The answer is status 431, to which the clients give this reason.",
+            "Use a token with fewer groups or claims.";
         MESSAGE_LATE: DeadlineExceeded,
             "The message took longer than 30 seconds to arrive.",
             "Send it faster, or send smaller messages.";

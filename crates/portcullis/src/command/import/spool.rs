@@ -23,6 +23,8 @@ pub(super) struct Writer {
 pub(in crate::command) struct Spool {
     file: Arc<File>,
     pub(super) count: u64,
+    /// The size of the file, which exceeds that of the relationships.
+    pub(super) bytes: u64,
 }
 
 impl Writer {
@@ -68,7 +70,7 @@ impl Writer {
             index.write_all_at(new.as_flattened(), at * slot_bytes)?;
             offset += record.len() as u64 + 1;
         }
-        Ok(Spool { file, count })
+        Ok(Spool { file, count, bytes: offset })
     }
 }
 
