@@ -428,6 +428,18 @@ impl Group {
         async move { drop(leadership.wait_for(|seen| seen.current_leader.is_some_and(|leader| leader != than.0)).await) }.boxed()
     }
 
+    /// Returns the last term that this node has stored.
+    pub fn term(&self) -> u64 {
+        wire_vote(&self.confirmer.leadership.borrow().vote).term
+    }
+
+    /// Waits until this node has stored a later term. Unlike another leader, that cannot pass unnoticed while the waiter is not
+    /// scheduled.
+    pub fn until_term_after(&self, term: u64) -> BoxFuture<'static, ()> {
+        let mut leadership = self.confirmer.leadership.clone();
+        async move { drop(leadership.wait_for(|seen| wire_vote(&seen.vote).term > term).await) }.boxed()
+    }
+
     pub fn status(&self) -> Status {
         status::status(&self.raft, &self.published)
     }

@@ -443,7 +443,8 @@ impl<'n> Writes<'n> {
         let envelope =
             write_request.stamp(version, clock, self.node.process.entropy.bytes(), self.node.process.entropy.bytes());
         self.node.process.points.wait(Point::WriteBeforePropose).await;
-        let mut proposing = Proposing { node: self.node, permit: Some(permit) };
+        let term = self.node.group.term();
+        let mut proposing = Proposing { node: self.node, term, permit: Some(permit) };
         let proposed = self.replicate(&envelope, ack, taken_by).await;
         let permit = proposing.permit.take().expect("INVARIANT: it was set above");
         self.node.process.points.wait(Point::WriteBeforeAnswer).await;
@@ -454,12 +455,12 @@ impl<'n> Writes<'n> {
                         permit.visible();
                         // A write that has overtaken others still has to be applied, so it keeps its place in the queue.
                         if queue_permit.is_some() && self.node.visible() < proposed.reply.revision {
-                            hold_until_applied(self.node, proposed.reply.revision.0, queue_permit, None);
+                            hold_until_applied(self.node, term, proposed.reply.revision.0, queue_permit, None);
                         }
                     }
                     // The write delays later ones until it is visible, even though it is acknowledged earlier.
                     Acked::Quorum => {
-                        hold_until_applied(self.node, proposed.reply.revision.0, queue_permit, Some(permit));
+                        hold_until_applied(self.node, term, proposed.reply.revision.0, queue_permit, Some(permit));
                     }
                 }
                 Answer::Wrote(proposed)
@@ -528,6 +529,7 @@ impl<'n> Writes<'n> {
 /// not pile up behind it.
 struct Proposing<'a> {
     node: &'a Node,
+    term: u64,
     permit: Option<Permit>,
 }
 
@@ -536,16 +538,28 @@ impl Drop for Proposing<'_> {
         if let Some(permit) = self.permit.take()
             && tokio::runtime::Handle::try_current().is_ok()
         {
-            hold_until_applied(self.node, self.node.group.status().last_log.unwrap_or(0), None, Some(permit));
+            hold_until_applied(
+                self.node,
+                self.term,
+                self.node.group.status().last_log.unwrap_or(0),
+                None,
+                Some(permit),
+            );
         }
     }
 }
 
-/// Holds permits until an entry is visible, or until another node leads. That one may drop the entry, and an idle log would then
+/// Holds permits until an entry is visible, or until the term of its proposal is over. Another leader may drop the entry, and an idle log would then
 /// never reach its index.
-fn hold_until_applied(node: &Node, index: u64, queue_permit: Option<fair_queue::Permit>, permit: Option<Permit>) {
+fn hold_until_applied(
+    node: &Node,
+    term: u64,
+    index: u64,
+    queue_permit: Option<fair_queue::Permit>,
+    permit: Option<Permit>,
+) {
     let group = Arc::clone(&node.group);
-    let deposed = group.until_other_leader(node.id());
+    let deposed = group.until_term_after(term);
     tokio::spawn(async move {
         let is_visible = tokio::select! {
             biased;
