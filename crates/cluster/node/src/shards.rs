@@ -31,7 +31,7 @@ pub(crate) use follow::follow_directory;
 pub use health::ShardHealth;
 pub(crate) use host::{Host, folder};
 pub(crate) use incarnation::superseded_by;
-pub use locate::{Location, Residence};
+pub use locate::{Location, Residence, Whereabouts};
 pub use manage::CopyStatus;
 pub(crate) use manage::follow_addresses;
 pub(crate) use messages::{Reply, Request, Suspect};

@@ -119,8 +119,10 @@ impl Port {
 fn await_issuer_key(service: &Service) -> Result<()> {
     let bearer = format!("Bearer {}", Caller::with_token(ROOT, Clocks::true_wall(0).0 - 60_000).bearer);
     let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, bearer.parse()?)]);
-    let (request, began) =
-        (portcullis_service::Request { headers, connection: None, message: () }, std::time::Instant::now());
+    let (request, began) = (
+        portcullis_service::Request { headers: headers.into(), connection: None, message: () },
+        std::time::Instant::now(),
+    );
     loop {
         let Some(Err(error)) = service.authorize_monitoring(&request, Instant::now() + TICK).now_or_never() else {
             return Ok(());

@@ -59,6 +59,7 @@ impl Served {
             decisions: portcullis_decisions::Log::default(),
             denials: None,
             post: EventSender::new(node, Webhooks::default(), None),
+            readiness: <_>::default(),
             stopped: self.stopped.clone(),
         };
         let service = Service::new(node, dependencies).with_router(self.this.clone());
@@ -90,7 +91,7 @@ impl Router for Served {
         Request { mut headers, connection, message }: Request<v1::CheckRequest>,
     ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         // That is the timeout of the whole stream.
-        headers.remove("grpc-timeout");
+        Arc::make_mut(&mut headers).remove("grpc-timeout");
         let request = InlineRequest { headers, connection, message: message.encode_to_vec().into() };
         Box::pin(async move {
             let frame = self.dispatcher.unary(to, portcullis_api_grpc::INLINE_PATHS[0], request).await;

@@ -11,7 +11,7 @@ use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::{AccessRequest, GroupId, Token};
 use portcullis_node::ROOT_GROUP;
 
-use super::call::{Call, Reply, text};
+use super::call::{Call, Failure, Reply, text};
 use super::ledger::{Ledger, State};
 use super::model::{BLOCK_PREFIX, SYSTEM};
 
@@ -68,6 +68,48 @@ pub(super) fn candidates(
     }
     found.push(ROOT_GROUP);
     found
+}
+
+/// Checks that a call which lasted from the revisions `first` to `last` is not told that its tenant is missing while that only moves.
+/// Each shard alone lacks the tenant for a part of the move, so no shard's ledger can tell.
+pub(super) fn finds_moving_tenant(
+    ledgers: &Ledgers,
+    call: &Call,
+    reply: &Reply,
+    first: &Revisions,
+    last: &Revisions,
+) -> Result<()> {
+    let tenant = call.tenant.as_str();
+    let is_missing = |it: &Failure| it.reason == "TENANT_NOT_FOUND" && it.message.contains(&format!("`{tenant}`"));
+    let has_field = |names: &[&str]| names.iter().any(|name| call.request.to_string().contains(&format!("\"{name}")));
+    if !reply.error.as_ref().is_some_and(is_missing)
+        || !["Authorization", "ContextualAuthorization", "Lookups", "Watch"].contains(&call.method.service())
+        || call.method.name() == "LookupPastSubjects"
+        || has_field(&["at_exact", "at_least_as_fresh", "minimize_latency"])
+    {
+        return Ok(());
+    }
+    let at = |revisions: &Revisions, group| revisions.get(group).copied().unwrap_or_default();
+    let (mut owners, mut holders) = (0, 0);
+    for (group, ledger) in ledgers {
+        let start = &ledger.between(at(first, group), at(first, group))[0].1;
+        owners += usize::from(start.facts.tenants.contains_key(tenant));
+        holders += usize::from(start.held.contains_key(tenant));
+        // A position may belong to an earlier tenant of the same name.
+        let from = if has_field(&["since", "page_token"]) { 0 } else { at(first, group) };
+        let is_deleted = ledger.between(from, at(last, group)).windows(2).any(|pair| {
+            let (before, after) = (&pair[0].1, &pair[1].1);
+            before.facts.tenants.contains_key(tenant)
+                && !after.facts.tenants.contains_key(tenant)
+                && !after.held.contains_key(tenant)
+        });
+        if is_deleted {
+            return Ok(());
+        }
+    }
+    // Between the cutover and the takeover, both shards hold the tenant and neither owns it.
+    ensure!(owners == 0 && holders < 2, "tenant `{tenant}` existed throughout");
+    Ok(())
 }
 
 /// Checks that a copy has what the root had at its position. A shard ends what is due by itself, and has blocks.

@@ -154,6 +154,7 @@ fn request() -> Request {
         expires: None,
         context: Context::default(),
         other_party: None,
+        is_agent: false,
     };
     Request { claim, on_behalf_of: None, needs: &[Right::Read], tenant: TenantId::default_tenant() }
 }

@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::wait;
+use portcullis_wire::v1::lookups_client::LookupsClient;
 use serde_json::json;
 
 use super::{HOST, ROOT, Sharded, views};
 use crate::endpoint::Endpoint;
+use crate::revocation::touch;
 use crate::scim::Provider;
 
 /// The only node of the shard `other`.
@@ -414,5 +416,35 @@ async fn reports_a_loss_after_moves_to(shards: &[&str]) -> anyhow::Result<()> {
     let is_loss = |line: &str| ["detection dropped events", "expired", "linked"].iter().all(|part| line.contains(part));
     let is_logged = async || Ok(sharded.cluster.node(HOST).log().lines().any(is_loss));
     wait::until_true("the log line", WAIT_TIMEOUT, is_logged).await?;
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_that_outlasts_a_move_is_not_told_that_its_tenant_is_missing() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    let acme = sharded.acme(HOST);
+    let schema = "definition user {} definition document { relation viewer: user permission view = viewer }".to_owned();
+    acme.write_schema(v1::WriteSchemaRequest { schema, ..<_>::default() }).await?;
+    // More than the windows of a connection hold, so that the node evaluates the rest after the move.
+    for batch in 0..8 {
+        let rows: Vec<String> = (0..1_000).map(|nth| format!("document:{batch}{nth:0>900}#viewer@user:ann")).collect();
+        acme.write_relationships(touch(&rows.iter().map(String::as_str).collect::<Vec<_>>())).await?;
+    }
+    let [subject, permission, resource_type, tenant] = ["user:ann", "view", "document", "acme"].map(str::to_owned);
+    let mut request =
+        tonic::Request::new(v1::ListResourcesRequest { tenant, subject, permission, resource_type, ..<_>::default() });
+    request.metadata_mut().insert("authorization", format!("Bearer {}", sharded.admin).parse()?);
+    let mut found =
+        LookupsClient::new(acme.with_new_connections().channel()).list_resources(request).await?.into_inner();
+    found.message().await?;
+    sharded.must(ROOT, "tenant move acme --to other --timeout 50s").await?;
+    let ended = loop {
+        match found.message().await {
+            Ok(Some(_)) => {}
+            Ok(None) => anyhow::bail!("the lookup has ended before the move"),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(ended.code(), tonic::Code::Unavailable, "{ended}");
     sharded.cluster.finish()
 }

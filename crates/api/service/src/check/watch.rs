@@ -46,7 +46,9 @@ impl Service {
         let waker = call.node.watches().check_waker(&tenant, &query)?;
         let watch = Watch { session, tenant, query, waker, interval, sent: None };
         // The stream is evaluated only when the connection asks for a message, so none grows old in a queue.
-        Ok(Box::pin(stream::try_unfold(watch, async |mut watch| Ok(Some((watch.next().await?, watch))))))
+        Ok(call.unless_moved(Box::pin(stream::try_unfold(watch, async |mut watch| {
+            Ok(Some((watch.next().await?, watch)))
+        }))))
     }
 }
 

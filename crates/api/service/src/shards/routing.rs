@@ -189,6 +189,7 @@ impl Service {
         let shards = self.node.shards();
         loop {
             let before = shards.residence(&tenant);
+            let absent = before.is_none().then(|| shards.whereabouts(&tenant));
             let Location { epoch, shard } = shards.locate(&tenant, known, routing::is_open(), deadline).await?;
             let to = Redirect { shard, is_read, epoch };
             if shard != self.node.group_id() || self.node.is_outside() {
@@ -198,7 +199,11 @@ impl Service {
             if shards.residence(&tenant) == before {
                 let node = Arc::clone(&self.node);
                 let guarded_tenant = tenant.clone();
-                let is_unchanged = Box::new(move || node.shards().residence(&guarded_tenant) == before);
+                let is_unchanged = Box::new(move || {
+                    let shards = node.shards();
+                    shards.residence(&guarded_tenant) == before
+                        && !absent.is_some_and(|earlier| shards.whereabouts(&guarded_tenant).has_moved_since(earlier))
+                });
                 routing::settle(Some(OwnershipGuard { is_unchanged, retry: to })).map_err(undelivered)?;
                 shards.require_serving(Some(&tenant))?;
                 return Ok(Routed::ToTenant(tenant));

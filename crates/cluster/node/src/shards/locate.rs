@@ -35,6 +35,22 @@ pub struct Location {
 /// Identifies one stay of a tenant in a shard. `None` while the shard does not own it.
 pub type Residence = Option<Revision>;
 
+/// What a replica knows of a tenant's moves. Unlike a [`Residence`], it shows a tenant that has come and gone between two looks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Whereabouts {
+    /// The id of the last move, if that leaves the tenant in another shard.
+    away_by: Option<Revision>,
+    arrived_at: Option<Revision>,
+}
+
+impl Whereabouts {
+    /// Returns whether a move, and not a deletion, may be why this replica has lacked the tenant since `earlier`.
+    pub fn has_moved_since(self, earlier: Self) -> bool {
+        (self.away_by.is_some() && self.away_by != earlier.away_by)
+            || (self.arrived_at.is_some() && self.arrived_at != earlier.arrived_at)
+    }
+}
+
 impl Location {
     pub(super) fn before(tenant_move: &portcullis_machine::shard::moves::Move) -> Self {
         Self { epoch: Revision(tenant_move.id.0.saturating_sub(1)), shard: tenant_move.from }
@@ -55,6 +71,7 @@ impl Shards<'_> {
             return Ok(Location { epoch: Revision::default(), shard: ROOT_GROUP });
         }
         let mut refreshes = 0;
+        let mut refreshed = Ok(());
         loop {
             let location = self.latest_location(tenant, known);
             let Some(replica) = self.node.process.answering_replica(location.shard) else { return Ok(location) };
@@ -77,10 +94,17 @@ impl Shards<'_> {
                     let published = replica.group.unless_cut_off(replica.group.wait_published(next, deadline)).await;
                     published.map_err(|_| ViewError::Moving(tenant.clone()))?;
                 }
-                // If these fail, the replica gives its own answer, which is that it is not fresh or has no such tenant.
+                // Either of these may find the tenant although the other fails.
                 _ if refreshes == 0 => drop((refreshes += 1, replica.prove_fresh(soon).await)),
-                _ if refreshes == 1 => drop((refreshes += 1, self.refresh(soon).await)),
+                _ if refreshes == 1 => (refreshes, refreshed) = (2, self.refresh(soon).await),
                 Some(transit) if transit.stage.is_held() => return Err(ViewError::Moving(tenant.clone())),
+                // Only a fresh directory can rule out that a tenant which has moved before is in another shard.
+                Some(_) if refreshed.is_err() => return Err(ViewError::Moving(tenant.clone())),
+                // The replica may have yet to see the arrival that the directory reports.
+                _ if refreshes == 2 && self.node.process.directory().last_move > Revision::default() => {
+                    refreshes += 1;
+                    replica.prove_fresh(deadline).await?;
+                }
                 Some(_) | None => return Ok(location),
             }
         }
@@ -99,6 +123,19 @@ impl Shards<'_> {
     pub fn residence(self, tenant: &TenantId) -> Residence {
         let resident = &self.node.reader.view().resident;
         if resident.is_held(tenant) { None } else { resident.created(tenant) }
+    }
+
+    pub fn whereabouts(self, tenant: &TenantId) -> Whereabouts {
+        let resident = &self.node.reader.view().resident;
+        let away = resident.transit(tenant).filter(|transit| match transit.stage {
+            Stage::Fenced { .. } | Stage::Left | Stage::Arriving(_) => true,
+            Stage::Cancelled => transit.tenant_move.to == self.node.group_id,
+            Stage::Leaving { .. } | Stage::Arrived | Stage::Settled => false,
+        });
+        Whereabouts {
+            away_by: away.map(|transit| transit.tenant_move.id),
+            arrived_at: resident.arrival(tenant).map(|arrival| arrival.revision),
+        }
     }
 
     /// Returns whether the rights over a tenant extend to others, which any shard may own.

@@ -47,6 +47,10 @@ impl Session {
             let problem = shards::is_in_force_everywhere(&self.ledgers, &flight.call, written, last).err();
             broken.extend(problem.map(|problem| ("a write to `system` waits for every shard", problem)));
         }
+        if self.ledgers.len() > 1 {
+            let problem = shards::finds_moving_tenant(&self.ledgers, &flight.call, reply, &flight.first, last).err();
+            broken.extend(problem.map(|problem| ("a tenant that moves is never missing", problem)));
+        }
         for (rule, problem) in broken {
             let detail = format!("{problem}: call {}, at revisions {:?} to {last:?}", flight.id, flight.first);
             self.found(rule, &flight.call.method.path, detail);
