@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use portcullis_client::v1;
+use futures::TryStreamExt;
+use portcullis_client::{Error, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
-use portcullis_tests::requests::{grant, question, role};
+use portcullis_tests::requests::{grant, question, revoke, role};
 use portcullis_tests::{Cluster, wait};
 use serde_json::{Value, json};
 
@@ -81,6 +82,9 @@ async fn a_token_names_its_agent_or_its_user_or_is_refused() -> anyhow::Result<(
             (json!({"azp": "coder"}), [ann, coder, ann]),
             (json!({"client_id": "web"}), [ann, ann, ann]),
             (json!({"client_id": "coder"}), [ann, refused, ann]),
+            (json!({"cid": "web"}), [ann, ann, ann]),
+            (json!({"cid": "coder"}), [ann, refused, ann]),
+            (json!({"appid": "coder"}), [ann, refused, ann]),
             (json!({"azp": ["web"]}), [ann, refused, ann]),
             (json!({"azp": "web", "act": {"sub": "coder"}}), [coder, refused, ann]),
             (json!({"act": {"sub": "coder", "act": {"sub": "earlier"}}}), [coder, refused, ann]),
@@ -94,7 +98,8 @@ async fn a_token_names_its_agent_or_its_user_or_is_refused() -> anyhow::Result<(
             let found =
                 match api.cluster.node(1).client_of(&token(&claims))?.who_am_i(v1::WhoAmIRequest::default()).await {
                     Ok(answer) => answer.actor.unwrap_or_default().caller,
-                    Err(error) => error.reason().to_owned(),
+                    // The reason for a refusal changes after ten of them.
+                    Err(error) => error.reason().replace("TOO_MANY_FAILURES", refused),
                 };
             assert_eq!(found, expected[column], "{claims} with `{setting}`");
         }
@@ -190,6 +195,50 @@ async fn a_restriction_on_either_party_ends_calls_and_streams_at_every_node() ->
         api.cluster.client(1).create_grant(grant(user, "user:later", "viewer", &format!("doc:{user}"))).await?;
         while let Ok(event) = tokio::time::timeout(WAIT_TIMEOUT, events.message()).await? {
             assert!(!format!("{event:?}").contains("user:later"), "{line}: {event:?}");
+        }
+    }
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_on_the_agent_refuses_the_same_calls_as_a_lock_on_its_user() -> anyhow::Result<()> {
+    let api = Api::start(1, BY_ACTOR).await?;
+    api.cluster.client(1).create_grant(right("agent:coder", "reader", "default")).await?;
+    api.administer("relationship create group:bots#member@agent:coder").await?;
+    let agent = delegated("ann", "coder");
+    let lines = ["relationship read", "grants list", "request list", "lookup permissions user:x doc:a"];
+    for target in ["user:ann", "agent:coder", "group:bots#member"] {
+        for line in lines {
+            api.must(&agent, line).await?;
+        }
+        api.administer(&format!("lock add {target} --id stop --reason test")).await?;
+        for line in lines {
+            api.run(&agent, line).await?.assert_refused(&["suspended"]);
+        }
+        api.administer("lock remove stop --reason test").await?;
+    }
+    api.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_is_too_large_is_refused_at_once_and_by_name() -> anyhow::Result<()> {
+    let api = Api::start(1, "").await?;
+    for bytes in [13_000, 30_000, 90_000] {
+        let large = token(&json!({"sub": "ann", "padding": "x".repeat(bytes)}));
+        let client = api.cluster.node(1).client_of(&large)?;
+        let import = async { client.import_relationships(futures::stream::empty()).await?.try_next().await };
+        let errors = [
+            client.check(question("user:x", "view", "doc:a")).await.err(),
+            client.revoke_grants(revoke("g")).await.err(),
+            client.create_api_key(<_>::default()).await.err(),
+            client.watch(<_>::default()).message().await.err(),
+            async { client.export_relationships(<_>::default()).await?.try_next().await }.await.err(),
+            import.await.err(),
+        ];
+        for (nth, error) in errors.iter().enumerate() {
+            let is_named =
+                |error: &Error| error.reason() == "HEADERS_TOO_LARGE" && error.to_string().contains("16 KiB");
+            assert!(error.as_ref().is_some_and(is_named), "call {nth} with {bytes} bytes: {error:?}");
         }
     }
     api.cluster.finish()

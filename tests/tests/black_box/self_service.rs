@@ -100,3 +100,59 @@ async fn an_unanswered_review_leaves_the_administrator_its_key() -> anyhow::Resu
     make_viewer(root).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reviewing_a_request_that_the_caller_may_not_read_answers_as_for_a_missing_one() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let root = cluster.client(1);
+    make_viewer(root).await?;
+    root.for_tenant("system").create_role(requests::role("approver", ["tenant#review"])).await?;
+    let admin = key_of(root, "user:root").await?.key;
+    let terms = [
+        "--role",
+        "viewer",
+        "--scope",
+        "document:plan",
+        "--who",
+        "user:sam",
+        "--max",
+        "1h",
+        "--approve",
+        "1 of user:lena",
+    ];
+    assert_eq!(
+        run_by(&cluster, &admin, &[&["entitlement", "create", "e"], &terms[..]].concat()).await?.status,
+        Some(0)
+    );
+    let sam = key_of(root, "user:sam").await?.key;
+    assert_eq!(
+        run_by(&cluster, &sam, &["request", "create", "e", "--id", "real", "--reason", "x"]).await?.status,
+        Some(0)
+    );
+    let lena = holder(&cluster, "user:lena", "approver", "default").await?;
+    let otto = holder(&cluster, "user:otto", "approver", "default").await?;
+    let review = |id: &str, verdict: v1::Verdict| v1::ReviewAccessRequestRequest {
+        id: id.into(),
+        verdict: verdict.into(),
+        ..<_>::default()
+    };
+    let refusals = async |id: &str| {
+        let shown =
+            v1::ApproveAccessRequestRequest { id: id.into(), permissions_digest: "0".repeat(32), ..<_>::default() };
+        let errors = [
+            otto.review_access_request(review(id, v1::Verdict::Approve)).await.err(),
+            otto.review_access_request(review(id, v1::Verdict::Deny)).await.err(),
+            otto.approve_access_request(shown).await.err(),
+            otto.retract_review(v1::RetractReviewRequest { id: id.into(), ..<_>::default() }).await.err(),
+        ];
+        errors.map(|error| format!("{error:?}").replace(id, "ID"))
+    };
+    let missing = refusals("unknown").await;
+    assert!(missing.iter().all(|error| error.contains("REQUEST_NOT_FOUND")), "{missing:?}");
+    assert_eq!(refusals("real").await, missing);
+    lena.review_access_request(review("real", v1::Verdict::Approve)).await?;
+    assert_eq!(refusals("real").await, missing);
+    let again = lena.review_access_request(review("real", v1::Verdict::Deny)).await.unwrap_err();
+    assert_ne!(again.reason(), "REQUEST_NOT_FOUND", "a party still learns why");
+    cluster.finish()
+}

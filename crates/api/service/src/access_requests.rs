@@ -18,7 +18,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
 use crate::call::{Call, CallContext, check_dry_run, position};
-use crate::{Error, Request, Service, credentials, entitlements, error, paging, reason};
+use crate::{Code, Error, Request, Service, credentials, entitlements, error, paging, reason};
 pub(crate) use details::Details;
 use queue::Selection;
 
@@ -108,7 +108,7 @@ impl Service {
         request: Request<v1::ReviewAccessRequestRequest>,
     ) -> Result<v1::ReviewAccessRequestResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        review(&call, &message).await
+        call.hiding_unreadable(&message.tenant, &message.id, review(&call, &message).await).await
     }
 
     pub async fn retract_review(
@@ -118,7 +118,8 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
         let step = RetractReview { request: wire::field("id", &message.id)? };
-        let written = call.write(tenant, message.options.as_ref(), step).await?;
+        let written = call.write(tenant, message.options.as_ref(), step).await;
+        let written = call.hiding_unreadable(&message.tenant, &message.id, written).await?;
         let (request, position) = decided(&call, &written);
         Ok(v1::RetractReviewResponse { request, position })
     }
@@ -186,13 +187,15 @@ async fn readable(
     let sees_all = call.has(&[Right::Read], tenant).await?;
     let source = call.source(call.message.consistency.as_ref()).await?;
     let found = call.node.reads().access_request(&source, tenant, &id)?.found;
-    let who = call.admission.actor.person();
-    let own = RequestFilter { of: Some(who.clone()), ..RequestFilter::default() };
-    let is_reviewer = |request: &AccessRequest| {
-        call.node.reads().reviewer(tenant, who).is_ok_and(|reviewer| reviewer.may_read(request))
-    };
-    let found = found.filter(|request| sees_all || own.matches(request) || is_reviewer(request));
+    let found = found.filter(|request| sees_all || is_party(call, tenant, request));
     Ok((source, found.ok_or_else(|| missing(&id))?))
+}
+
+/// Returns whether a caller may read a request without the right `read`.
+fn is_party(call: &CallContext, tenant: &TenantId, request: &AccessRequest) -> bool {
+    let who = call.admission.actor.person();
+    RequestFilter { of: Some(who.clone()), ..RequestFilter::default() }.matches(request)
+        || call.node.reads().reviewer(tenant, who).is_ok_and(|reviewer| reviewer.may_read(request))
 }
 
 async fn review(
@@ -390,6 +393,24 @@ fn missing(id: &RequestId) -> Error {
 }
 
 impl CallContext {
+    /// Replaces the refusal of a review or a retraction with the error for a missing request, unless the caller may read the request.
+    ///
+    /// The step is attempted first, because the retry of a retraction succeeds although its caller may no longer read the request.
+    async fn hiding_unreadable<T>(&self, tenant: &str, id: &str, result: Result<T, Error>) -> Result<T, Error> {
+        let Err(error) = result else { return result };
+        // A step with an unknown outcome may have succeeded.
+        if matches!(error.details().code, Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated) {
+            return Err(error);
+        }
+        let (tenant, id): (TenantId, RequestId) = (wire::tenant(tenant)?, wire::field("id", id)?);
+        if self.has(&[Right::Read], &tenant).await? {
+            return Err(error);
+        }
+        let source = self.source_in(&tenant, None).await?;
+        let found = self.node.reads().access_request(&source, &tenant, &id)?.found;
+        Err(if found.is_some_and(|request| is_party(self, &tenant, &request)) { error } else { missing(&id) })
+    }
+
     /// Refuses an agent's request or renewal for another subject. A request does not record the agent's user. So the user could
     /// approve one for a third party, and one for the user would escape the locks on the user's token groups.
     pub(crate) fn check_beneficiary(&self, beneficiary: &Subject) -> Result<(), Error> {

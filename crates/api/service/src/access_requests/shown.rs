@@ -95,11 +95,11 @@ async fn review_shown(
     message: &v1::ReviewAccessRequestRequest,
     shown: &str,
 ) -> Result<v1::ReviewAccessRequestResponse, Error> {
-    call.replanning(|call| async move {
+    let reviewed = call.replanning(|call| async move {
         rely_on_shown(&call, message, shown).await?;
         review(&call, message).await
-    })
-    .await
+    });
+    call.hiding_unreadable(&message.tenant, &message.id, reviewed.await).await
 }
 
 async fn rely_on_shown(call: &CallContext, message: &v1::ReviewAccessRequestRequest, shown: &str) -> Result<(), Error> {

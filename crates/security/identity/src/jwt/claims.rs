@@ -190,7 +190,7 @@ impl<'c> Claims<'c> {
                 Err(refusal("the token names one in `act`, so set `agent.claim` to `act.sub`"))
             }
             None if has_other_client => Err(refusal(
-                "`azp` or `client_id` names a client, so set `agent.claim` to that claim, or add the client to `agent.except`",
+                "`azp`, `client_id`, `cid` or `appid` names a client, so set `agent.claim` to that claim, or add the client to `agent.except`",
             )),
             Some(_) | None => Err(invalid()),
         }

@@ -69,8 +69,8 @@ pub(super) struct Groups {
     pub(super) object: Template,
 }
 
-/// The claims that name a token's OAuth client.
-pub(super) const CLIENT_CLAIMS: [&str; 2] = ["azp", "client_id"];
+/// The claims that name a token's OAuth client. Okta uses `cid`, and Entra's version 1 tokens `appid`.
+pub(super) const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
 
 /// The claim that names the agent which acts for the subject, and the template that maps it to an object.
 #[derive(Clone, Debug, Deserialize)]

@@ -18,6 +18,8 @@ pub enum Credential {
         context: Context,
         /// An agent's token names two parties. At the API, `subject` is the agent and this is its user. At a gateway, it is the reverse.
         other_party: Option<Box<Party>>,
+        /// Whether `subject` is an agent that acts for the other party.
+        is_agent: bool,
     },
     /// An API key and the object that represents it. Its owner and validity are part of the state.
     Key(KeyId, Object),

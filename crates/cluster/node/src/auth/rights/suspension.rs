@@ -34,6 +34,10 @@ struct Holder<'a> {
 impl<'a> Holder<'a> {
     /// The party uses no right, so it is tested on every call, and only administrators are exempt.
     fn of_party(Party { subject, groups }: &'a Party) -> Self {
+        Self::on_every_call(subject, groups)
+    }
+
+    fn on_every_call(subject: &'a Object, groups: &'a [Object]) -> Self {
         Self { subject, groups, needs: &[Right::Administer], is_lockable: true, key: None }
     }
 
@@ -50,7 +54,7 @@ impl<'a> Holder<'a> {
 }
 
 /// Returns the caller and the subject that it acts for, if they use rights over a tenant other than `system`, and the
-/// other party of an agent's token.
+/// parties of an agent's token. A lock on an agent is meant to stop it, so it spares no reads.
 fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = Holder<'a>> {
     let Request { claim, on_behalf_of, needs, tenant } = request;
     let needs: &[Right] = needs;
@@ -75,8 +79,15 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
         }
         (Subject::Userset { .. } | Subject::Wildcard(_), _) => [None, None],
     };
-    let party = claim.other_party().filter(|_| tenant.as_str() != "system").map(Holder::of_party);
-    both.into_iter().flatten().filter(|holder| !holder.needs.is_empty()).chain(party)
+    let agent = match claim {
+        Credential::Proven { subject, is_agent: true, .. } => Some(Holder::on_every_call(subject, groups)),
+        Credential::Proven { .. } | Credential::Key(..) => None,
+    };
+    let parties = agent.into_iter().chain(claim.other_party().map(Holder::of_party));
+    both.into_iter()
+        .flatten()
+        .filter(|holder| !holder.needs.is_empty())
+        .chain(parties.filter(|_| tenant.as_str() != "system"))
 }
 
 pub(super) fn key_of(actor: &Actor) -> Option<KeyId> {
@@ -94,6 +105,7 @@ impl<'n> Auth<'n> {
         let Decided { request, served, is_exempt, .. } = &**decided;
         let since = self.authorized_through(served);
         let mut subjects: Vec<Object> = holders(request, &admission.actor).map(|it| it.subject.clone()).collect();
+        subjects.dedup();
         if !subjects.is_empty() {
             subjects.extend(key_of(&admission.actor).map(key_object));
         }
