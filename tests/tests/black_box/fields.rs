@@ -98,7 +98,7 @@ fn without_rivals(request: &Value, message: &MessageDescriptor, name: &str) -> V
 }
 
 /// Returns the first response without its volatile fields, or the error.
-async fn answer(client: &Client, key: &str, method: &Method, request: &Value) -> anyhow::Result<Value> {
+pub(crate) async fn answer(client: &Client, key: &str, method: &Method, request: &Value) -> anyhow::Result<Value> {
     let (input, output) = method.input.clone().zip(method.output.clone()).context("the method has no descriptors")?;
     let message =
         DynamicMessage::deserialize(input, request).with_context(|| format!("{}: {request}", method.name()))?;
@@ -111,7 +111,7 @@ async fn answer(client: &Client, key: &str, method: &Method, request: &Value) ->
     })
 }
 
-fn stable(value: Value) -> Value {
+pub(crate) fn stable(value: Value) -> Value {
     match value {
         Value::Object(fields) if fields.len() == 1 && fields.contains_key(TOKEN) => Value::Null,
         Value::Object(fields) => {

@@ -30,6 +30,10 @@ impl Method {
         Self::described(portcullis_wire::authzed::DESCRIPTORS, "authzed.api.v1")
     }
 
+    pub(crate) fn openfga() -> Vec<Self> {
+        Self::described(portcullis_wire::openfga::DESCRIPTORS, "openfga.v1")
+    }
+
     fn described(descriptors: &[u8], package: &str) -> Vec<Self> {
         let pool = DescriptorPool::decode(descriptors).unwrap();
         let mut all = Vec::new();

@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 use portcullis_model::{TenantId, Token};
 use portcullis_service::{
-    Call, Code, Error, Freshness, Guarded, Request, RequiresPermissions, Service, TENANT_HEADER, error as native,
-    node_freshness,
+    Call, CallContext, Code, Error, Freshness, Guarded, Request, RequiresPermissions, Service, TENANT_HEADER,
+    error as native, node_freshness,
 };
 use portcullis_transport::{InlineMethod, InlineRequest};
 use portcullis_wire::authzed::{self as wire, v1};
@@ -126,9 +126,13 @@ fn token(token: Token) -> Option<v1::ZedToken> {
     Some(wire::zed_token(token.group, token.revision))
 }
 
-/// Parses the requested consistency.
-fn freshness(given: Option<&v1::Consistency>) -> Result<Freshness, Error> {
-    Ok(node_freshness(wire::freshness(given).map_err(native::field)?))
+/// Parses the requested consistency. SpiceDB recommends `at_least_as_fresh`, but a read that only reaches its token would allow access
+/// that was revoked since. So the token is validated, and the read is linearizable.
+async fn freshness(call: &CallContext, tenant: &TenantId, given: Option<&v1::Consistency>) -> Result<Freshness, Error> {
+    let freshness = node_freshness(wire::freshness(given).map_err(native::field)?);
+    let Freshness::AtLeast(token) = freshness else { return Ok(freshness) };
+    call.validate_token(tenant, token).await?;
+    Ok(Freshness::Linearizable)
 }
 
 #[cfg(test)]

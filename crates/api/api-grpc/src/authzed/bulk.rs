@@ -64,7 +64,9 @@ pub(super) async fn export(
     let filter = wire::filter("optional_relationship_filter", message.optional_relationship_filter.as_ref());
     let filter = filter.map_err(native::field)?;
     read::check_filter(&call, &tenant, &filter).await?;
-    let from = read::from(LIST, &tenant, &filter, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
+    let from =
+        read::from(&call, LIST, &tenant, &filter, message.consistency.as_ref(), message.optional_cursor.as_ref())
+            .await?;
     // In this method the limit applies to each message, not to the whole export.
     let max = usize::try_from(message.optional_limit).unwrap_or(usize::MAX);
     let page_size = if max == 0 { EXPORTED } else { max.min(limit::PAGE_MAX) };

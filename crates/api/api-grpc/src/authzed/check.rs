@@ -27,7 +27,7 @@ pub(super) async fn one(
         context: field(wire::context("context", message.context.as_ref()))?,
         contextual: Contextual::default(),
     };
-    let freshness = freshness(message.consistency.as_ref())?;
+    let freshness = freshness(call, &tenant, message.consistency.as_ref()).await?;
     let respond = |basis: Basis<'_>, question: &CheckQuery, answer: &Answer, step: Option<&TraceStep>| {
         check_known(basis.schema(), question)?;
         let expires = if answer.is_guarded() { step.and_then(|step| step.expires) } else { None };
@@ -50,7 +50,7 @@ pub(super) async fn many(
     let items = &call.message.items;
     let parse = |(index, item)| self::item(item).map_err(|error| error.within(&format!("items[{index}]")));
     let questions: Vec<CheckQuery> = field(items.iter().enumerate().map(parse).collect())?;
-    let freshness = freshness(call.message.consistency.as_ref())?;
+    let freshness = freshness(&call, &tenant, call.message.consistency.as_ref()).await?;
     let query = (tenant, questions, freshness);
     if !call.message.with_tracing {
         return call.decide_all(query, |basis, questions, answers| bulk(basis, items, questions, answers)).await;

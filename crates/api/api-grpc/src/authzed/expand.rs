@@ -17,7 +17,7 @@ pub(super) async fn tree(
     let resource = wire::object("resource", message.resource.as_ref()).map_err(native::field)?;
     let permission: PermissionName =
         portcullis_wire::field("permission", &message.permission).map_err(native::field)?;
-    let freshness = freshness(message.consistency.as_ref())?;
+    let freshness = freshness(&call, &tenant, message.consistency.as_ref()).await?;
     let expanded = call.expand(tenant, freshness, &resource, &permission, |basis, expanded| {
         error::check_member(basis.schema(), &resource.object_type, permission.as_str())?;
         Ok(v1::ExpandPermissionTreeResponse { expanded_at: token(basis.token()), tree_root: expanded.map(node) })

@@ -124,12 +124,12 @@ async fn begin(
     cursor: Option<&v1::Cursor>,
     max: u32,
 ) -> Result<ActiveLookup, Error> {
+    let freshness = freshness(call, &tenant, consistency).await?;
     let beginning = match cursor {
-        None => Beginning::First(freshness(consistency)?),
+        None => Beginning::First(freshness),
         Some(cursor) => {
             let cursor = Cursor::parse(&cursor.token, &tenant, &sought, &key).map_err(|error| error::cursor(&error))?;
-            let given = consistency.filter(|given| given.requirement.is_some());
-            Beginning::After(cursor, given.map(|given| freshness(Some(given))).transpose()?)
+            Beginning::After(cursor, consistency.is_some_and(|given| given.requirement.is_some()).then_some(freshness))
         }
     };
     let under = ActiveLookup::begin_at(call, key, tenant, sought, beginning, max).await?;

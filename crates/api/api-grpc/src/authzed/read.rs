@@ -24,7 +24,8 @@ pub(super) async fn relationships(
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
-    let from = from(LIST, &tenant, &filter, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
+    let from =
+        from(&call, LIST, &tenant, &filter, message.consistency.as_ref(), message.optional_cursor.as_ref()).await?;
     let max = match message.optional_limit {
         0 => usize::MAX,
         max => usize::try_from(max).unwrap_or(usize::MAX),
@@ -38,14 +39,15 @@ pub(super) async fn relationships(
 }
 
 /// Returns the position at which a read starts.
-pub(super) fn from(
+pub(super) async fn from(
+    call: &CallContext,
     list: &str,
     tenant: &TenantId,
     filter: &TupleFilter,
     consistency: Option<&v1::Consistency>,
     cursor: Option<&v1::Cursor>,
 ) -> Result<ReadStart, Error> {
-    let Some(cursor) = cursor else { return Ok(ReadStart::First(freshness(consistency)?)) };
+    let Some(cursor) = cursor else { return Ok(ReadStart::First(freshness(call, tenant, consistency).await?)) };
     ReadStart::parse(list, tenant, filter, &cursor.token)
         .map_err(|problem| error::new(Code::InvalidArgument, "INVALID_CURSOR", problem))
 }

@@ -4,7 +4,7 @@ use portcullis_machine::Refusal;
 use portcullis_model::TenantId;
 use portcullis_schema::{Edition, Schema, Shared, compile, diff, has_spicedb_layout, print};
 use portcullis_service::error::Cause;
-use portcullis_service::{Call, CallContext, Code, Error, error as native};
+use portcullis_service::{Call, CallContext, Code, Error, Freshness, error as native};
 use portcullis_wire::authzed::v1;
 use portcullis_wire::rpc::SchemaService;
 
@@ -24,7 +24,7 @@ pub(super) fn add_to(methods: &mut Router<Front>) {
 }
 
 async fn read_schema(call: Call<v1::ReadSchemaRequest>, tenant: TenantId) -> Result<v1::ReadSchemaResponse, Error> {
-    let (text, read_at) = call.read_schema(&tenant, freshness(None)?).await?;
+    let (text, read_at) = call.read_schema(&tenant, Freshness::Linearizable).await?;
     let text = text.ok_or_else(none)?;
     // SpiceDB's tools parse the text that they read.
     let schema_text = if has_spicedb_layout(&text) { text } else { print(&stored(&text)) };
@@ -110,7 +110,7 @@ async fn compiled(
     consistency: Option<&v1::Consistency>,
     tenant: &TenantId,
 ) -> Result<(Schema, Option<v1::ZedToken>), Error> {
-    let (text, read_at) = call.read_schema(tenant, freshness(consistency)?).await?;
+    let (text, read_at) = call.read_schema(tenant, freshness(call, tenant, consistency).await?).await?;
     Ok((stored(&text.ok_or_else(none)?), token(read_at)))
 }
 
