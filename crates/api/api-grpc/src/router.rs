@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_model::limit;
 use portcullis_service::{Request, Streamed};
+use portcullis_transport::{decide_until_current, may_send_response};
 use portcullis_wire::Message;
 use portcullis_wire::rpc::{self, Bytes, BytesCodec, Many, Method, One};
 use tonic::body::Body;
@@ -99,7 +100,12 @@ impl<S: Send + Sync + 'static> Router<S> {
         let mut grpc = Grpc::new(BytesCodec).max_decoding_message_size(limit::MESSAGE_BYTES_MAX);
         match self.handlers.get(request.uri().path()) {
             Some(&Handler::Unary(handler)) => {
-                let method = tower::service_fn(move |request| handler(state, converted(request)));
+                let method = tower::service_fn(move |request| {
+                    let request = converted::<Bytes>(request);
+                    // Only reads are guarded, so no write is repeated.
+                    let decide = move || handler(state, request.clone());
+                    decide_until_current(decide, |response: &Response<_>| may_send_response(response.extensions()))
+                });
                 Box::pin(async move { grpc.server_streaming(method, request).await })
             }
             Some(&Handler::Streaming(handler)) => {
@@ -114,7 +120,7 @@ impl<S: Send + Sync + 'static> Router<S> {
 /// Moves the parts of a request, without copying any.
 fn converted<T>(request: tonic::Request<T>) -> Request<T> {
     let (metadata, mut extensions, message) = request.into_parts();
-    Request { headers: metadata.into_headers(), connection: extensions.remove(), message }
+    Request { headers: metadata.into_headers().into(), connection: extensions.remove(), message }
 }
 
 pub(crate) fn decoded<T: Message + Default, R>(

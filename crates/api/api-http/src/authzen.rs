@@ -9,8 +9,9 @@ use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use bytes::Bytes;
 use portcullis_service::TENANT_HEADER;
-use portcullis_transport::ConnectionInfo;
+use portcullis_transport::{ConnectionInfo, decide_until_current, may_send_response};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -36,7 +37,7 @@ const ENDPOINTS: [(Endpoint, &str, &str); 5] = [
 ];
 
 /// A request without its message.
-type Caller = portcullis_service::Request<()>;
+pub(crate) type Caller = portcullis_service::Request<()>;
 
 impl Endpoint {
     pub(crate) fn of(path: &str) -> Option<Self> {
@@ -61,7 +62,12 @@ pub(crate) async fn call(api: &Api, endpoint: Endpoint, request: Request) -> Res
     body::content_type(&head.headers, &[JSON]).map_err(|failure| failure.with_http(StatusCode::BAD_REQUEST))?;
     transcode::convert_timeout(&mut head.headers)?;
     let (body, _charge) = api.budget.read(&head.headers, body).await?;
-    let caller = Caller { headers: head.headers, connection: head.extensions.remove(), message: () };
+    let caller = Caller { headers: head.headers.into(), connection: head.extensions.remove(), message: () };
+    let decide = || decide(api, endpoint, caller.clone(), body.clone());
+    decide_until_current(decide, |response: &Response| may_send_response(response.extensions())).await
+}
+
+async fn decide(api: &Api, endpoint: Endpoint, caller: Caller, body: Bytes) -> Result<Response, Failure> {
     let service = &api.service;
     let size = body.len();
     // Only the native request outlives the conversion, because it is much smaller than the parsed JSON.

@@ -7,6 +7,7 @@
 //! `traceparent`, which has no influence on the decision.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
@@ -18,7 +19,7 @@ use portcullis_service::{
     CheckRouteRequest, Forwarded, Guarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, UserCredential, error,
     is_override, reason,
 };
-use portcullis_transport::{ConnectionInfo, MeasuredCall};
+use portcullis_transport::{ConnectionInfo, MeasuredCall, decide_until_current};
 
 use crate::Api;
 
@@ -140,8 +141,14 @@ async fn check(
         let credential = single(given, PROXY_CREDENTIAL).and_then(|value| HeaderValue::from_bytes(value).ok());
         headers.extend(credential.map(|credential| (AUTHORIZATION, credential)));
     }
-    let message = CheckRouteRequest { tenant: tenant.map(ToString::to_string).unwrap_or_default() };
-    api.service.check_route(portcullis_service::Request { headers, connection, message }, &forwarded).await
+    let headers = Arc::new(headers);
+    let decide = || {
+        let message = CheckRouteRequest { tenant: tenant.map(ToString::to_string).unwrap_or_default() };
+        let request =
+            portcullis_service::Request { headers: Arc::clone(&headers), connection: connection.clone(), message };
+        api.service.check_route(request, &forwarded)
+    };
+    decide_until_current(decide, Guarded::may_send).await
 }
 
 /// Returns the authority and the target of a URL, without normalizing either. Both are empty if it is not a URL.

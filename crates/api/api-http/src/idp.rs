@@ -63,7 +63,7 @@ fn tenant(head: &Parts) -> Result<String, Failure> {
 
 fn request<T>(mut head: Parts, message: T) -> Result<portcullis_service::Request<T>, Failure> {
     crate::transcode::convert_timeout(&mut head.headers)?;
-    Ok(portcullis_service::Request { headers: head.headers, connection: head.extensions.remove(), message })
+    Ok(portcullis_service::Request { headers: head.headers.into(), connection: head.extensions.remove(), message })
 }
 
 fn method_not_allowed(head: &Parts, allowed: &'static str) -> Response {

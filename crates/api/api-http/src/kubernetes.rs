@@ -8,9 +8,12 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use portcullis_service::{Answer, Decision, DelegatedCheck, error};
+use portcullis_transport::{decide_until_current, may_send_response};
 use serde_json::{Value, json};
 
+use crate::authzen::Caller;
 use crate::failure::Failure;
 use crate::tenant::split_tenant;
 use crate::{Api, JSON, body};
@@ -51,12 +54,18 @@ pub(crate) async fn call(api: &Api, request: Request) -> Result<Response, Failur
     let (cluster, is_strict) = cluster_in(split_tenant(head.uri.path()).1).unwrap_or_default();
     let cluster = cluster.to_owned();
     let (body, _charge) = api.budget.read(&head.headers, body).await?;
+    let caller = Caller { headers: head.headers.into(), connection: head.extensions.remove(), message: () };
+    let decide = || decide(api, caller.clone(), cluster.clone(), is_strict, body.clone());
+    decide_until_current(decide, |response: &Response| may_send_response(response.extensions())).await
+}
+
+async fn decide(api: &Api, caller: Caller, cluster: String, is_strict: bool, body: Bytes) -> Result<Response, Failure> {
     let Review { version, checks } =
         api.budget.convert(body.len(), move || Review::parse(&cluster, is_strict, &body)).await?;
     let main = &checks.main;
     let description = format!("`{}` on `{}` for `{}`", main.permission, main.resource, main.subject);
     let message = DelegatedCheck { tenant: String::new(), checks };
-    let request = portcullis_service::Request { headers: head.headers, connection: head.extensions.remove(), message };
+    let request = portcullis_service::Request { headers: caller.headers, connection: caller.connection, message };
     let respond = |answer: Answer| {
         let review =
             json!({"apiVersion": version, "kind": "SubjectAccessReview", "status": status(&answer, &description)});

@@ -99,7 +99,7 @@ async fn converted(
     if let Some(service) = service
         && let Some(message) = check::parse(codec, &head.headers, &body)
     {
-        return check::call(service, head, message).await;
+        return check::call(service, codec, head, &body, message).await;
     }
     let tenant = head.headers.get(TENANT_HEADER).cloned();
     let size = body.len();
@@ -192,7 +192,7 @@ mod tests {
 
     use axum::Router;
     use axum::response::IntoResponse;
-    use portcullis_transport::{Guarded, http_stream, serve_http};
+    use portcullis_transport::{Guarded, Readiness, http_stream, serve_http};
     use portcullis_wire::{Message, v1};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
@@ -234,7 +234,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (_stop, stopped) = tokio::sync::watch::channel(false);
-        serve_http(listener, None, std::sync::Arc::new(router), stopped);
+        serve_http(listener, None, std::sync::Arc::new(router), Readiness::default(), stopped);
         let head = format!("POST {path} HTTP/1.0\r\ncontent-type: {media_type}\r\ncontent-length: {}", body.len());
         client.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
         let mut received = Vec::new();

@@ -1,13 +1,57 @@
-//! The response guard (R7). An allow is revalidated when the connection polls for it, and again when it is written,
-//! however long a slow reader has delayed it. An allow that was revoked since the check becomes an error that is safe
-//! to retry.
+//! The response guard (R7). An allow is revalidated before its headers, when the connection polls for it, and again when it is
+//! written, however long a slow reader has delayed it. An allow that was revoked since the check is
+//! [decided again](decide_until_current), or becomes an error that is safe to retry.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::response::IntoResponse;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
+use tokio::time::Instant;
+
+/// How often one call is decided at most. Each further decision needs a write that arrives just as the last one ends.
+pub const DECISIONS_MAX: usize = 8;
+
+/// Decides a call again while its result is outdated before anything was sent. The last result is returned even so, because its
+/// guard keeps it from leaving.
+pub async fn decide_until_current<T, E, F: Future<Output = Result<T, E>>>(
+    mut decide: impl FnMut() -> F,
+    may_send: impl Fn(&T) -> bool,
+) -> Result<T, E> {
+    let mut decisions = 1;
+    loop {
+        let decided = decide().await?;
+        if decisions == DECISIONS_MAX || may_send(&decided) {
+            return Ok(decided);
+        }
+        decisions += 1;
+    }
+}
+
+/// Returns whether the response with these extensions may be sent now.
+pub fn may_send_response(extensions: &axum::http::Extensions) -> bool {
+    extensions.get::<ResponseGuard>().is_none_or(ResponseGuard::may_send)
+}
+
+/// The test behind a guard.
+pub trait Revalidation: Send + Sync {
+    /// Returns whether the results at these positions of a list may be sent. A single result ignores the positions.
+    fn may_send(&self, positions: Range<usize>) -> bool;
+
+    /// Returns a wait, until `deadline` at most, for the writes that are pending now, if there are any. A pending schema fails every
+    /// revalidation in its tenant, although it may turn out to affect nobody.
+    fn pending_writes(&self, _deadline: Instant) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+}
+
+impl<F: Fn(Range<usize>) -> bool + Send + Sync> Revalidation for F {
+    fn may_send(&self, positions: Range<usize>) -> bool {
+        self(positions)
+    }
+}
 
 /// A result that may allow access, together with the revalidation that must pass before it is sent.
 ///
@@ -24,6 +68,11 @@ impl<T> Guarded<T> {
         Self { value, guard: Some(ResponseGuard::new(may_send)) }
     }
 
+    /// Like [`Guarded::new`], for a revalidation that knows of pending writes.
+    pub fn by(value: T, revalidation: impl Revalidation + 'static) -> Self {
+        Self { value, guard: Some(ResponseGuard::by(revalidation)) }
+    }
+
     /// Wraps a denial, which is safe to send however late.
     pub fn denial(value: T) -> Self {
         Self { value, guard: None }
@@ -37,7 +86,7 @@ impl<T> Guarded<T> {
     /// Joins values into one that may be sent only while all of them may.
     pub fn all(parts: Vec<Self>) -> Guarded<Vec<T>> {
         let (values, guards): (Vec<T>, Vec<_>) = parts.into_iter().map(|part| (part.value, part.guard)).unzip();
-        Guarded::new(values, move || guards.iter().flatten().all(ResponseGuard::may_send))
+        Guarded::by(values, All(guards.into_iter().flatten().collect()))
     }
 
     /// Runs the revalidation now. It is repeated if the value is delayed on its way out.
@@ -48,7 +97,7 @@ impl<T> Guarded<T> {
     /// Adds a further condition to the revalidation.
     pub fn and(self, may_send: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let Self { value, guard } = self;
-        Self::new(value, move || guard.as_ref().is_none_or(ResponseGuard::may_send) && may_send())
+        Self::by(value, All(guard.into_iter().chain([ResponseGuard::new(may_send)]).collect()))
     }
 
     /// Converts the value and keeps its revalidation.
@@ -64,17 +113,16 @@ impl<T> Guarded<T> {
 
 /// The revalidation of a list of results that are streamed one by one. Those that leave in the same frame are
 /// revalidated together.
-pub struct ListGuard(Arc<MaySend>);
+pub struct ListGuard(Arc<dyn Revalidation>);
 
 impl ListGuard {
-    /// Creates a guard from a function that returns whether the results at some positions may be sent.
-    pub fn new(may_send: impl Fn(Range<usize>) -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(may_send))
+    pub fn new(revalidation: impl Revalidation + 'static) -> Self {
+        Self(Arc::new(revalidation))
     }
 
     /// Wraps the value for the result at a position.
     pub fn wrap<T>(&self, position: usize, value: T) -> Guarded<T> {
-        let guard = ResponseGuard { may_send: Arc::clone(&self.0), positions: position..position + 1 };
+        let guard = ResponseGuard { revalidation: Arc::clone(&self.0), positions: position..position + 1 };
         Guarded { value, guard: Some(guard) }
     }
 }
@@ -85,7 +133,7 @@ impl<T: IntoResponse> IntoResponse for Guarded<T> {
         let mut response = self.value.into_response();
         if let Some(guard) = self.guard {
             let guard = match response.extensions_mut().remove::<ResponseGuard>() {
-                Some(inner) => ResponseGuard::new(move || guard.may_send() && inner.may_send()),
+                Some(inner) => ResponseGuard::by(All(vec![guard, inner])),
                 None => guard,
             };
             response.extensions_mut().insert(guard);
@@ -94,28 +142,48 @@ impl<T: IntoResponse> IntoResponse for Guarded<T> {
     }
 }
 
-type MaySend = dyn Fn(Range<usize>) -> bool + Send + Sync;
-
 /// Decides whether a response may still be sent.
 #[derive(Clone)]
 pub struct ResponseGuard {
-    may_send: Arc<MaySend>,
+    revalidation: Arc<dyn Revalidation>,
     /// The results that it covers, if it is from a [`ListGuard`].
     positions: Range<usize>,
 }
 
 impl ResponseGuard {
     pub fn new(may_send: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self { may_send: Arc::new(move |_| may_send()), positions: 0..0 }
+        Self::by(move |_: Range<usize>| may_send())
+    }
+
+    pub fn by(revalidation: impl Revalidation + 'static) -> Self {
+        Self { revalidation: Arc::new(revalidation), positions: 0..0 }
     }
 
     pub fn may_send(&self) -> bool {
-        (self.may_send)(self.positions.clone())
+        self.revalidation.may_send(self.positions.clone())
+    }
+
+    /// See [`Revalidation::pending_writes`].
+    pub fn pending_writes(&self, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
+        self.revalidation.pending_writes(deadline)
     }
 
     /// Returns whether `next` covers the results that follow this guard's in the same list.
     fn precedes(&self, next: &Self) -> bool {
-        Arc::ptr_eq(&self.may_send, &next.may_send) && self.positions.end == next.positions.start
+        Arc::ptr_eq(&self.revalidation, &next.revalidation) && self.positions.end == next.positions.start
+    }
+}
+
+/// Passes if all of its guards do.
+struct All(Vec<ResponseGuard>);
+
+impl Revalidation for All {
+    fn may_send(&self, _: Range<usize>) -> bool {
+        self.0.iter().all(ResponseGuard::may_send)
+    }
+
+    fn pending_writes(&self, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
+        self.0.iter().find_map(|guard| guard.pending_writes(deadline))
     }
 }
 
@@ -155,12 +223,7 @@ impl StreamGuards {
     /// Takes the guards added since the last call, if any, and combines them into one.
     pub fn take(&self) -> Option<ResponseGuard> {
         let mut guards = std::mem::take(&mut *self.guards());
-        let last = guards.pop()?;
-        Some(if guards.is_empty() {
-            last
-        } else {
-            ResponseGuard::new(move || last.may_send() && guards.iter().all(ResponseGuard::may_send))
-        })
+        if guards.len() > 1 { Some(ResponseGuard::by(All(guards))) } else { guards.pop() }
     }
 
     fn guards(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {
@@ -178,11 +241,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn an_outdated_result_is_decided_again_a_few_times() {
+        for (outdated, expected) in [(0, (1, true)), (2, (3, true)), (usize::MAX, (DECISIONS_MAX, false))] {
+            let mut decisions = 0;
+            let decide = || {
+                decisions += 1;
+                let is_current = decisions > outdated;
+                std::future::ready(Ok::<_, Infallible>(Guarded::new((), move || is_current)))
+            };
+            let Ok(decided) = decide_until_current(decide, Guarded::may_send).await;
+            assert_eq!((decisions, decided.may_send()), expected);
+        }
+    }
+
+    #[tokio::test]
     async fn a_frame_revalidates_exactly_its_results_and_adjacent_ones_together() {
         let calls = Arc::new(Mutex::new(Vec::new()));
         let list = |name: char| {
             let calls = Arc::clone(&calls);
-            ListGuard::new(move |positions| {
+            ListGuard::new(move |positions: Range<usize>| {
                 let is_revoked = name == 'b' && positions.contains(&6);
                 calls.lock().unwrap().push((name, positions.start, positions.end));
                 !is_revoked

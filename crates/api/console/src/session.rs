@@ -89,7 +89,7 @@ impl Session {
 
     /// Returns a request with the user's credential. No header of the browser's request reaches the service.
     pub(crate) fn request<M>(&self, visit: &Visit, message: M, timeout: Duration) -> Request<M> {
-        Request { headers: self.headers(visit, timeout), connection: visit.connection().cloned(), message }
+        Request { headers: self.headers(visit, timeout).into(), connection: visit.connection().cloned(), message }
     }
 
     fn headers(&self, visit: &Visit, timeout: Duration) -> HeaderMap {

@@ -403,7 +403,16 @@ fn proven(identity: &Identity, entrance: Entrance) -> Credential {
     };
     let Identity { subject, groups, issued_at: issued, expires, context, presenter, .. } = identity.clone();
     let Presenter::Agent(agent) = presenter else {
-        return Credential::Proven { subject, groups, verified, issued, expires, context, other_party: None };
+        return Credential::Proven {
+            subject,
+            groups,
+            verified,
+            issued,
+            expires,
+            context,
+            other_party: None,
+            is_agent: false,
+        };
     };
     let user = Party { subject, groups };
     let agent = Party { subject: agent, groups: Vec::new() };
@@ -413,7 +422,17 @@ fn proven(identity: &Identity, entrance: Entrance) -> Credential {
     };
     // The claims describe the user's sign-in, which must satisfy no condition for an agent.
     let context = Context::default();
-    Credential::Proven { subject, groups, verified, issued, expires, context, other_party: Some(Box::new(other)) }
+    let is_agent = matches!(entrance, Entrance::Api);
+    Credential::Proven {
+        subject,
+        groups,
+        verified,
+        issued,
+        expires,
+        context,
+        other_party: Some(Box::new(other)),
+        is_agent,
+    }
 }
 
 /// Parses the `portcullis-as` metadata, if present.

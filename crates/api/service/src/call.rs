@@ -1,19 +1,20 @@
 //! Per-call context: the deadline and the authorized caller.
 
 mod caller;
+mod guard;
 mod metadata;
 mod preconditions;
 mod premises;
 pub(crate) mod tenant_reads;
 
 use std::borrow::Borrow;
-use std::ops::{Deref, Range};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
-use portcullis_call::{DEADLINE_MAX, ListGuard, parse_timeout};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use portcullis_call::{DEADLINE_MAX, parse_timeout};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Operation, Output, Precondition, Refusal};
@@ -30,7 +31,7 @@ use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
 use crate::relationships::fencing;
 use crate::shards::routing::Routed;
-use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter, reason};
+use crate::{Code, Error, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
 use preconditions::preconditions;
 pub(crate) use premises::Premise;
@@ -204,6 +205,12 @@ impl CallContext {
         Ok(self.token(self.fresh_source(freshness).await?.revision()))
     }
 
+    /// Fails unless a consistency token is from the history of the call's tenant.
+    pub async fn validate_token(&self, tenant: &TenantId, token: Token) -> Result<(), Error> {
+        let validated = self.node.validate_token(token, tenant, self.deadline).await;
+        validated.map_err(|error| self.record_failure(error::view(&error)))
+    }
+
     /// Waits for a read source that satisfies `consistency`, for a list or a single record.
     pub(crate) async fn source(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
         self.fresh_source(freshness(consistency)?).await
@@ -229,9 +236,7 @@ impl CallContext {
     fn check_moves(&self, freshness: Freshness, source: Option<&Source>) -> Result<(), Error> {
         let shards = self.node.shards();
         match (&self.routed, freshness, source) {
-            (Routed::Not, ..) if shards.has_moved_tenants() || shards.awaits_shards() => {
-                Err(reason::NOT_FRESH.error("this node has just learnt of shards: retry".to_owned()))
-            }
+            (Routed::Not, ..) if shards.has_moved_tenants() || shards.awaits_shards() => Err(just_learnt_of_shards()),
             (Routed::ToTenant(tenant), Freshness::AtLeast(token), Some(_)) => {
                 Ok(shards.require_not_lost(tenant, token)?)
             }
@@ -291,44 +296,9 @@ impl CallContext {
         Ok(self)
     }
 
-    /// A new member of the root may receive its state while a call waits there. Such a call was not routed, so it must be repeated if
-    /// that state waits for lost shards.
-    fn is_routed(&self) -> bool {
-        !matches!(self.routed, Routed::Not)
-    }
-
-    /// Guards a response: it is sent only while the caller is still authorized and `holds` returns `true`.
-    pub(crate) fn guard<R>(
-        &self,
-        response: R,
-        holds: impl Fn(&Node, Instant) -> bool + Send + Sync + 'static,
-    ) -> Guarded<R> {
-        let node = Arc::clone(&self.node);
-        let admission = self.admission.clone();
-        let deadline = self.deadline;
-        let is_routed = self.is_routed();
-        Guarded::new(response, move || {
-            (is_routed || !node.shards().awaits_shards())
-                && node.auth().revalidate_admission(&admission, deadline)
-                && holds(&node, deadline)
-        })
-    }
-
-    /// Like [`Self::guard`], for a list of results that are sent one by one.
-    pub(crate) fn list_guard(&self, holds: impl Fn(&Node, Range<usize>) -> bool + Send + Sync + 'static) -> ListGuard {
-        let node = Arc::clone(&self.node);
-        let admission = self.admission.clone();
-        let deadline = self.deadline;
-        let is_routed = self.is_routed();
-        ListGuard::new(move |positions| {
-            (is_routed || !node.shards().awaits_shards())
-                && node.auth().revalidate_admission(&admission, deadline)
-                && holds(&node, positions)
-        })
-    }
-
     /// Wraps a stream so that the caller's permissions are rechecked before each message is sent.
     pub(crate) fn while_admitted<M: Send + 'static>(&self, messages: Stream<M>) -> Stream<M> {
+        let messages = self.unless_moved(messages);
         if !self.admission.is_proven() {
             return messages;
         }
@@ -346,6 +316,29 @@ impl CallContext {
         });
         // The stream ends after the first error.
         Box::pin(until_error(messages))
+    }
+
+    /// Keeps a stream from saying that its tenant does not exist when it has moved. The listener repeats such a call only until its
+    /// stream begins.
+    pub(crate) fn unless_moved<M: Send + 'static>(&self, messages: Stream<M>) -> Stream<M> {
+        let began = match &self.routed {
+            Routed::ToShard => return messages,
+            Routed::ToTenant(tenant) => Some((tenant.clone(), self.node.shards().whereabouts(tenant))),
+            Routed::Not => None,
+        };
+        // A watch must not keep a stopped node alive.
+        let node = Arc::downgrade(&self.node);
+        Box::pin(messages.map_err(move |error| {
+            let is_missing = error.details().reason.as_deref() == Some("TENANT_NOT_FOUND");
+            let Some(node) = node.upgrade().filter(|_| is_missing) else { return error };
+            match &began {
+                Some((tenant, earlier)) if node.shards().whereabouts(tenant).has_moved_since(*earlier) => {
+                    error::view(&portcullis_node::ViewError::Moving(tenant.clone()))
+                }
+                None if node.shards().has_moved_tenants() => just_learnt_of_shards(),
+                Some(_) | None => error,
+            }
+        }))
     }
 
     /// Executes a write, provided that the caller is still authorized when it is applied.
@@ -472,6 +465,10 @@ impl CallContext {
         }
         .boxed()
     }
+}
+
+fn just_learnt_of_shards() -> Error {
+    reason::NOT_FRESH.error("this node has just learnt of shards: retry".to_owned())
 }
 
 /// Fails while another cluster may serve in this one's place. Every call begins here.

@@ -63,6 +63,7 @@ mod webhooks;
 
 use std::sync::{Arc, Weak};
 
+use portcullis_call::Readiness;
 use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
@@ -123,6 +124,7 @@ pub struct Service {
     denials: Option<Arc<Denials>>,
     post: EventSender,
     receivers: signals::receiver::Receivers,
+    readiness: Readiness,
     stopped: tokio::sync::watch::Receiver<bool>,
     router: Option<Weak<dyn Router>>,
     /// See [`Service::pinned`].
@@ -138,13 +140,14 @@ pub struct Dependencies {
     /// The queue that the detection rules read, if there are any.
     pub denials: Option<Arc<Denials>>,
     pub post: EventSender,
+    pub readiness: Readiness,
     /// Whether the listener has stopped. A watch would otherwise keep it open.
     pub stopped: tokio::sync::watch::Receiver<bool>,
 }
 
 impl Service {
     pub fn new(node: &Arc<Node>, dependencies: Dependencies) -> Self {
-        let Dependencies { backups, callers, gateway_users, credentials, decisions, denials, post, stopped } =
+        let Dependencies { backups, callers, gateway_users, credentials, decisions, denials, post, readiness, stopped } =
             dependencies;
         callers.report_alarms_to(node);
         gateway_users.report_alarms_to(node);
@@ -158,6 +161,7 @@ impl Service {
             denials,
             post,
             receivers: signals::receiver::Receivers::default(),
+            readiness,
             stopped,
             router: None,
             is_pinned: false,

@@ -1,6 +1,6 @@
 //! A request as an adapter hands it over, before the caller is authenticated.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::BoxStream;
 use http::HeaderMap;
@@ -13,8 +13,8 @@ pub type Stream<T> = BoxStream<'static, Result<T, Error>>;
 /// A request in any protocol.
 #[derive(Clone)]
 pub struct Request<T> {
-    /// The HTTP headers, which gRPC calls metadata.
-    pub headers: HeaderMap,
+    /// The HTTP headers, which gRPC calls metadata. They are shared, because an adapter keeps them to repeat an outdated check.
+    pub headers: Arc<HeaderMap>,
     /// The connection on which the request arrived, if it uses TLS.
     pub connection: Option<ConnectionInfo>,
     pub message: T,

@@ -122,7 +122,8 @@ impl Dispatcher {
 
     /// Makes a unary gRPC call at a shard, and returns the response message with its prefix.
     pub async fn unary(&self, to: Redirect, path: &str, request: InlineRequest) -> Result<Bytes, Status> {
-        let InlineRequest { mut headers, connection, message } = request;
+        let InlineRequest { headers, connection, message } = request;
+        let mut headers = Arc::unwrap_or_clone(headers);
         let length = u32::try_from(message.len()).map_err(|_| Status::internal("the message is too large"))?;
         let mut frame = vec![0];
         frame.put_u32(length);

@@ -32,7 +32,9 @@ pub use dispatch::{Dispatcher, Handlers, Replicas};
 pub use listen::{serve_clients, serve_http, serve_local_clients, serve_peer_listener, serve_peers};
 pub use peer_transport::GrpcTransport;
 pub use portcullis_call::routing::origin as redirected_by;
-pub use portcullis_call::{ConnectionInfo, DEADLINE_MAX, parse_timeout};
+pub use portcullis_call::{
+    ConnectionInfo, DEADLINE_MAX, Readiness, decide_until_current, may_send_response, parse_timeout,
+};
 pub use response_guard::{
     Guarded, Replacement, StreamGuards, changed as answer_changing, grpc_response, grpc_stream, http_stream,
 };

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
+use portcullis_call::Readiness;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::peer::peer_server::PeerServer;
@@ -23,9 +24,10 @@ pub fn serve_clients(
     secured: Option<TlsConfig>,
     source_connections: NonZeroUsize,
     services: Services,
+    readiness: Readiness,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
-    let limits = Limits { of_source: source_connections.get(), ..Limits::of_clients() };
+    let limits = Limits { of_source: source_connections.get(), readiness, ..Limits::of_clients() };
     serve_grpc("client", listener, secured, limits, services, stopped)
 }
 
@@ -73,12 +75,16 @@ pub fn serve_http(
     listener: TcpListener,
     secured: Option<TlsConfig>,
     handler: Arc<dyn HttpHandler>,
+    readiness: Readiness,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
-    let sources = Sources::new("http", Limits::of_http().of_source);
+    let limits = Limits { readiness, ..Limits::of_http() };
+    let sources = Sources::new("http", limits.of_source);
     match secured {
-        Some(config) => serving::serve_http("http", tls::accept("http", listener, sources, config), handler, stopped),
-        None => serving::serve_http("http", serving::accept(listener, sources), handler, stopped),
+        Some(config) => {
+            serving::serve_http("http", tls::accept("http", listener, sources, config), limits, handler, stopped)
+        }
+        None => serving::serve_http("http", serving::accept(listener, sources), limits, handler, stopped),
     }
 }
 

@@ -11,6 +11,7 @@ mod connection_table;
 mod deadline;
 mod guarded_io;
 mod gzip;
+mod hold;
 mod http1;
 mod http2;
 mod inline;

@@ -72,7 +72,7 @@ pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{
     CopyStatus, Directory, Location, MoveStatus, Position, Residence, ShardError, ShardHealth, ShardIdentity,
-    Unconfirmed,
+    Unconfirmed, Whereabouts,
 };
 pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use portcullis_node::Node;
+use portcullis_transport::Readiness;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -21,8 +22,7 @@ const SHARD_POLL_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Health {
     pub(crate) root: Weak<Node>,
-    /// The result of the latest readiness check. It is false before the first.
-    pub(crate) ready: watch::Receiver<bool>,
+    pub(crate) ready: Readiness,
     /// Whether the node has begun to stop. It still answers calls.
     pub(crate) stopping: watch::Receiver<bool>,
     /// Whether the listener is closing. Watches end then and not earlier, because clients reopen them at once.
@@ -31,7 +31,7 @@ pub(crate) struct Health {
 
 impl Health {
     fn current(&self) -> HealthCheckResponse {
-        response(*self.ready.borrow() && !*self.stopping.borrow() && !*self.stopped.borrow())
+        response(self.ready.is_ready() && !*self.stopping.borrow() && !*self.stopped.borrow())
     }
 
     async fn of_shard(&self, name: &str) -> HealthCheckResponse {

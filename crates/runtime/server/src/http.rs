@@ -13,6 +13,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_consensus::LeaseStatus;
 use portcullis_node::{Node, TypeErased};
 use portcullis_service::{Code, Request, Service, bearer};
+use portcullis_transport::Readiness;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -31,7 +32,7 @@ pub(crate) struct Watched {
     pub(crate) recorded: PrometheusHandle,
     pub(crate) monitoring: Monitoring,
     /// The result of the last readiness check.
-    pub(crate) ready: watch::Receiver<bool>,
+    pub(crate) ready: Readiness,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
@@ -103,7 +104,7 @@ impl Watched {
                 }
             }
         }
-        let request = Request { headers, connection: None, message: () };
+        let request = Request { headers: headers.into(), connection: None, message: () };
         let Err(error) = self.service.authorize_monitoring(&request, Instant::now() + ADMITTED_WITHIN).await else {
             return Ok(Access::Tenants);
         };
@@ -141,7 +142,8 @@ impl Watched {
 
     fn render(&self, with_tenants: bool) -> String {
         let node: &Node = &self.node;
-        metrics::gauge!("portcullis_ready", "group" => node.group_id().to_string()).set(u8::from(*self.ready.borrow()));
+        metrics::gauge!("portcullis_ready", "group" => node.group_id().to_string())
+            .set(u8::from(self.ready.is_ready()));
         metrics::gauge!("portcullis_build_info", "id" => node.id().to_string(), "version" => env!("CARGO_PKG_VERSION"))
             .set(1);
         let mut replicas = node.process().replicas();

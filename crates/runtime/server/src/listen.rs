@@ -10,7 +10,7 @@ use portcullis_api_http::Hosts;
 use portcullis_node::Node;
 use portcullis_pki::tls::Members;
 use portcullis_service::Trusted;
-use portcullis_transport::{Dispatcher, GrpcTransport, serve_clients, serve_http, serve_peer_listener};
+use portcullis_transport::{Dispatcher, GrpcTransport, Readiness, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -156,7 +156,7 @@ impl Listeners {
         let http = handed_over(self.http)?;
         let hosts = Hosts::new(http.local_addr()?, serving.callers.are_authenticated(), &serving.http_api_hosts);
         let (announce, stopping) = watch::channel(false);
-        let (reporter, ready) = watch::channel(false);
+        let (ready, reporter) = Readiness::unready();
         node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping.clone())));
         portcullis_transport::meter_calls(
             portcullis_api_grpc::methods()
@@ -176,10 +176,10 @@ impl Listeners {
         };
         let watched = http::Watched {
             node: Arc::clone(node).into(),
-            service: replicas::service(node, serving, &stopped),
+            service: replicas::service(node, serving, &ready, &stopped),
             recorded: metrics,
             monitoring: serving.monitoring.clone(),
-            ready,
+            ready: ready.clone(),
             stopping,
         };
         let replicas = Hosted::start(replicas::Shared {
@@ -200,11 +200,11 @@ impl Listeners {
             client_tls,
             served: [
                 Served::start("client", |stopped| {
-                    serve_clients(client, callers, serving.source_connections, services, stopped)
+                    serve_clients(client, callers, serving.source_connections, services, ready.clone(), stopped)
                 }),
                 Served::start("http", |stopped| {
                     local::serve(&serving.monitoring.data_dir, watched, stopped.clone());
-                    serve_http(http, watchers, handler, stopped)
+                    serve_http(http, watchers, handler, ready, stopped)
                 }),
                 peer,
             ],

@@ -83,14 +83,14 @@ async fn check_replica(node: &Node, stopping: &watch::Receiver<bool>) -> Result<
     }
 }
 
-/// Publishes readiness for the gRPC health service, until the node is dropped.
-pub(crate) async fn report(node: Weak<Node>, ready: watch::Sender<bool>, stopping: watch::Receiver<bool>) {
+/// Publishes readiness for the gRPC health service and the listeners, until the node is dropped.
+pub(crate) async fn report(node: Weak<Node>, publish: impl Fn(bool), stopping: watch::Receiver<bool>) {
     let mut ticks = tokio::time::interval(POLL_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let is_ready = check(&node, &stopping).await.is_ok();
-        ready.send_if_modified(|ready| std::mem::replace(ready, is_ready) != is_ready);
+        publish(is_ready);
     }
 }

@@ -9,7 +9,9 @@ use portcullis_decisions::Log;
 use portcullis_model::GroupId;
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_service::{Backups, Dependencies, Error, EventSender, Redirect, Request, Router, Service};
-use portcullis_transport::{Dispatcher, Handlers, HttpHandler, InlineRequest, Replicas, Services, require_own_cluster};
+use portcullis_transport::{
+    Dispatcher, Handlers, HttpHandler, InlineRequest, Readiness, Replicas, Services, require_own_cluster,
+};
 use portcullis_wire::{Message, v1};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -124,7 +126,10 @@ impl Hosted {
             let backups = backups.unwrap_or_else(|| Backups::new(serving.backups.recipients.clone(), None));
             let serving =
                 Serving { decisions, backups, signals: serving.signals.for_another_replica(), ..serving.clone() };
-            served.insert(replica.group_id(), self.serve(replica, &serving, service(replica, &serving, stopped)));
+            served.insert(
+                replica.group_id(),
+                self.serve(replica, &serving, service(replica, &serving, &watched.ready, stopped)),
+            );
         }
     }
 
@@ -172,7 +177,7 @@ impl Router for Hosted {
         Request { mut headers, connection, message }: Request<v1::CheckRequest>,
     ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         // That is the timeout of the whole stream.
-        headers.remove("grpc-timeout");
+        Arc::make_mut(&mut headers).remove("grpc-timeout");
         let request = InlineRequest { headers, connection, message: message.encode_to_vec().into() };
         Box::pin(async move {
             let frame = self.shared.dispatcher.unary(to, portcullis_api_grpc::INLINE_PATHS[0], request).await;
@@ -188,7 +193,12 @@ fn post(node: &Arc<Node>, serving: &Serving) -> EventSender {
     EventSender::new(node, serving.webhooks.clone(), serving.credentials.clone())
 }
 
-pub(crate) fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Service {
+pub(crate) fn service(
+    node: &Arc<Node>,
+    serving: &Serving,
+    readiness: &Readiness,
+    stopped: &watch::Receiver<bool>,
+) -> Service {
     let dependencies = Dependencies {
         backups: serving.backups.clone(),
         callers: serving.callers.clone(),
@@ -197,6 +207,7 @@ pub(crate) fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Rece
         decisions: serving.decisions.clone(),
         denials: serving.signals.denials(),
         post: post(node, serving),
+        readiness: readiness.clone(),
         stopped: stopped.clone(),
     };
     Service::new(node, dependencies)

@@ -65,9 +65,10 @@ spec:
           # An election is shorter than three periods, so it empties no Service.
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
-            periodSeconds: 3
+            # The Service must drop a node that is cut off before its drained clients reconnect for the second time.
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 3
+            failureThreshold: 2
           lifecycle:
             # Lets the Service stop sending new connections first.
             preStop:

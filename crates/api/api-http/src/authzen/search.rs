@@ -12,7 +12,6 @@ use super::page::Page;
 use super::query::{self, Problem, Query};
 use super::{Caller, with};
 use crate::failure::Failure;
-use crate::transcode::lookup::ATTEMPTS_MAX;
 
 /// Naming the mode keeps the cursor of a historical lookup from giving the past.
 const LINEARIZABLE: v1::Consistency = v1::Consistency { mode: Some(v1::consistency::Mode::Linearizable(true)) };
@@ -56,7 +55,7 @@ pub(super) async fn subjects(
     lookup: Lookup<v1::ListSubjectsRequest>,
 ) -> Result<Response, Failure> {
     let Some((lookup, page)) = lookup else { return nothing(service, caller).await };
-    let found = || service.list_subjects(with(caller.clone(), lookup.clone()));
+    let found = service.list_subjects(with(caller, lookup));
     collect(found, &page, |batch| (batch.subjects.iter().map(subject).collect(), batch.next_page_token)).await
 }
 
@@ -67,7 +66,7 @@ pub(super) async fn resources(
 ) -> Result<Response, Failure> {
     let Some((lookup, page)) = lookup else { return nothing(service, caller).await };
     let resource = |found: &v1::FoundResource| found.missing.is_empty().then(|| entity(&found.resource));
-    let found = || service.list_resources(with(caller.clone(), lookup.clone()));
+    let found = service.list_resources(with(caller, lookup));
     collect(found, &page, |batch| (batch.resources.iter().map(resource).collect(), batch.next_page_token)).await
 }
 
@@ -91,9 +90,9 @@ pub(super) async fn actions(
 }
 
 /// Joins the batches of a lookup into a page. `convert` returns a batch's results, or `None` for a conditional one, and
-/// its token. The lookup is repeated if a result is revoked before the page is complete.
-async fn collect<T, F: Future<Output = Result<Stream<Guarded<T>>, Error>>>(
-    look_up: impl Fn() -> F,
+/// its token.
+async fn collect<T>(
+    look_up: impl Future<Output = Result<Stream<Guarded<T>>, Error>>,
     page: &Page,
     convert: impl Fn(T) -> (Vec<Option<Value>>, String),
 ) -> Result<Response, Failure> {
@@ -107,14 +106,10 @@ async fn collect<T, F: Future<Output = Result<Stream<Guarded<T>>, Error>>>(
         let token = if found.len() < page.size as usize { "" } else { &token };
         results(&found.into_iter().flatten().collect::<Vec<_>>(), &page.token(token))
     };
-    for _ in 0..ATTEMPTS_MAX {
-        match look_up().and_then(TryStreamExt::try_collect).await.map(|batches| Guarded::all(batches).map(respond)) {
-            Ok(response) if response.may_send() => return Ok(response.into_response()),
-            Ok(_) => {}
-            Err(error) => return empty_if_unknown(error),
-        }
+    match look_up.and_then(TryStreamExt::try_collect).await {
+        Ok(batches) => Ok(Guarded::all(batches).map(respond).into_response()),
+        Err(error) => empty_if_unknown(error),
     }
-    Err(portcullis_transport::answer_changing().into())
 }
 
 /// Returns an empty page, if the caller may search.

@@ -7,11 +7,13 @@
 
 use std::fmt::{self, Write};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use portcullis_service::{Request, Service, TENANT_HEADER};
+use portcullis_service::{Guarded, Request, Service, TENANT_HEADER};
+use portcullis_transport::{ConnectionInfo, decide_until_current};
 use portcullis_wire::{CLUSTER_HEADER, v1};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
@@ -83,9 +85,24 @@ pub(super) fn parse(codec: Codec, headers: &HeaderMap, body: &[u8]) -> Option<v1
     })
 }
 
-pub(super) async fn call(service: &Service, mut head: Parts, message: v1::CheckRequest) -> Result<Response, Failure> {
-    let checked =
-        service.check(Request { headers: head.headers, connection: head.extensions.remove(), message }).await?;
+/// Answers the request `parsed`, which [`parse`] has returned for `body`.
+pub(super) async fn call(
+    service: &Service,
+    codec: Codec,
+    mut head: Parts,
+    body: &[u8],
+    parsed: v1::CheckRequest,
+) -> Result<Response, Failure> {
+    let connection = head.extensions.remove::<ConnectionInfo>();
+    let headers = Arc::new(head.headers);
+    // A second decision is so rare that parsing again costs less than keeping a copy.
+    let mut parsed = Some(parsed);
+    let decide = || {
+        let message =
+            parsed.take().or_else(|| parse(codec, &headers, body)).expect("INVARIANT: the body was parsed before");
+        service.check(Request { headers: Arc::clone(&headers), connection: connection.clone(), message })
+    };
+    let checked = decide_until_current(decide, Guarded::may_send).await?;
     let respond = |checked| crate::json(print(&checked).expect("INVARIANT: writing to a string never fails"));
     Ok(checked.map(respond).into_response())
 }

@@ -22,7 +22,7 @@ use crate::envelope::{envelop, envelopes};
 use crate::failure::Failure;
 
 /// The most calls in a row that send nothing.
-pub(crate) const ATTEMPTS_MAX: usize = 8;
+const ATTEMPTS_MAX: usize = 8;
 
 /// A lookup that can be called again.
 pub(super) struct Lookup {

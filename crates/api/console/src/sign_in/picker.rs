@@ -35,7 +35,8 @@ async fn members(visit: &Visit) -> BTreeMap<String, Vec<String>> {
     let filter = Some(v1::RelationshipFilter { resource_type: "group".to_owned(), ..Default::default() });
     let message = v1::ReadRelationshipsRequest { filter, page_size: MEMBERSHIPS_MAX, ..Default::default() };
     let headers = HeaderMap::from_iter([(HeaderName::from_static("grpc-timeout"), HeaderValue::from_static("1S"))]);
-    let found = visit.console.service.read_relationships(Request { headers, connection: None, message }).await;
+    let found =
+        visit.console.service.read_relationships(Request { headers: headers.into(), connection: None, message }).await;
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for relationship in found.unwrap_or_default().relationships {
         if let Some((group, user)) =

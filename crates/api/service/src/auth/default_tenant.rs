@@ -29,7 +29,7 @@ impl Service {
         let tenant = self.default_tenant(request, request.message.is_read()).await?;
         if !tenant.is_empty() {
             let value = HeaderValue::try_from(tenant).expect("INVARIANT: a tenant is printable ASCII");
-            request.headers.insert(TENANT_HEADER, value);
+            std::sync::Arc::make_mut(&mut request.headers).insert(TENANT_HEADER, value);
         }
         Ok(())
     }

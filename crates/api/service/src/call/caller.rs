@@ -27,7 +27,7 @@ impl Caller {
         // Without authentication, the header names the caller.
         let on_behalf_of = if service.callers.are_authenticated() { named(&request.headers)? } else { None };
         if on_behalf_of.is_some() {
-            request.headers.remove(AS);
+            std::sync::Arc::make_mut(&mut request.headers).remove(AS);
         }
         let (own, message) = Call::streamed(service, request).await?.split();
         Ok((Self { own, on_behalf_of }, message))

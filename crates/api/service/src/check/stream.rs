@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
+use portcullis_call::decide_until_current;
 use portcullis_call::routing::routed;
 use portcullis_eval::PREFETCH;
 use portcullis_model::limit;
@@ -91,7 +92,7 @@ fn answers(
     })
 }
 
-/// Answers one check. Only a failure of the stream or of the caller's authorization ends the stream.
+/// Answers one check. Only a failure of the stream, of the caller's authorization or of the whole node ends the stream.
 async fn answer(
     session: Arc<Session>,
     request: Result<v1::StreamCheckRequest, Error>,
@@ -102,6 +103,10 @@ async fn answer(
     match session.check(v1::CheckRequest { tenant, item, consistency }, deadline).await {
         Ok(result) => Ok(result.map(|result| v1::StreamCheckResponse { result: Some(result), ..response })),
         Err(error) if matches!(error.details().code, Code::Unauthenticated | Code::PermissionDenied) => Err(error),
+        // A stream outlasts the draining of its connection, and would fail every further check here.
+        Err(error) if error.details().code == Code::Unavailable && session.service.readiness.is_draining() => {
+            Err(error)
+        }
         Err(error) => {
             let error::Details { code, reason, message, .. } = error.into_details();
             let error_reason = reason.unwrap_or_default();
@@ -161,6 +166,13 @@ impl Session {
     ) -> Result<Guarded<v1::CheckResponse>, Error> {
         let call = Call::within(service, &self.request, message, deadline).await?;
         let response = service.check_admitted(&call).await?;
+        if response.may_send() {
+            return Ok(response);
+        }
+        let again = || async {
+            service.check_admitted(&Call::within(service, &self.request, call.message.clone(), deadline).await?).await
+        };
+        let response = Box::pin(decide_until_current(again, Guarded::may_send)).await?;
         if response.may_send() { Ok(response) } else { Err(error::check(&CheckError::Undecided)) }
     }
 }

@@ -32,8 +32,6 @@ pub(crate) struct Account {
     flushes: AtomicU64,
     /// Whether one of them was delayed, and has not been revalidated since.
     has_delayed: AtomicBool,
-    /// Whether a written response has failed revalidation.
-    poisoned: AtomicBool,
     close_requested: Notify,
 }
 
@@ -72,13 +70,16 @@ impl Account {
             written: Mutex::default(),
             flushes: AtomicU64::new(0),
             has_delayed: AtomicBool::new(false),
-            poisoned: AtomicBool::new(false),
             close_requested: Notify::new(),
         })
     }
 
     pub(crate) fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    pub(crate) fn opened(&self) -> Instant {
+        self.opened
     }
 
     /// Registers a call, which ends when the returned value is dropped.
@@ -151,12 +152,10 @@ impl Account {
         self.has_delayed.load(Ordering::Relaxed)
     }
 
-    /// Revalidates the unflushed responses, and blocks all further writes if any fails.
-    pub(crate) fn revalidate(&self) {
+    /// Revalidates the unflushed responses, and returns the first guard that fails.
+    pub(crate) fn revalidate(&self) -> Option<ResponseGuard> {
         self.has_delayed.store(false, Ordering::Relaxed);
-        if !self.written().iter().all(ResponseGuard::may_send) {
-            self.poisoned.store(true, Ordering::Relaxed);
-        }
+        self.written().iter().find(|guard| !guard.may_send()).cloned()
     }
 
     /// Clears the guards after a complete flush.
@@ -171,10 +170,6 @@ impl Account {
 
     fn written(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {
         self.written.lock().expect("INVARIANT: nothing panics while holding the guards")
-    }
-
-    pub(crate) fn is_poisoned(&self) -> bool {
-        self.poisoned.load(Ordering::Relaxed)
     }
 
     pub(crate) fn exceeds_unread_limit(&self) -> bool {

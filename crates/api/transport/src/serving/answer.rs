@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -14,6 +14,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::account::{Account, InFlightCall};
+use super::hold::{self, Hold};
 use crate::error;
 use crate::response_guard::{self, Guarded, ResponseGuard, StreamGuards};
 
@@ -29,6 +30,7 @@ pub(crate) struct Answer {
     response_guard: Option<ResponseGuard>,
     emissions: Option<StreamGuards>,
     stage: Stage,
+    hold: Hold,
     protocol: Protocol,
     call: Arc<InFlightCall>,
 }
@@ -56,7 +58,15 @@ impl Answer {
     pub(crate) fn to(call: Arc<InFlightCall>, protocol: Protocol, mut response: Response<Body>) -> Response<Self> {
         let response_guard = response.extensions_mut().remove::<ResponseGuard>();
         let emissions = response.extensions_mut().remove::<StreamGuards>();
-        response.map(|body| Self { body, response_guard, emissions, stage: Stage::Waits, protocol, call })
+        response.map(|body| Self {
+            body,
+            response_guard,
+            emissions,
+            stage: Stage::Waits,
+            hold: Hold::default(),
+            protocol,
+            call,
+        })
     }
 
     /// Returns a chunk without bytes, which can end the stream.
@@ -64,17 +74,20 @@ impl Answer {
         Chunk::new(Bytes::new(), None, Instant::now(), &self.call.account)
     }
 
+    /// Returns whether one guard covers the whole response, which is then complete and has one message.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.response_guard.is_some()
+    }
+
     /// Returns the error that ends the response, if too much is unread or revalidation fails.
-    fn refusal(&self) -> Option<Status> {
+    fn poll_refusal(&mut self, context: &mut Context<'_>) -> Poll<Option<Status>> {
         if self.call.account.exceeds_unread_limit() {
-            return Some(unread(self.call.account.limits().unread_bytes));
+            return Poll::Ready(Some(unread(self.call.account.limits().unread_bytes)));
         }
         // Frames after the first belong to the same response, which has already been revalidated.
-        if self.stage != Stage::Waits {
-            return None;
-        }
-        let response_guard = self.response_guard.as_ref()?;
-        (!response_guard.may_send()).then(response_guard::changed)
+        let (Stage::Waits, Some(guard)) = (self.stage, &self.response_guard) else { return Poll::Ready(None) };
+        let may_send = ready!(self.hold.poll_one(context, guard));
+        Poll::Ready(if may_send { None } else { Some(response_guard::changed()) })
     }
 }
 
@@ -89,7 +102,7 @@ impl http_body::Body for Answer {
         if self.stage == Stage::Refused {
             return Poll::Ready(None);
         }
-        if let Some(refusal) = self.refusal() {
+        if let Some(refusal) = ready!(self.poll_refusal(context)) {
             self.stage = Stage::Refused;
             return Poll::Ready(Some(match self.protocol {
                 Protocol::Grpc => trailers(&refusal).map(Frame::trailers),
@@ -99,7 +112,7 @@ impl http_body::Body for Answer {
         self.stage = Stage::Leaves;
         // A chunk may hold many messages, of which the first was revalidated when this poll began.
         let began = Instant::now();
-        let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(context));
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         let response_guard = self.response_guard.clone().or_else(|| self.emissions.as_ref()?.take());
         // HTTP/1 queues a chunk behind earlier bytes without reading it, so `Buf::chunk` may come too late.
         if let (Protocol::Http1, Some(response_guard)) = (self.protocol, &response_guard) {
@@ -150,17 +163,17 @@ impl Chunk {
         }
     }
 
-    /// Returns a whole response as one chunk, or the error that replaces it, as the first poll of an [`Answer`] does.
-    pub(super) fn whole(response: Guarded<Bytes>, account: &Arc<Account>) -> Result<Self, Status> {
+    /// Returns a whole response as one chunk, or `None` if it fails revalidation.
+    pub(super) fn whole(response: Guarded<Bytes>, account: &Arc<Account>) -> Result<Option<Self>, Status> {
         if account.exceeds_unread_limit() {
             return Err(unread(account.limits().unread_bytes));
         }
         let began = Instant::now();
         if !response.may_send() {
-            return Err(response_guard::changed());
+            return Ok(None);
         }
         let (bytes, response_guard) = response.into_parts();
-        Ok(Self::new(bytes, response_guard, began, account))
+        Ok(Some(Self::new(bytes, response_guard, began, account)))
     }
 
     pub(crate) fn is_guarded(&self) -> bool {
@@ -173,8 +186,9 @@ impl Chunk {
     }
 
     /// Returns whether the chunk may still be sent.
-    pub(crate) fn revalidate(&self) -> bool {
-        let may_send = self.response_guard.as_ref().is_none_or(ResponseGuard::may_send);
+    pub(crate) async fn revalidate(&mut self) -> bool {
+        let Some(response_guard) = &self.response_guard else { return true };
+        let may_send = hold::revalidate(response_guard).await;
         self.revalidated_at.set(Instant::now());
         may_send
     }
@@ -274,7 +288,7 @@ mod tests {
         assert_eq!(allowed.map(|chunk| chunk.chunk().to_vec()).as_deref(), Some(b"allow".as_slice()));
         let trailers = first_frame(&account, ResponseGuard::new(|| false)).await.into_trailers();
         assert_eq!(trailers.ok().expect("no data may be sent")["grpc-status"], "14");
-        assert!(!account.is_poisoned());
+        assert!(account.revalidate().is_none(), "the connection stays open");
     }
 
     #[tokio::test(start_paused = true)]

@@ -83,6 +83,11 @@ impl Slot {
     pub(crate) fn listener(&self) -> &'static str {
         self.table.listener
     }
+
+    /// Returns how many connections the listener had admitted before this one.
+    pub(crate) fn number(&self) -> u64 {
+        self.id
+    }
 }
 
 impl Drop for Slot {

@@ -11,13 +11,15 @@ use axum::response::IntoResponse;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
-use http::{Request, Response};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::transport::server::Connected;
 use tower::ServiceExt;
@@ -26,9 +28,10 @@ use super::account::InFlightCall;
 use super::answer::{Answer, Protocol};
 use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
+use super::hold;
 use super::limits::Limits;
-use crate::DEADLINE_MAX;
 use crate::response_guard::{self, Replacement, ResponseGuard};
+use crate::{DEADLINE_MAX, meter};
 
 pub trait HttpHandler: Send + Sync {
     fn call(&self, request: axum::extract::Request) -> BoxFuture<'_, axum::response::Response>;
@@ -44,6 +47,7 @@ impl HttpHandler for Router {
 pub(crate) fn serve<C, I>(
     name: &'static str,
     connections: C,
+    limits: Limits,
     handler: Arc<dyn HttpHandler>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()>
@@ -51,7 +55,7 @@ where
     C: Stream<Item = io::Result<I>> + Send + 'static,
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    super::serve(name, connections, Limits::of_http(), stopped, move |connection, slot, stopped| {
+    super::serve(name, connections, limits, stopped, move |connection, slot, stopped| {
         serve_one(connection, slot, Arc::clone(&handler), stopped)
     })
 }
@@ -63,11 +67,12 @@ where
     let account = Arc::clone(&slot.account);
     let arrived = super::connection_info(&connection);
     let connection = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
+    let (listener, number) = (slot.listener(), slot.number());
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(arrived) = &arrived {
             request.extensions_mut().insert(arrived.clone());
         }
-        answer(Arc::clone(&handler), Arc::new(account.begin_call()), request)
+        answer(Arc::clone(&handler), Arc::new(account.begin_call()), request, listener, number)
     });
     let mut served = pin!(Limits::http1().serve_connection(connection, service));
     let is_overdue = async {
@@ -92,22 +97,35 @@ async fn answer(
     handler: Arc<dyn HttpHandler>,
     call: Arc<InFlightCall>,
     request: Request<Incoming>,
+    listener: &'static str,
+    number: u64,
 ) -> Result<Response<Answer>, Infallible> {
     let answered = pin!(handler.call(request.map(axum::body::Body::new)));
     let within = call.account.limits().answer_within.unwrap_or(DEADLINE_MAX);
     let answered = super::deadline::within(Some(within), answered).await;
     let mut response = answered.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response());
     // The status line alone may allow access, so the guard covers the head as well as the body.
-    match response.extensions().get::<ResponseGuard>() {
-        Some(guard) if guard.may_send() => call.account.write(guard),
-        Some(_) => {
+    if let Some(guard) = response.extensions().get::<ResponseGuard>() {
+        if hold::revalidate(guard).await {
+            call.account.write(guard);
+        } else {
             let changed = response_guard::changed();
             response = match response.extensions().get::<Replacement>() {
                 Some(Replacement(replace)) => replace(changed),
                 None => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", changed.message())).into_response(),
             };
         }
-        None => {}
+    }
+    // Closing an idle connection instead would fail a request that is already on its way.
+    if call
+        .account
+        .limits()
+        .readiness
+        .drain_time(call.account.opened(), number)
+        .is_some_and(|time| time <= Instant::now())
+    {
+        meter::connection_closed(listener, "unready");
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(Answer::to(call, Protocol::Http1, response.map(Body::new)))
 }
@@ -151,7 +169,7 @@ mod tests {
             .route("/head", get(|| async move { head().map(|_| [("decision", "allow")]) }))
             .route("/stream", get(|| async move { http_stream(stream::iter([Ok::<_, Infallible>(allow())])) }));
         let ((near, mut client), (_stop, stopped)) = (tokio::io::duplex(1), watch::channel(false));
-        serve("test", stream::iter([Ok(near)]), Arc::new(router), stopped);
+        serve("test", stream::iter([Ok(near)]), Limits::of_http(), Arc::new(router), stopped);
         let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
         client.write_all(request.as_bytes()).await.unwrap();
         let mut received = String::from(char::from(client.read_u8().await.unwrap()));

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::{FutureExt, Stream};
+use futures::future::{self, BoxFuture};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, Stream, StreamExt};
 use h2::server::{Connection, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
 use http::{Request, Response};
@@ -31,9 +32,9 @@ use super::inline::InlineCall;
 use super::limits::Limits;
 use super::services::Services;
 use super::{gzip, request, respond};
-use crate::ConnectionInfo;
 use crate::call_meter::MeasuredCall;
 use crate::dispatch::forward;
+use crate::{ConnectionInfo, meter};
 
 /// The most calls that a connection runs itself before it lets other tasks run. Further ones get tasks of their own, which
 /// other threads may take.
@@ -79,6 +80,10 @@ where
         () = &mut stop => return,
     };
     let mut dead = pin!(keep_alive(connection.ping_pong(), account));
+    let drained = account.limits().readiness.clone().until_drained(account.opened(), slot.number());
+    let drained = drained.map(|()| meter::connection_closed(slot.listener(), "unready"));
+    // The set polls its member only when that was woken, and not for every call.
+    let mut stop = FuturesUnordered::from_iter([future::select(stop, Box::pin(drained))]);
     let mut is_stopping = false;
     loop {
         tokio::select! {
@@ -87,7 +92,7 @@ where
             }
             () = &mut overdue => break,
             () = &mut dead => break,
-            () = &mut stop, if !is_stopping => {}
+            _ = stop.next(), if !is_stopping => {}
         }
         is_stopping = true;
         connection.graceful_shutdown();

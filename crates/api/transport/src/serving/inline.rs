@@ -13,14 +13,15 @@ use std::sync::Arc;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::Request;
+use portcullis_call::DECISIONS_MAX;
 use tonic::{Code, Status};
 
 use super::account::InFlightCall;
 use super::answer::Chunk;
-use super::services::{Encoded, InlineRequest, Services};
+use super::services::{InlineRequest, Services};
 use super::{deadline, gzip, request, respond};
 use crate::call_meter::MeasuredCall;
-use crate::{ConnectionInfo, Guarded, cluster_identity};
+use crate::{ConnectionInfo, cluster_identity, response_guard};
 
 /// A call of the inline method at the position `index`.
 pub(super) struct InlineCall {
@@ -41,14 +42,8 @@ impl InlineCall {
                 answered = self.answer(own.as_ref(), request) => answered,
                 _ = poll_fn(|context| respond.poll_reset(context)) => return Code::Cancelled,
             };
-            let mut is_forwarded = false;
-            let chunk = answered.and_then(|answer| {
-                let bytes = answer.map(|encoded| {
-                    is_forwarded = encoded.is_forwarded;
-                    encoded.bytes
-                });
-                Chunk::whole(bytes, &self.call.account)
-            });
+            let is_forwarded = matches!(answered, Ok((_, true)));
+            let chunk = answered.map(|(chunk, _)| chunk);
             // The stream is the only place to report an error to.
             respond::send_unary(chunk, own.as_ref(), is_forwarded, trailers, respond)
                 .await
@@ -57,19 +52,32 @@ impl InlineCall {
         measured.run(pin!(served), |code| *code).await;
     }
 
+    /// Returns a response that has just been revalidated, and whether another node has produced it.
     async fn answer(
         &self,
         own: Option<&http::HeaderValue>,
         request: Request<RecvStream>,
-    ) -> Result<Guarded<Encoded>, Status> {
+    ) -> Result<(Chunk, bool), Status> {
         let (mut head, body) = request.into_parts();
         cluster_identity::check(own, &head.headers)?;
         let timeout = deadline::timeout(&head.headers, self.call.account.limits().answer_within);
         let body = request::Request::new(body, gzip::Decoder::negotiate(&mut head.headers), Arc::clone(&self.call));
         let answered = async {
             let message = body.only_message().await?;
-            let request = InlineRequest { headers: head.headers, connection: self.connection.clone(), message };
-            self.services.inline[self.index].call(request).await
+            let headers = Arc::new(head.headers);
+            for _ in 0..DECISIONS_MAX {
+                let connection = self.connection.clone();
+                let request = InlineRequest { headers: Arc::clone(&headers), connection, message: message.clone() };
+                let mut is_forwarded = false;
+                let bytes = self.services.inline[self.index].call(request).await?.map(|encoded| {
+                    is_forwarded = encoded.is_forwarded;
+                    encoded.bytes
+                });
+                if let Some(chunk) = Chunk::whole(bytes, &self.call.account)? {
+                    return Ok((chunk, is_forwarded));
+                }
+            }
+            Err(response_guard::changed())
         };
         deadline::within(timeout, pin!(answered)).await?
     }
@@ -77,6 +85,8 @@ impl InlineCall {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use bytes::Bytes;
     use futures::future::BoxFuture;
     use futures::{future, stream};
@@ -86,11 +96,16 @@ mod tests {
     use tonic::service::Routes;
 
     use super::super::limits::Limits;
-    use super::super::{InlineMethod, serve_grpc};
+    use super::super::{Encoded, InlineMethod, serve_grpc};
     use super::*;
+    use crate::Guarded;
 
-    /// Returns its message, which says whether access is `revoked` meanwhile, or the call `waits` for ever.
-    struct Echo;
+    /// Returns its message, which says whether access is `revoked` meanwhile, the first answer is outdated `once`, or the call `waits`
+    /// for ever.
+    #[derive(Default)]
+    struct Echo {
+        was_outdated: AtomicBool,
+    }
 
     impl InlineMethod for Echo {
         fn serves(&self, path: &str, _: &HeaderMap) -> bool {
@@ -105,7 +120,9 @@ mod tests {
                 if message == "waits" {
                     future::pending::<()>().await;
                 }
-                Ok(Guarded::new(Encoded { bytes: message.clone(), is_forwarded: false }, move || message != "revoked"))
+                let is_outdated =
+                    message == "revoked" || (message == "once" && !self.was_outdated.swap(true, Ordering::Relaxed));
+                Ok(Guarded::new(Encoded { bytes: message, is_forwarded: false }, move || !is_outdated))
             })
         }
     }
@@ -113,7 +130,7 @@ mod tests {
     async fn connect() -> (SendRequest<Bytes>, watch::Sender<bool>) {
         let ((near, far), (stop, stopped)) = (tokio::io::duplex(1 << 16), watch::channel(false));
         let mut services = Services::from(Routes::default());
-        services.inline.push(Box::new(Echo));
+        services.inline.push(Box::new(Echo::default()));
         serve_grpc("test", stream::iter([Ok(near)]), Limits::of_clients(), services, stopped);
         let (client, connection) = h2::client::handshake(far).await.unwrap();
         tokio::spawn(connection);
@@ -140,10 +157,11 @@ mod tests {
     #[tokio::test]
     async fn only_one_whole_message_is_answered_and_only_while_its_guard_holds() {
         let (client, _stop) = connect().await;
-        let cases: [(_, &[&[u8]], _, &[u8]); 9] = [
+        let cases: [(_, &[&[u8]], _, &[u8]); 10] = [
             (PLAIN, &[b"\0\0\0\0\x05allow"], "0", b"allow"),
             (PLAIN, &[b"\0\0", b"\0\0\x05al", b"low", b""], "0", b"allow"),
             (PLAIN, &[b"\0\0\0\0\x07revoked"], "14", b""),
+            (PLAIN, &[b"\0\0\0\0\x04once"], "0", b"once"),
             (PLAIN, &[b""], "13", b""),
             (PLAIN, &[b"\0\0\0\0\x05al"], "13", b""),
             (PLAIN, &[b"\0\0\0\0\x01a", b"\0\0\0\0\x01b"], "13", b""),

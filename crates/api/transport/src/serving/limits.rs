@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hyper::server::conn::http1;
 use nix::sys::resource::{Resource, getrlimit};
+use portcullis_call::Readiness;
 use portcullis_model::limit;
 
 use crate::DEADLINE_MAX;
@@ -74,6 +75,8 @@ pub(crate) struct Limits {
     pub(crate) unread_timeout: Duration,
     /// Keepalive ping interval and ping timeout.
     pub(crate) silent: (Duration, Duration),
+    /// Limits the life of a connection while the node is unready.
+    pub(crate) readiness: Readiness,
 }
 
 impl Limits {
@@ -96,6 +99,7 @@ impl Limits {
             idle: Duration::from_hours(1),
             unread_timeout: DEADLINE_MAX,
             silent: (Duration::from_secs(20), Duration::from_secs(10)),
+            readiness: Readiness::default(),
         }
     }
 

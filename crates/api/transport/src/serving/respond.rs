@@ -3,17 +3,20 @@
 //! Bytes that the connection has accepted cannot be withdrawn without closing it. Guarded bytes are therefore handed
 //! over only as far as the stream's flow-control window allows, and the rest is revalidated when the window opens. A
 //! revocation then fails that stream alone.
+//!
+//! gRPC never retries a call whose headers have arrived. A guarded unary response is therefore polled, and so revalidated, before its
+//! headers are sent, and a refusal has trailers only.
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use bytes::Buf;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use http_body::Body;
+use http_body::{Body, Frame};
 use tonic::{Code, Status};
 
 use super::answer::{Answer, Chunk, trailers};
@@ -61,19 +64,29 @@ pub(super) async fn send(
     mut respond: SendResponse<Chunk>,
 ) -> Result<Code, Ended> {
     let (mut head, mut body) = response.into_parts();
+    let mut first = None;
+    if body.is_guarded() {
+        first = Some(next_frame(&mut body, |context| respond.poll_reset(context)).await?);
+    }
+    let mut is_empty = first.is_none() && body.is_end_stream();
+    if let Some(Some(Ok(frame))) = &first
+        && let Some(trailers) = frame.trailers_ref()
+    {
+        head.headers.extend(trailers.clone());
+        is_empty = true;
+    }
     let early = code(&head.headers);
     override_status(&mut head.headers);
-    let is_empty = body.is_end_stream();
     let mut stream = respond.send_response(Response::from_parts(head, ()), is_empty)?;
     if is_empty {
         return Ok(early);
     }
     loop {
-        let next = poll_fn(|context| match stream.poll_reset(context) {
-            Poll::Ready(_) => Poll::Ready(Err(Ended(Code::Cancelled))),
-            Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
-        });
-        let Some(frame) = next.await? else {
+        let next = match first.take() {
+            Some(first) => first,
+            None => next_frame(&mut body, |context| stream.poll_reset(context)).await?,
+        };
+        let Some(frame) = next else {
             stream.send_data(body.empty_chunk(), true)?;
             return Ok(early);
         };
@@ -93,6 +106,18 @@ pub(super) async fn send(
             }
         }
     }
+}
+
+/// Waits for the next frame of a body, unless the client resets the stream.
+async fn next_frame<T>(
+    body: &mut Answer,
+    mut poll_reset: impl FnMut(&mut Context<'_>) -> Poll<T>,
+) -> Result<Option<Result<Frame<Chunk>, Status>>, Ended> {
+    poll_fn(|context| match poll_reset(context) {
+        Poll::Ready(_) => Poll::Ready(Err(Ended(Code::Cancelled))),
+        Poll::Pending => Pin::new(&mut *body).poll_frame(context).map(Ok),
+    })
+    .await
 }
 
 /// Sends one message or an error, and returns the status code. `own` is the node's cluster, if the call asked for it.
@@ -151,7 +176,7 @@ async fn send_chunk(mut chunk: Chunk, stream: &mut SendStream<Chunk>) -> Result<
         while stream.capacity() == 0 {
             poll_fn(|context| stream.poll_capacity(context)).await.ok_or(Ended(Code::Cancelled))??;
         }
-        if (must_wait || chunk.is_stale()) && !chunk.revalidate() {
+        if (must_wait || chunk.is_stale()) && !Box::pin(chunk.revalidate()).await {
             match trailers(&response_guard::changed()) {
                 Ok(trailers) if chunk.remaining() == length => stream.send_trailers(trailers)?,
                 // Clients report a status inside a message as INTERNAL. This is the only code that they map to

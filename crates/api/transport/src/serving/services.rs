@@ -70,7 +70,7 @@ pub trait InlineMethod: Send + Sync {
 #[derive(Clone)]
 pub struct InlineRequest {
     /// The metadata.
-    pub headers: HeaderMap,
+    pub headers: Arc<HeaderMap>,
     /// The connection, if it uses TLS.
     pub connection: Option<ConnectionInfo>,
     /// The encoded message, without its prefix.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use portcullis_consensus::clock::Reading;
 use portcullis_consensus::{Reached, ReadError, ReadWatermark, View as Shown};
 use portcullis_eval::{Program, Snapshot};
@@ -294,6 +295,32 @@ impl Node {
     /// Returns whether this node can serve a linearizable check from its lease now.
     pub fn holds_lease(&self) -> bool {
         self.group.begin_read().is_ok()
+    }
+
+    /// Returns a wait, until `deadline` at most, for the entries that are pending now. Returns `None` if there are none, or if no
+    /// revalidation can pass anyway.
+    pub fn pending_writes(self: &Arc<Self>, deadline: Instant) -> Option<BoxFuture<'static, ()>> {
+        let (began, view) = self.group.begin_read().ok()?;
+        if view.pending() == 0 {
+            return None;
+        }
+        let node = Arc::clone(self);
+        Some(Box::pin(async move {
+            // The revalidation that follows decides, however the wait has ended.
+            let _ = node.group.wait_registered(&began, deadline).await;
+        }))
+    }
+
+    /// Fails unless a token is from a tenant's history, and this node has reached it.
+    pub async fn validate_token(&self, token: Token, tenant: &TenantId, deadline: Instant) -> Result<(), ViewError> {
+        if token.group == self.group_id || !self.process.directory().has_listed(token.group) {
+            let revision = self.check_group(token)?;
+            if revision > self.visible() {
+                Box::pin(self.group.unless_cut_off(self.group.wait_reached(revision.0, deadline))).await?;
+            }
+            self.history().check_not_lost(revision)?;
+        }
+        self.shards().require_not_lost(tenant, token)
     }
 
     pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {

@@ -96,6 +96,7 @@ async fn serve(node: &Arc<Node>, stopped: watch::Receiver<bool>) -> SocketAddr {
         decisions: Log::default(),
         denials: None,
         post: EventSender::new(node, Webhooks::default(), None),
+        readiness: <_>::default(),
         stopped: stopped.clone(),
     };
     let service = Service::new(node, dependencies);
@@ -105,7 +106,7 @@ async fn serve(node: &Arc<Node>, stopped: watch::Receiver<bool>) -> SocketAddr {
     let services = Services::of_clients(node, routes, dispatcher.inline(inline.collect()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    serve_clients(listener, None, limit::SOURCE_CONNECTIONS, services, stopped);
+    serve_clients(listener, None, limit::SOURCE_CONNECTIONS, services, <_>::default(), stopped);
     address
 }
 
