@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -44,6 +45,15 @@ const (
 	reasonOutcomeUnknown   = "OUTCOME_UNKNOWN"
 	reasonShardUnconfirmed = "SHARD_UNCONFIRMED"
 	reasonClusterMismatch  = "CLUSTER_MISMATCH"
+)
+
+const (
+	headersBytesMax = 16 << 10
+	// HTTP/2 counts headerOverheadBytes for each header, besides its name and value.
+	headerOverheadBytes = 32
+	// grpc-go gives the status of a response that is not gRPC, and its own refusal of a server's limit, only as text.
+	httpStatusPrefix  = "unexpected HTTP status code received from server: "
+	headerLimitPrefix = "header list size to send violates the maximum size"
 )
 
 // Error is the type of every error that this package returns.
@@ -139,6 +149,10 @@ func fromGRPC(err error) *Error {
 		}
 	}
 	switch {
+	case e.Reason == "" && (strings.HasPrefix(e.Message, httpStatusPrefix+"431") || strings.HasPrefix(e.Message, headerLimitPrefix)):
+		return headersTooLarge()
+	case e.Reason == "" && strings.HasPrefix(e.Message, httpStatusPrefix+"413"):
+		return messageTooLarge()
 	case e.Reason == "" && isBrokenStream(e.Message):
 		e.Code, e.status = codes.Unavailable, nil
 	case e.Message == "" && e.Code == codes.Unimplemented:
@@ -164,6 +178,32 @@ func interrupted(err error) *Error {
 func invalid(format string, arguments ...any) *Error {
 	err := fmt.Errorf(format, arguments...)
 	return &Error{Code: codes.InvalidArgument, Message: err.Error(), cause: errors.Unwrap(err)}
+}
+
+// requireSmall refuses headers that no node accepts. A proxy might close the connection, with its other calls.
+func requireSmall(headers metadata.MD) error {
+	size := 0
+	for key, values := range headers {
+		for _, value := range values {
+			size += len(key) + len(value) + headerOverheadBytes
+		}
+	}
+	if size > headersBytesMax {
+		return headersTooLarge()
+	}
+	return nil
+}
+
+func headersTooLarge() *Error {
+	message := "the request's headers, including the token, are too large: a node accepts 16 KiB, and a proxy may accept less; " +
+		"use a smaller token, such as one with fewer groups"
+	return &Error{Code: codes.ResourceExhausted, Reason: "HEADERS_TOO_LARGE", Message: message}
+}
+
+func messageTooLarge() *Error {
+	message := "the request exceeds a proxy's limit on request size, such as nginx's `client_max_body_size`, which is 1 MiB by " +
+		"default: raise that limit, or split the call"
+	return &Error{Code: codes.ResourceExhausted, Reason: "MESSAGE_TOO_LARGE", Message: message}
 }
 
 func malformedResponse(problem string) *Error {

@@ -124,6 +124,9 @@ func (c *Client) run(ctx context.Context, policy policy, tenant string, send sen
 	if err != nil {
 		return nil, err
 	}
+	if err := requireSmall(outgoing); err != nil {
+		return nil, err
+	}
 	c.pool.resolve(ctx, call.timeout/resolveShare)
 	last, failure := call.run(ctx, outgoing, send)
 	switch {

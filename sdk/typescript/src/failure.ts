@@ -39,9 +39,16 @@ const ELSEWHERE = ["TOO_MANY_WATCHERS", "WATCHER_TOO_SLOW"];
 /** Reasons that do not tell whether a write was applied. */
 const UNCERTAIN = ["", "OUTCOME_UNKNOWN", "SHARD_UNCONFIRMED", "DEADLINE_EXCEEDED", "UNEXPECTED_OUTCOME"];
 
+const HEADERS_BYTES_MAX = 16 * 1024;
+/** HTTP/2 counts this much for each header, besides its name and value. */
+const HEADER_OVERHEAD_BYTES = 32;
+
 export function failureOf(thrown: unknown): Failure {
   if (thrown instanceof PortcullisError) return { error: thrown };
   const status = ConnectError.from(thrown);
+  // Connect gives the status of a response that is not gRPC only as text.
+  if (status.rawMessage === "HTTP 431") return { error: headersTooLarge() };
+  if (status.rawMessage === "HTTP 413") return { error: messageTooLarge() };
   // Connect gives a broken connection one of many codes, which then says nothing about the call.
   if (!status.metadata.has("grpc-status")) {
     const unsent = status.cause instanceof ConnectionError ? status.cause : undefined;
@@ -95,6 +102,27 @@ export function afterUncertainAttempt(last: PortcullisError): PortcullisError {
     retryAfterMs: last.retryAfterMs,
     cause: last,
   });
+}
+
+/** Refuses headers that no node accepts. A node or a proxy might close the connection, with its other calls. */
+export function requireSmall(headers: Headers): void {
+  let size = 0;
+  for (const [name, value] of headers) size += name.length + value.length + HEADER_OVERHEAD_BYTES;
+  if (size > HEADERS_BYTES_MAX) throw headersTooLarge();
+}
+
+function headersTooLarge(): PortcullisError {
+  const message =
+    "the request's headers, including the token, are too large: a node accepts 16 KiB, and a proxy may accept less; " +
+    "use a smaller token, such as one with fewer groups";
+  return new PortcullisError("resource_exhausted", message, { reason: "HEADERS_TOO_LARGE" });
+}
+
+function messageTooLarge(): PortcullisError {
+  const message =
+    "the request exceeds a proxy's limit on request size, such as nginx's `client_max_body_size`, which is 1 MiB by " +
+    "default: raise that limit, or split the call";
+  return new PortcullisError("resource_exhausted", message, { reason: "MESSAGE_TOO_LARGE" });
 }
 
 /** Decodes `ErrorInfo` and `RetryInfo`. Their three fields do not justify a dependency on Google's protos. */

@@ -15,7 +15,7 @@ import { randomUUID } from "node:crypto";
 import { type Cluster, CLUSTER_HEADER } from "./cluster.js";
 import { messageOf, PortcullisError, usage } from "./errors.js";
 import { type Attempt, type Policy, withFailover } from "./failover.js";
-import { changedNothing, failureOf, isMismatch, isResumable, isRetryable } from "./failure.js";
+import { changedNothing, failureOf, isMismatch, isResumable, isRetryable, requireSmall } from "./failure.js";
 import { type WriteOptions, WriteOptionsSchema } from "./gen/portcullis/v1/common_pb.js";
 import { Credentials } from "./gen/portcullis/v1/credentials_pb.js";
 import { isDecision, isRemoval, isWatch, isWrite, takesGeneratedKey, takesTenant } from "./methods.js";
@@ -253,6 +253,7 @@ export class ClusterTransport implements Transport {
       }
       headers.set("authorization", `Bearer ${credential(value)}`);
     }
+    requireSmall(headers);
     await resolved;
     return headers;
   }

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from . import _errors as errors
 from ._cluster import CLUSTER_HEADER
-from ._failure import Failure, Headers
+from ._failure import Failure, Headers, require_small
 from ._methods import Method
 from ._node import HEDGE_DELAY_MIN_S, Node
 from ._settings import Metadata, Settings
@@ -40,6 +40,7 @@ class Call:
     """The progress of one call. Times are readings of `time.monotonic`."""
 
     def __init__(self, settings: Settings, method: Method, tenant: str, now: float) -> None:
+        require_small(settings.metadata)
         self._settings = settings
         self._cluster = settings.cluster
         self._method = method

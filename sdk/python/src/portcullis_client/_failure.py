@@ -1,5 +1,6 @@
 """Interprets the gRPC status of a failed attempt."""
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Self
@@ -30,12 +31,23 @@ TRANSPORT_CODES = (StatusCode.UNKNOWN, StatusCode.INTERNAL, StatusCode.RESOURCE_
 # gRPC tells only in its message that a request was never sent. If the wording changes, a write is merely reported as uncertain.
 CONNECT_MESSAGES = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
 UNCERTAIN_REASONS = ("", "OUTCOME_UNKNOWN", "SHARD_UNCONFIRMED", "DEADLINE_EXCEEDED", "UNEXPECTED_OUTCOME")
+# gRPC gives the status of a response that is not gRPC only in its message.
+HTTP_STATUS = re.compile(r"http2 header with status: (413|431)\b")
+HEADERS_BYTES_MAX = 16 * 1024
+# HTTP/2 counts this much for each header, besides its name and value.
+HEADER_OVERHEAD_BYTES = 32
 
 Headers = Mapping[str, str | bytes]
 
 
 def headers_of(*parts: Iterable[Any] | None) -> Headers:
     return {key: value for part in parts for key, value in part or ()}
+
+
+def require_small(metadata: Iterable[tuple[str, str | bytes]]) -> None:
+    """Refuses headers that no node accepts. A node or a proxy might close the connection, with its other calls."""
+    if sum(len(key) + len(value) + HEADER_OVERHEAD_BYTES for key, value in metadata) > HEADERS_BYTES_MAX:
+        raise _headers_too_large()
 
 
 @dataclass(frozen=True)
@@ -52,6 +64,8 @@ class Failure:
                 _ = detail.Unpack(info) or detail.Unpack(retry)
         except DecodeError:
             info.Clear()
+        if not info.reason and (status := HTTP_STATUS.search(message or "")):
+            return cls(_headers_too_large() if status[1] == "431" else _message_too_large(), headers)
         error_class = CLASSES.get(code, errors.InternalError)
         if info.reason == "OUTCOME_UNKNOWN":
             error_class = errors.OutcomeUnknownError
@@ -82,3 +96,19 @@ class Failure:
     def may_have_applied(self) -> bool:
         is_undecided = isinstance(self.error, errors.UnavailableError | errors.InternalError)
         return is_undecided and self.error.reason in UNCERTAIN_REASONS and not self.is_unsent
+
+
+def _headers_too_large() -> errors.Error:
+    message = (
+        "the request's headers, including the token, are too large: a node accepts 16 KiB, and a proxy may accept "
+        "less; use a smaller token, such as one with fewer groups"
+    )
+    return errors.ResourceExhaustedError(message, "HEADERS_TOO_LARGE")
+
+
+def _message_too_large() -> errors.Error:
+    message = (
+        "the request exceeds a proxy's limit on request size, such as nginx's `client_max_body_size`, which is "
+        "1 MiB by default: raise that limit, or split the call"
+    )
+    return errors.ResourceExhaustedError(message, "MESSAGE_TOO_LARGE")
