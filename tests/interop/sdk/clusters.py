@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ class Plain(Dev):
         super().__init__(stack, binary, folder, "--regions=us-east,us-east,us-east")
         self.folder = folder
         self.values: dict[str, Any] = {}
+        self.fault_began = 0.0
         self._undo = ExitStack()
 
     def leader_first(self) -> list[Node]:
@@ -32,6 +34,7 @@ class Plain(Dev):
         return sorted(self.nodes, key=lambda node: node["id"] != first)
 
     def inject(self, fault: str, node: Node) -> None:
+        self.fault_began = time.monotonic()
         if fault == "partition":
             self.run(f"dev partition {node['id']}")
             self._undo.callback(self.run, "dev heal")

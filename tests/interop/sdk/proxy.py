@@ -1,15 +1,18 @@
-"""A loopback proxy for plaintext HTTP/2 that counts calls, and delays, cuts or swallows responses."""
+"""Loopback proxies for plaintext HTTP/2 that count or refuse calls, and delay, cut or swallow responses."""
 
 import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
-from typing import BinaryIO
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
+from typing import Any, BinaryIO
 
 PREFACE_BYTES = 24
 FRAME_HEADER_BYTES = 9
-DATA, HEADERS = 0, 1
+DATA, HEADERS, RST_STREAM = 0, 1, 3
+END_STREAM, END_HEADERS = 1, 4
+PROBE_TIMEOUT_S = 5
 
 
 class Faults:
@@ -39,15 +42,21 @@ class Faults:
 class Proxy:
     def __init__(self, stack: ExitStack, target: str, faults: Faults) -> None:
         self.calls = 0
+        self.has_data = False
         self.delay = 0.0
         self.is_blackholed = False
-        self._target = ("127.0.0.1", int(target.rpartition(":")[2]))
+        # The HTTP status with which the proxy itself answers every call.
+        self.refusal: int | None = None
+        self._target = target
         self._faults = faults
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._sockets = [self._listener]
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         _spawn(self._accept)
         stack.callback(self._close)
+
+    def _connect(self) -> socket.socket:
+        return _connect(self._target)
 
     def _close(self) -> None:
         for each in self._sockets:
@@ -58,7 +67,7 @@ class Proxy:
         while True:
             client, _ = self._listener.accept()
             try:
-                node = socket.create_connection(self._target)
+                node = self._connect()
             except OSError:
                 client.close()
                 continue
@@ -75,7 +84,11 @@ class Proxy:
             for frame in _frames(source):
                 if not is_broken.is_set() and not self.is_blackholed:
                     self.calls += frame[3] == HEADERS
-                    node.sendall(frame)
+                    stream = frame[5:FRAME_HEADER_BYTES]
+                    if self.refusal is None or not any(stream):
+                        node.sendall(frame)
+                    elif frame[3] == HEADERS:
+                        client.sendall(_refusal(self.refusal, stream))
         _shut_down(node, socket.SHUT_RDWR)
 
     def _forward_responses(self, node: socket.socket, client: socket.socket, is_broken: threading.Event) -> None:
@@ -84,6 +97,7 @@ class Proxy:
                 if self.is_blackholed:
                     continue
                 if frame[3] == DATA:
+                    self.has_data = True
                     time.sleep(self.delay)
                     if (allowance := self._faults.allowance(len(frame) - FRAME_HEADER_BYTES)) is not None:
                         is_broken.set()
@@ -95,6 +109,42 @@ class Proxy:
         # Unlike closing, this cannot reset the connection and discard what the client has yet to read.
         if not self.is_blackholed:
             _shut_down(client, socket.SHUT_WR)
+
+
+class Balancer(Proxy):
+    """One address for all nodes, like a Kubernetes Service: a new connection goes to the first ready node, and stays."""
+
+    def __init__(self, stack: ExitStack, nodes: list[dict[str, Any]], faults: Faults) -> None:
+        # The number of the node that each connection went to.
+        self.targets: list[int] = []
+        self._nodes = nodes
+        super().__init__(stack, nodes[0]["client"], faults)
+
+    def _connect(self) -> socket.socket:
+        for number, node in enumerate(self._nodes, 1):
+            if is_ready(node):
+                self.targets.append(number)
+                return _connect(node["client"])
+        raise ConnectionRefusedError("no node is ready")
+
+
+def is_ready(node: dict[str, Any]) -> bool:
+    with suppress(OSError), closing(HTTPConnection(node["http"], timeout=PROBE_TIMEOUT_S)) as probe:
+        probe.request("GET", "/readyz")
+        return probe.getresponse().status == 200
+    return False
+
+
+def _connect(address: str) -> socket.socket:
+    return socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2])))
+
+
+def _refusal(status: int, stream: bytes) -> bytes:
+    """Returns an error page as nginx sends it, with a reset for the rest of the request."""
+    # HPACK literals for `:status` and `content-type`, which leave the node's header table alone.
+    headers = b"\x08\x03%d\x0f\x10\x09text/html" % status
+    frames = [(HEADERS, END_HEADERS, headers), (DATA, END_STREAM, b"<html>refused</html>"), (RST_STREAM, 0, bytes(4))]
+    return b"".join(len(body).to_bytes(3) + bytes([kind, flags]) + stream + body for kind, flags, body in frames)
 
 
 def _frames(source: BinaryIO) -> Iterator[bytes]:

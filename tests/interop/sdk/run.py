@@ -7,7 +7,9 @@ import sys
 import tempfile
 import time
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from itertools import repeat
 from pathlib import Path
 from typing import Any
 
@@ -15,18 +17,30 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from clusters import Cluster, Plain, Secured
 from driver import Driver
-from session import Session
+from session import Session, Step
 
 SCENARIOS = Path(__file__).with_name("scenarios")
 # The last one leaves a node dead.
-FILES = ["methods", "security", "network", "nodes"]
+FILES = ["methods", "security", "network", "balancer", "nodes"]
 
 
 def play(scenario: dict[str, Any], cluster: Cluster, drivers: list[Driver]) -> dict[str, str]:
     """Returns why each driver failed. The drivers go in step, so that they all see the same fault of a node."""
     failures: dict[str, str] = {}
+
+    def perform(session: Session, step: Step) -> None:
+        if session.driver.name in failures:
+            return
+        try:
+            session.begin(step)
+            session.end(step)
+        except AssertionError as error:
+            failures[session.driver.name] = f"at {str(step)[:300]}\n    {str(error)[:1500]}"
+            session.driver.stop()
+
     with ExitStack() as stack:
         stack.callback(cluster.restore)
+        pool = stack.enter_context(ThreadPoolExecutor(len(drivers)))
         nodes, schema = cluster.leader_first(), (SCENARIOS / "schema.zed").read_text()
         sessions = [Session(stack, driver, cluster, nodes, schema) for driver in drivers]
         for step in [*scenario["setup"], *scenario["steps"]]:
@@ -35,14 +49,11 @@ def play(scenario: dict[str, Any], cluster: Cluster, drivers: list[Driver]) -> d
                 cluster.inject(step["fault"], nodes[0])
             elif step.get("do") == "wait":
                 time.sleep(step["ms"] / 1000)
+            elif "op" in step:
+                list(pool.map(perform, sessions, repeat(step)))
             else:
-                for phase in [Session.begin, Session.end]:
-                    for session in (each for each in sessions if each.driver.name not in failures):
-                        try:
-                            phase(session, step)
-                        except AssertionError as error:
-                            failures[session.driver.name] = f"at {str(step)[:300]}\n    {str(error)[:1500]}"
-                            session.driver.stop()
+                for session in sessions:
+                    perform(session, step)
     return failures
 
 

@@ -3,16 +3,17 @@
 import itertools
 import json
 import socket
+import time
 from contextlib import ExitStack
 from typing import Any
 
 from clusters import Cluster, Node, Plain
 from driver import Driver
 from local import until
-from proxy import Faults, Proxy
+from proxy import Balancer, Faults, Proxy, is_ready
 
 Step = dict[str, Any]
-RUNNER_FIELDS = ("ok", "error", "save", "background")
+RUNNER_FIELDS = ("ok", "error", "save", "background", "within_ms")
 TENANTS = (f"scenario-{number}" for number in itertools.count())
 
 
@@ -26,13 +27,17 @@ class Session:
         self._faults = Faults()
         endpoints = [node["client"] for node in nodes]
         self._proxies = [Proxy(stack, each, self._faults) for each in endpoints] if isinstance(cluster, Plain) else []
+        self._nodes = nodes
+        self._balancer = Balancer(stack, nodes, self._faults)
         # Nothing listens on this port, and nothing else can take it.
         unused = stack.enter_context(socket.socket())
         unused.bind(("127.0.0.1", 0))
         self._values = cluster.values | {
             "endpoints": [proxy.address for proxy in self._proxies] or endpoints,
+            "balanced": self._balancer.address,
             "dead": f"127.0.0.1:{unused.getsockname()[1]}",
             "dead_url": f"http://127.0.0.1:{unused.getsockname()[1]}/",
+            "nodes": endpoints,
             "tenant": self._tenant,
             "schema": schema,
         }
@@ -47,6 +52,8 @@ class Session:
     def end(self, step: Step) -> None:
         if step.get("background"):
             self._background = step
+        elif "within_ms" in step:
+            self._repeat(step)
         elif "op" in step:
             self._verify(step)
         else:
@@ -81,6 +88,19 @@ class Session:
     def do_blackhole(self, node: int) -> None:
         self._proxies[node - 1].is_blackholed = True
 
+    def do_refuse(self, nodes: list[int], status: int) -> None:
+        for node in nodes:
+            self._proxies[node - 1].refusal = status
+
+    def do_await_unready(self, node: int) -> None:
+        until("an unready node", lambda: not is_ready(self._nodes[node - 1]))
+
+    def do_await_balanced_response(self) -> None:
+        until("a response", lambda: self._balancer.has_data or self.driver.has_response())
+
+    def do_expect_balanced(self, node: int) -> None:
+        assert self._balancer.targets[-1] == node, f"the connections went to the nodes {self._balancer.targets}"
+
     def do_await_calls(self, node: int) -> None:
         until("a call", lambda: self._proxies[node - 1].calls or self.driver.has_response())
 
@@ -91,6 +111,23 @@ class Session:
     def do_expect_calls(self, count: int) -> None:
         calls = [proxy.calls for proxy in self._proxies]
         assert sum(calls) == count, f"the nodes received {calls} calls"
+
+    def _repeat(self, step: Step) -> None:
+        """Repeats a request until its response is right, which must be soon enough after the leader's fault."""
+        assert isinstance(self._cluster, Plain)
+        while True:
+            failure = None
+            try:
+                self._verify(step)
+            except AssertionError as error:
+                failure = error
+            took_ms = 1000 * (time.monotonic() - self._cluster.fault_began)
+            assert took_ms <= step["within_ms"], (
+                f"{took_ms:.0f} ms after the fault: {failure or 'the response is late'}"
+            )
+            if failure is None:
+                return
+            self.begin(step)
 
     def _verify(self, step: Step) -> None:
         response = self.driver.receive()
@@ -131,6 +168,8 @@ def _compare(expected: Any, actual: Any, path: str) -> None:
         for key, value in expected.items():
             assert key in actual and (key != "kind" or actual[key] == value), f"{path} is {actual}"
             _compare(value, actual[key], f"{path}.{key}")
+    elif isinstance(expected, dict) and "containing" in expected:
+        assert expected["containing"] in actual, f"{path} is {actual!r}"
     elif isinstance(expected, list) and isinstance(actual, list):
         assert len(expected) == len(actual), f"{path} has {len(actual)} items instead of {len(expected)}: {actual}"
         for index, pair in enumerate(zip(expected, actual, strict=True)):
