@@ -33,6 +33,10 @@ from systems import (
     until,
 )
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from balanced import Balanced
+
 PORTCULLIS, TOOLS = (Path(argument).resolve() for argument in sys.argv[1:3])
 GUIDE = Path(__file__).parents[3] / "docs/govern/broker.md"
 FOLDER = Path(tempfile.mkdtemp())
@@ -655,6 +659,25 @@ class Faults(Case):
             self.link.heal()
             until("elevated access to return", db.has)
             self.becomes(short[0], "removed")
+
+
+class BehindBalancer(unittest.TestCase):
+    def test_revoked_access_is_removed_when_the_broker_s_node_is_cut_off(self):
+        folder = Path(tempfile.mkdtemp(dir=FOLDER))
+        nodes = Balanced(self.enterContext(contextlib.ExitStack()), str(PORTCULLIS), folder)
+        db = Database("balanced")
+        self.addCleanup(db.proxy.close)
+        config = FOLDER / "balanced.toml"
+        config.write_text(db.config)
+        nodes.run("role create dba --permission system#use")
+        nodes.run("grant user:ann dba system:db --id ann")
+        # The other tests leave the credentials of their secured cluster in the environment.
+        options = {"cwd": FOLDER, "env": {"PORTCULLIS_ENDPOINT": nodes.address}}
+        self.addCleanup(Process(folder / "broker.log", PORTCULLIS, "broker", "--config", config, **options).stop)
+        until("the access", db.has)
+        nodes.cut_off()
+        nodes.run("revoke ann")
+        nodes.await_recovery("the removal", lambda: not db.has())
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 import psycopg
+from balanced import Balanced
 from broker.systems import Proxy, certificate, free_port
 from local import Dev, until
 
@@ -156,6 +157,14 @@ class NewestDatabase(Database):
 
 
 class Scenarios(Case):
+    def test_a_viewer_is_removed_when_the_node_behind_a_balancer_is_cut_off(self):
+        self.create_tenant(nodes := Balanced(self.stack, str(PORTCULLIS), new_folder()))
+        self.variables["PORTCULLIS_ENDPOINT"] = nodes.address
+        self.begin(ANN, BOB)
+        nodes.cut_off()
+        self.commit(f"-{ANN}")
+        nodes.await_recovery("the removal", lambda: self.stored() == [BOB])
+
     def test_no_password_is_logged(self):
         self.create_tenant()
         self.init()

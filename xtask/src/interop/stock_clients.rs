@@ -8,29 +8,36 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cargo::{Cargo, TOOLS};
-use crate::tools::{install_python, installed};
+use crate::tools::{install_python, installed, python};
 use crate::{build, files, subprocess};
 
 /// Runs the examples against real clusters.
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     cargo.build(&["--bin", "portcullis"])?;
-    failover(cargo, &cargo.binary("portcullis"), "examples", &[])
+    let folder = failover(cargo, &cargo.binary("portcullis"), "examples", &[])?;
+    let mut tests = Command::new(python(&folder));
+    tests.arg("-B").arg(cargo.root().join("tests/interop/stock_client.py"));
+    tests.arg(cargo.binary("portcullis")).arg(folder.join("build/examples"));
+    subprocess::finish(tests)
 }
 
 /// Measures these faults, or all of them, on the release binary.
 pub(crate) fn bench(cargo: &Cargo, faults: &[&str]) -> Result<()> {
-    failover(cargo, &build::portcullis(cargo.root())?, "bench", faults)
+    failover(cargo, &build::portcullis(cargo.root())?, "bench", faults)?;
+    Ok(())
 }
 
-fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Result<()> {
+/// Returns the folder of the clients.
+fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Result<PathBuf> {
     let folder = build_clients(cargo.root()).context(
         "cannot build the examples; they need Python 3.11 or later with `venv`, Go 1.26 or later, and access to PyPI and the Go \
          module proxy",
     )?;
     cargo.build(&["--bin", "failover", "--features", TOOLS])?;
     let mut command = Command::new(cargo.binary("failover"));
-    command.arg(mode).arg(folder).args(args).env("PORTCULLIS_BIN", portcullis);
-    subprocess::finish(command)
+    command.arg(mode).arg(&folder).args(args).env("PORTCULLIS_BIN", portcullis);
+    subprocess::finish(command)?;
+    Ok(folder)
 }
 
 fn build_clients(root: &Path) -> Result<PathBuf> {
