@@ -26,6 +26,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import ClassVar
 
+from local import Dev
+
 PORTCULLIS, TOOLS = (Path(argument).resolve() for argument in sys.argv[1:3])
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples/gateways"
 TIMEOUT_S = 120
@@ -491,6 +493,18 @@ class Nginx(Cases, unittest.TestCase):
         self.refused([403], "GET", "/documents/other", alice, *chosen, port=port)
         self.refused([403], "GET", "/documents/plan", alice, ("X-Original-URL", "/documents/other"), port=port)
         self.refused([403], "GET", "http://admin.example.org/documents/plan", alice, ("Host", "app"), port=port)
+
+    def test_an_import_may_exceed_the_default_limit_of_a_request(self) -> None:
+        stack, port, file = self.enterContext(contextlib.ExitStack()), free_port(), FOLDER / "grpc.conf"
+        node = Dev(stack, str(PORTCULLIS), Path(tempfile.mkdtemp(dir=FOLDER)), "--nodes=1")
+        server = f"listen 127.0.0.1:{port} http2; location / {{ grpc_pass {node.nodes[0]['client']}; }}"
+        file.write_text(self.adapt(f"events {{}} http {{ server {{ {server} }} }}"))
+        start(stack, file.name, *self.command(file, port))
+        node.variables["PORTCULLIS_ENDPOINT"] = f"127.0.0.1:{port}"
+        lines = [f"group:g{number}#member@user:u{number}" for number in range(70_000)]
+        self.assertGreater((FOLDER / "import.txt").write_text("\n".join(lines)), 2_000_000)
+        node.run(f"relationship import {FOLDER}/import.txt")
+        self.assertEqual(set(node.run("relationship export").splitlines()), set(lines))
 
     @staticmethod
     def adapt(text):
