@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, future, stream};
 use http_body_util::BodyExt;
 use portcullis_service::{Service, TENANT_HEADER, error};
-use portcullis_transport::MeasuredCall;
+use portcullis_transport::{MeasuredCall, decide_until_current, may_send_response};
 use prost_reflect::MethodDescriptor;
 use tonic::service::Routes;
 use tonic::{Code, Status};
@@ -116,6 +116,11 @@ async fn converted(
         head.headers.remove(name);
     }
     let lookup = lookup::Lookup::of(grpc, &head, codec, &framed);
+    if lookup.is_none() && !codec.is_streamed() {
+        // An answer can become outdated while it is converted.
+        let decide = || unary(grpc, budget, codec, head.clone(), framed.clone());
+        return decide_until_current(decide, |response| may_send_response(response.extensions())).await;
+    }
     let answer = send(grpc, head, framed).await?;
     if let Some(lookup) = lookup {
         let mut headers = response(codec, Body::empty()).into_parts().0.headers;
@@ -125,17 +130,28 @@ async fn converted(
         return Ok(converted);
     }
     let (head, body) = answer.into_parts();
-    let mut converted = if codec.is_streamed() {
-        response(codec, Body::from_stream(streamed(codec, body)))
-    } else {
-        let whole = body.collect().await?;
-        whole.trailers().map(check_status).transpose()?;
-        let whole = whole.to_bytes();
-        response(codec, budget.convert(whole.len(), move || codec.response(&whole)).await?.into())
-    };
+    Ok(with_head(head, response(codec, Body::from_stream(streamed(codec, body)))))
+}
+
+async fn unary(
+    grpc: &Routes,
+    budget: &Budget,
+    codec: Codec,
+    head: axum::http::request::Parts,
+    framed: Vec<u8>,
+) -> Result<Response, Failure> {
+    let (head, body) = send(grpc, head, framed).await?.into_parts();
+    let whole = body.collect().await?;
+    whole.trailers().map(check_status).transpose()?;
+    let whole = whole.to_bytes();
+    Ok(with_head(head, response(codec, budget.convert(whole.len(), move || codec.response(&whole)).await?.into())))
+}
+
+/// Gives a converted response the metadata and the guard of the original.
+fn with_head(head: axum::http::response::Parts, mut converted: Response) -> Response {
     copy_metadata(&head.headers, converted.headers_mut());
     *converted.extensions_mut() = head.extensions;
-    Ok(converted)
+    converted
 }
 
 /// Converts each chunk of a gRPC body as it is polled, and ends with the call's status.

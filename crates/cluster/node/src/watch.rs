@@ -40,6 +40,8 @@ use tail::Tail;
 /// How long a node may fail to prove its freshness before it ends its watches. It may be partitioned, and they would
 /// silently miss changes.
 const STALE_AFTER: Duration = Duration::from_secs(10);
+/// The same for a node that has no leader, so that a watcher leaves it as soon as other clients do.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// How often an idle watcher advances its position, so that it never lags far behind.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
@@ -189,7 +191,8 @@ impl Watches<'_> {
 
     fn check_not_stale(self) -> Result<(), WatchError> {
         let age = self.node.age();
-        if age > STALE_AFTER { Err(WatchError::Stale { age }) } else { Ok(()) }
+        let is_stale = age > STALE_AFTER || (age > CUT_OFF_AFTER && !self.node.shards().is_ready());
+        if is_stale { Err(WatchError::Stale { age }) } else { Ok(()) }
     }
 }
 

@@ -62,7 +62,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # An election is shorter than three periods, so it empties no Service.
+          # An election is shorter than a period, so it empties no Service.
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: HTTPS}
             # The Service must drop a node that is cut off before its drained clients reconnect for the second time.

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -32,6 +33,9 @@ use super::hold;
 use super::limits::Limits;
 use crate::response_guard::{self, Replacement, ResponseGuard};
 use crate::{DEADLINE_MAX, meter};
+
+/// A busy connection is drained by the header of a response, which fails no request that is on its way. Others are closed this much later.
+const IDLE_DRAIN_DELAY: Duration = Duration::from_secs(1);
 
 pub trait HttpHandler: Send + Sync {
     fn call(&self, request: axum::extract::Request) -> BoxFuture<'_, axum::response::Response>;
@@ -75,8 +79,15 @@ where
         answer(Arc::clone(&handler), Arc::new(account.begin_call()), request, listener, number)
     });
     let mut served = pin!(Limits::http1().serve_connection(connection, service));
+    let idle_drained = async {
+        let readiness = &slot.account.limits().readiness;
+        readiness.clone().until_drained(slot.account.opened(), number).await;
+        tokio::time::sleep(IDLE_DRAIN_DELAY).await;
+        meter::connection_closed(listener, "unready");
+    };
     let is_overdue = async {
         tokio::select! {
+            () = idle_drained => false,
             () = super::overdue(&slot) => true,
             () = super::until_stopped(&mut stopped) => false,
         }
@@ -116,7 +127,6 @@ async fn answer(
             };
         }
     }
-    // Closing an idle connection instead would fail a request that is already on its way.
     if call
         .account
         .limits()
