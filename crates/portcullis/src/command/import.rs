@@ -143,9 +143,17 @@ pub(super) async fn validate(
     let (mut last, mut failure) = load(client, spool, template.clone(), calls).await?;
     // Once the response has begun, a proxy can only reset the stream, which gives no reason.
     let may_be_cut_off = |error: &Error| matches!(error.reason(), "" | "MESSAGE_TOO_LARGE");
-    if failure.as_ref().is_some_and(may_be_cut_off) && spool.bytes > PROXIED_CALL_BYTES_MAX as u64 {
+    // The node numbers the writes of each call, so a retry in other calls would not find the records of its key.
+    let has_key = template.options.as_ref().is_some_and(|options| !options.idempotency_key.is_empty());
+    if failure.as_ref().is_some_and(may_be_cut_off) && spool.bytes > PROXIED_CALL_BYTES_MAX as u64 && !has_key {
         calls = Calls::Short;
         (last, failure) = load(client, spool, template, calls).await?;
+    }
+    if failure.as_ref().is_some_and(|error| error.reason().is_empty()) && spool.bytes > BATCH_BYTES_MAX as u64 {
+        let remedy = if has_key { ", or omit `--idempotency-key`, which needs one call" } else { "" };
+        output::warnings(&[format!(
+            "a proxy may have cut the import off: raise its limit for a request, such as nginx's `client_max_body_size`{remedy}"
+        )]);
     }
     let Some(error) = failure else { return Ok((last, calls)) };
     let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable && !may_be_cut_off(&error);
@@ -194,7 +202,7 @@ async fn load(
     if calls == Calls::One {
         failure = send(stream::iter(messages).boxed()).await.err();
     } else {
-        for call in short_calls(messages) {
+        for call in groups(messages, usize::MAX, PROXIED_CALL_BYTES_MAX, Message::encoded_len) {
             failure = send(stream::iter(call).boxed()).await.err();
             if failure.is_some() {
                 break;
@@ -203,21 +211,6 @@ async fn load(
     }
     progress.finish_and_clear();
     unreadable.get().map_or(Ok((last, failure)), |error| Err(in_spool(error)))
-}
-
-/// Divides messages into calls that a proxy lets through.
-fn short_calls(
-    messages: impl Iterator<Item = v1::LoadRelationshipsRequest>,
-) -> impl Iterator<Item = Vec<v1::LoadRelationshipsRequest>> {
-    let calls = groups(messages, usize::MAX, PROXIED_CALL_BYTES_MAX, Message::encoded_len);
-    calls.enumerate().map(|(number, mut call)| {
-        // The node numbers the writes of each call from zero, so the calls must not share a key.
-        let options = call.iter_mut().filter_map(|message| message.options.as_mut());
-        for options in options.filter(|options| !options.idempotency_key.is_empty()) {
-            options.idempotency_key = format!("{}-call-{number}", options.idempotency_key);
-        }
-        call
-    })
 }
 
 /// Divides relationships into writes of at most `bytes_max` bytes, unless a single one is longer.
