@@ -22,7 +22,7 @@ async fn a_node_with_too_old_a_version_cannot_join() -> anyhow::Result<()> {
     };
     let refused = cluster.client(1).join(request).await.unwrap_err();
     assert_eq!(refused.reason(), "CLUSTER_CHANGE_REFUSED", "{refused}");
-    let says = "node 2 supports commands up to version 0, and the cluster is at version 12: upgrade the node's binary";
+    let says = "node 2 supports commands up to version 0, and the cluster is at version 13: upgrade the node's binary";
     assert!(refused.to_string().contains(says), "{refused}");
     let status = cluster.client(1).status(v1::StatusRequest {}).await?;
     assert_eq!(status.nodes.len(), 1, "{status:?}");
@@ -40,7 +40,7 @@ async fn a_node_stops_at_a_command_that_it_does_not_know() -> anyhow::Result<()>
     cluster.restart_unready(1)?;
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
     let log = cluster.node(1).log();
-    let says = "a command of version 13, and this build knows versions up to 12: upgrade this node's binary";
+    let says = "a command of version 14, and this build knows versions up to 13: upgrade this node's binary";
     assert!(log.contains(says), "{log}");
     cluster.finish_unchecked();
     Ok(())

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Command, Precondition};
 
 /// The newest cluster version that this build supports.
-pub const VERSION_SUPPORTED: u32 = 12;
+pub const VERSION_SUPPORTED: u32 = 13;
 
 /// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
 /// and new builds agree.
@@ -217,6 +217,8 @@ pub mod since {
     pub const COMMIT_ON_VISIBLE: u32 = 12;
     /// Locks on groups that a subject is not in do not count towards the limit of a search.
     pub const INDEXED_LOCKS: u32 = 12;
+    /// A shard copies removals ahead of its position.
+    pub const EARLY_REMOVALS: u32 = 13;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

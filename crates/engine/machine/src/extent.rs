@@ -7,21 +7,23 @@
 //! INVARIANT: a command reads and changes no tenant outside its extent. The leader compares every outcome that it has computed in
 //! this way with the one from `apply`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Actor, Reason, TenantId, Timestamp};
+use portcullis_model::{Actor, Reason, Revision, TenantId, Timestamp};
 use serde::Deserialize;
 
 use crate::command::declaration::Scope;
 use crate::elevation::Elevation;
 use crate::shard::ShardCommand;
-use crate::{Command, Envelope, Head, Idempotency, Precondition, Stamp, Touch, since};
+use crate::{Command, Envelope, Head, Idempotency, NotSuspended, Precondition, Stamp, Touch, since};
 
 /// What an entry may read and change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// The tenants besides `system`, which every entry may read.
     tenants: BTreeSet<TenantId>,
+    /// The tenants of which it tests only that they have not changed in some way after a revision, at which it was authorized.
+    dated: BTreeMap<TenantId, Revision>,
     changes_system: bool,
     /// The time to which it advances the log, even if it is refused.
     pub stamp: Timestamp,
@@ -42,8 +44,8 @@ pub struct Preamble {
 #[derive(Clone, Debug)]
 pub struct EntryFilter {
     included: BTreeSet<TenantId>,
-    /// The tenants whose rows are out of date, because an entry was skipped.
-    skipped: BTreeSet<TenantId>,
+    /// The tenants whose rows are out of date, each with the last entry that was skipped.
+    skipped: BTreeMap<TenantId, Revision>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,13 +88,24 @@ impl Extent {
             return None;
         }
         let changes_system = tenants.contains(&TenantId::system());
-        tenants.extend(preconditions.iter().filter_map(Precondition::tenant).cloned());
+        let mut dated = BTreeMap::new();
+        for precondition in preconditions {
+            if let Precondition::HoldingsSince(tenant, since)
+            | Precondition::NotSuspended(NotSuspended { tenant, since, .. }) = precondition
+            {
+                let earliest: &mut Revision = dated.entry(tenant.clone()).or_insert(*since);
+                *earliest = (*since).min(*earliest);
+            } else {
+                tenants.extend(precondition.tenant().cloned());
+            }
+        }
         tenants.remove(&TenantId::system());
-        Some(Self { tenants, changes_system, stamp: Timestamp(stamp.reading_ms) })
+        Some(Self { tenants, dated, changes_system, stamp: Timestamp(stamp.reading_ms) })
     }
 
-    pub fn changes_system(&self) -> bool {
-        self.changes_system
+    /// Returns whether the entry may change a tenant.
+    pub fn concerns(&self, tenant: &TenantId) -> bool {
+        if *tenant == TenantId::system() { self.changes_system } else { self.tenants.contains(tenant) }
     }
 }
 
@@ -110,6 +123,10 @@ fn changed_from_system(command: &Command) -> Option<BTreeSet<TenantId>> {
         Command::Elevate(Elevation::ExpireRequests(it)) => it.due.iter().map(|due| due.tenant.clone()).collect(),
         Command::Elevate(Elevation::CompleteReview(it)) => [it.tenant.clone()].into(),
         Command::NoteDeliveries(it) => it.webhooks.keys().map(|(tenant, _)| tenant.clone()).collect(),
+        Command::ConfigureLeases(_)
+        | Command::SettleLeases(_)
+        | Command::SetLeaderPreference(_)
+        | Command::SetHistoryRetention(_) => [system].into(),
         Command::CreateTenant(it) => [system, it.id.clone()].into(),
         Command::CreateStore(it) => [system, it.tenant.id.clone()].into(),
         Command::ConfigureTenant(it) => [system, it.id.clone()].into(),
@@ -131,24 +148,45 @@ fn changed_from_system(command: &Command) -> Option<BTreeSet<TenantId>> {
 
 impl EntryFilter {
     pub fn new(tenant: &TenantId) -> Self {
-        Self { included: [tenant.clone()].into(), skipped: BTreeSet::new() }
+        Self { included: [tenant.clone()].into(), skipped: BTreeMap::new() }
     }
 
     pub fn may_skip(&self, entry: &Extent) -> bool {
         !entry.changes_system && entry.tenants.is_disjoint(&self.included)
     }
 
-    /// Decides about the next entry.
-    pub fn select(&mut self, entry: &Extent) -> Selected {
+    /// Decides about the next entry, which is at `revision`.
+    pub fn select(&mut self, revision: Revision, entry: &Extent) -> Selected {
         if self.may_skip(entry) {
-            self.skipped.extend(entry.tenants.iter().cloned());
+            self.skipped.extend(entry.tenants.iter().map(|tenant| (tenant.clone(), revision)));
             return Selected::Skip;
         }
-        self.included.extend(entry.tenants.iter().cloned());
-        if entry.tenants.is_disjoint(&self.skipped) {
+        // An authorization has taken the entries up to its date into account, so those cannot make it fail.
+        let outdated = entry.dated.iter().filter(|(tenant, since)| self.skipped.get(*tenant) > Some(*since));
+        let needed: Vec<&TenantId> = outdated.map(|(tenant, _)| tenant).chain(&entry.tenants).collect();
+        self.included.extend(needed.iter().copied().cloned());
+        if !needed.iter().any(|tenant| self.skipped.contains_key(*tenant)) {
             return Selected::Apply;
         }
         self.skipped.clear();
         Selected::Restart
+    }
+}
+
+impl Command {
+    /// Returns whether a barrier certainly leaves every authorization valid. Others can invalidate one in ways that their write set does
+    /// not show, as the first shard does.
+    pub fn keeps_rights(&self) -> bool {
+        matches!(
+            self,
+            Self::AdmitNode(_)
+                | Self::RetireNode(_)
+                | Self::AdmitByToken(_)
+                | Self::CreateJoinToken(_)
+                | Self::RevokeJoinToken(_)
+                | Self::InstallAuthority(_)
+                | Self::RotateSigningKey(_)
+                | Self::WitnessHead(_)
+        ) || matches!(self, Self::Shard(step) if matches!(**step, ShardCommand::RegisterNode(_)))
     }
 }

@@ -15,6 +15,8 @@ use portcullis_model::{
 use crate::openfga::Put;
 use crate::{Effect, inert_effect};
 
+mod exact;
+
 /// A command's declared write set. Locks are inverted: deleting a lock adds access, and creating one removes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteSet {

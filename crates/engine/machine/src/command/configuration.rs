@@ -87,10 +87,14 @@ impl ApplyConfiguration {
         self.roles.len() + self.entitlements.len() + self.separations.len() + self.deleted_separations.len()
     }
 
-    /// Any check of the tenant may change, as after a schema write.
-    #[expect(clippy::unused_self, reason = "every command has this method")]
+    /// Any check of the tenant may change, as after a schema write. No lock does, so the tenant's callers can still be authorized.
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        let touches = vec![Touch::Tenant(tenant.clone()), Touch::Routes(tenant.clone())];
+        let mut touches = vec![
+            Touch::Schema(tenant.clone()),
+            Touch::Routes(tenant.clone()),
+            Touch::Grants(tenant.clone(), GrantFilter::default()),
+        ];
+        touches.extend(self.roles.keys().map(|id| Touch::Role(tenant.clone(), id.clone())));
         WriteSet { may_add: touches.clone(), may_remove: touches }
     }
 

@@ -13,7 +13,7 @@
 //!
 //! # Rules
 //!
-//! `tests/shard-model` checks these rules. The node's `shards` module enforces S1 and S5 to S7.
+//! `tests/shard-model` checks these rules. The node's `shards` module enforces S1 and S5 to S8.
 //!
 //! * S1. A shard copies only what is visible in the root, from any of its replicas. Otherwise it could honour a grant
 //!   that never commits.
@@ -31,6 +31,8 @@
 //!   shard need not wait. A recovering shard is not awaited, because it takes a dump before it serves (V1).
 //! * S7. A shard copies and confirms nothing unless the root has the same [`HistoryHash`] at the shard's position, or a
 //!   recovery explains the difference. A root whose folders were put back uses its revisions a second time.
+//! * S8. Behind a long command, the root cannot hash its history yet. It then supplies the later removals, and they leave the
+//!   position as it is. An addition could outlive a root that is put back, because S7 would not notice it.
 //!
 //! An unreachable shard keeps accepting a revoked caller. An operator can *block* the caller there, with a lock that
 //! copying leaves alone.
@@ -241,6 +243,25 @@ impl Row {
             Self::Recoveries(_) => Some(Self::Recoveries(Box::default())),
             // Only an erasure removes a not-before time, and it visits every shard.
             Self::Version(_) | Self::Serving | Self::Terms(_) | Self::NotBefore(..) | Self::History(_) => None,
+        }
+    }
+
+    /// Returns whether the row may be copied ahead of its position (S8).
+    pub fn only_removes(&self) -> bool {
+        match self {
+            Self::Grant(_, grant) => grant.as_ref().is_none_or(|grant| !grant.state.is_live()),
+            Self::Relationship(_, exists) => !exists,
+            Self::Lock(_, lock) => lock.is_some(),
+            Self::Deactivation(_, deactivation) => deactivation.is_some(),
+            Self::NotBefore(..) => true,
+            Self::Role(_, role) => role.is_none(),
+            Self::Version(_)
+            | Self::Serving
+            | Self::Tenant(..)
+            | Self::Terms(_)
+            | Self::Owner(..)
+            | Self::Recoveries(_)
+            | Self::History(_) => false,
         }
     }
 
@@ -506,7 +527,9 @@ impl CopySystem {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         // S2 and S3: a batch of an earlier leader, or a dump from a lagging replica of the root, would restore a right.
         let current = context.state.shard_progress()?;
-        let current = current.filter(|current| current.position == self.continues && self.continues < self.position);
+        let only_removes = context.version >= crate::since::EARLY_REMOVALS && self.rows.iter().all(Row::only_removes);
+        let is_in_order = self.continues < self.position || (self.continues == self.position && only_removes);
+        let current = current.filter(|current| current.position == self.continues && is_in_order);
         let mut progress = Progress { position: self.position, ..current.ok_or(Refusal::CopyOutOfStep)? };
         let mut effects = Vec::new();
         // V5: disputes are applied first, so that no row of this batch drops or creates a withheld tenant.
