@@ -69,7 +69,8 @@ async fn isolation(binary: &Path) -> Result<Vec<Row>> {
     outside.iter().try_for_each(|node| node.signal(Signal::SIGCONT))?;
     let per_second = Duration::from_secs_f64;
     Ok(vec![
-        Row::times("Slowest revocation beside a 100,000-row deletion", (beside, within), "in the same shard"),
+        Row::times("Slowest grant beside a 100,000-row deletion", (beside[0], within[0]), "in the same shard"),
+        Row::times("Slowest revocation beside a 100,000-row deletion", (beside[1], within[1]), "in the same shard"),
         Row::times("Revocation while another shard has no majority", (after?, before), "before"),
         Row::times(
             "CPU time per second of a node outside a busy shard",
@@ -140,8 +141,8 @@ async fn median_revocation(client: &Client) -> Result<Duration> {
     Ok(percentile(&mut times, 50))
 }
 
-/// Fills a tenant, and returns the longest time between two revocations of another while one call deletes those rows.
-async fn slowest_during_deletion(revoker: &Client, deleter: &Client) -> Result<Duration> {
+/// Fills a tenant, and returns the slowest grant and the slowest revocation of another while one call deletes those rows.
+async fn slowest_during_deletion(revoker: &Client, deleter: &Client) -> Result<[Duration; 2]> {
     for first in (0..DELETED_ROWS).step_by(ROWS_PER_WRITE) {
         let rows = (first..first + ROWS_PER_WRITE).map(|nth| format!("document:d{nth}#parent@folder:f"));
         cluster::write(deleter, Touch, rows.collect()).await?;
@@ -150,20 +151,15 @@ async fn slowest_during_deletion(revoker: &Client, deleter: &Client) -> Result<D
     let deleter = deleter.clone();
     let request = v1::DeleteRelationshipsRequest { filter, ..<_>::default() };
     let deletion = tokio::spawn(async move { deleter.delete_relationships(request).await });
-    let mut slowest = Duration::ZERO;
+    let [mut granted, mut revoked] = [Duration::ZERO; 2];
     while !deletion.is_finished() {
-        // The grant counts too, or a stall could pass while it is written.
         let begun = Instant::now();
-        let id = match grant(revoker).await {
-            // During a long command, an addition that has waited too long is refused. A revocation must never be.
-            Err(error) if error.reason() == "TENANT_CROWDED" => grant(revoker).await?,
-            granted => granted?,
-        };
-        revoke_grant(revoker, id).await?;
-        slowest = slowest.max(begun.elapsed());
+        let id = grant(revoker).await?;
+        granted = granted.max(begun.elapsed());
+        revoked = revoked.max(revoke_grant(revoker, id).await?);
     }
     ensure!(deletion.await??.deleted == DELETED_ROWS as u64, "the deletion left rows");
-    Ok(slowest)
+    Ok([granted, revoked])
 }
 
 /// Returns the share of a core that a process uses during some work, and the KiB that it writes.

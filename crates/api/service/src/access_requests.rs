@@ -172,7 +172,7 @@ async fn page(call: &Call<v1::ListAccessRequestsRequest>) -> Result<Page, Error>
     let flags = format!("{} {} {}", message.state, message.mine, message.to_review);
     let list = paging::list("access-requests", &[tenant.as_str(), &message.entitlement, &flags]);
     let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-    let source = call.source(message.consistency.as_ref()).await?;
+    let source = call.source(&tenant, message.consistency.as_ref()).await?;
     call.require_tenant(&source, &tenant).await?;
     let (requests, next) = selection.read(call, &source, &tenant, after.as_deref(), max)?;
     Ok(Page { tenant, source, requests, next_page_token: paging::token(call, &list, next.as_deref()) })
@@ -185,7 +185,7 @@ async fn readable(
 ) -> Result<(Source, AccessRequest), Error> {
     let id: RequestId = wire::field("id", &call.message.id)?;
     let sees_all = call.has(&[Right::Read], tenant).await?;
-    let source = call.source(call.message.consistency.as_ref()).await?;
+    let source = call.source(tenant, call.message.consistency.as_ref()).await?;
     let found = call.node.reads().access_request(&source, tenant, &id)?.found;
     let found = found.filter(|request| sees_all || is_party(call, tenant, request));
     Ok((source, found.ok_or_else(|| missing(&id))?))
@@ -206,7 +206,7 @@ async fn review(
     let id: RequestId = wire::field("id", &message.id)?;
     let verdict = wire::verdict(message.verdict)?;
     let shorter_ms = wire::optional_ms("duration", message.duration.as_ref())?;
-    let source = call.source_in(&tenant, None).await?;
+    let source = call.source(&tenant, None).await?;
     let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
     let AccessRequest { id, beneficiary, role, scope, reviews, entitlement, modified, duration_ms, .. } =
         found.ok_or_else(|| missing(&id))?;
@@ -295,7 +295,7 @@ async fn role_and_scope(
     entitlement: &EntitlementId,
 ) -> Result<(RoleId, Object), Error> {
     let key = wire::idempotency_key(call.message.options.as_ref())?;
-    let source = call.source(None).await?;
+    let source = call.source(tenant, None).await?;
     // A retry must find its first request even if the entitlement has changed since.
     if !call.message.validate_only
         && let Some(key) = key
@@ -361,7 +361,7 @@ async fn usable_for(
     if !matches!(request.state, RequestState::Approved { .. }) {
         return None;
     }
-    let source = call.source_after(written.revision).await.ok()?;
+    let source = call.source_after(tenant, written.revision).await.ok()?;
     let grant = call
         .node
         .reads()
@@ -406,7 +406,7 @@ impl CallContext {
         if self.has(&[Right::Read], &tenant).await? {
             return Err(error);
         }
-        let source = self.source_in(&tenant, None).await?;
+        let source = self.source(&tenant, None).await?;
         let found = self.node.reads().access_request(&source, &tenant, &id)?.found;
         Err(if found.is_some_and(|request| is_party(self, &tenant, &request)) { error } else { missing(&id) })
     }

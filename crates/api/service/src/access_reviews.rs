@@ -38,7 +38,7 @@ impl Service {
         let id: AccessReviewId = wire::field("id", &message.id)?;
         let list = paging::list("reviewed-grants", &[tenant.as_str(), id.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         let read = call.node.reads().access_review(&source, &tenant, &id)?;
         let review = read.found.ok_or_else(|| missing(&id))?;
         let page = call.node.reads().reviewed_grants(&source, &tenant, &id, after.as_deref(), max)?;
@@ -63,7 +63,7 @@ impl Service {
         let list =
             paging::list("access-reviews", &[tenant.as_str(), &format!("{} {}", message.state, message.to_review)]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let is_selected = |review: &AccessReview| {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)

@@ -151,7 +151,7 @@ impl Service {
         let command = witnessing::verified(&call.message)?;
         // Invalid options are refused even if there is nothing to write.
         call.write_request(TenantId::system(), call.message.options.as_ref(), command.clone()).await?;
-        call.source_of_now(None).await?;
+        call.whole_source_of_now(None).await?;
         let kept = call.node.history().witnessed_heads()?;
         if !witnessing::is_news(&command, &kept)? {
             return Ok(v1::WitnessHeadResponse { position: None });
@@ -165,7 +165,7 @@ impl Service {
         request: Request<v1::ListWitnessedHeadsRequest>,
     ) -> Result<v1::ListWitnessedHeadsResponse, Error> {
         let call = Call::new(self, request).await?;
-        call.source_of_now(call.message.consistency.as_ref()).await?;
+        call.whole_source_of_now(call.message.consistency.as_ref()).await?;
         let heads = call.node.history().witnessed_heads()?;
         Ok(v1::ListWitnessedHeadsResponse { heads: heads.iter().map(witnessing::wire_head).collect() })
     }
@@ -174,7 +174,7 @@ impl Service {
 impl Service {
     /// Returns the audit log once it is as fresh as `consistency` requires.
     async fn log(&self, call: &CallContext, consistency: Option<&v1::Consistency>) -> Result<Signed, Error> {
-        call.source_of_now(consistency).await?;
+        call.whole_source_of_now(consistency).await?;
         let cluster = call
             .node
             .history()

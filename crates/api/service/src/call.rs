@@ -20,7 +20,7 @@ use portcullis_decisions::Log;
 use portcullis_machine::{Operation, Output, Precondition, Refusal};
 use portcullis_model::{Revision, Subject, TenantId, Token, limit};
 use portcullis_node::{
-    Admission, Freshness, InForce, Node, Right, Source, Withheld, WriteError, WriteRequest, Written,
+    Admission, Freshness, InForce, Node, Part, Right, Source, Withheld, WriteError, WriteRequest, Written,
 };
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
@@ -59,7 +59,7 @@ pub struct CallContext {
     pub(crate) denials: Option<Arc<Denials>>,
     origin: Origin,
     in_force: InForce,
-    /// Whether [`Self::source_in`] returns this node's rows without waiting.
+    /// Whether [`Self::source`] returns this node's rows without waiting.
     pub(crate) reads_locally: bool,
     routed: Routed,
 }
@@ -200,25 +200,20 @@ impl CallContext {
         Self { in_force: InForce::Here, ..self.clone() }
     }
 
-    /// Returns the consistency token of a revision that satisfies `freshness` and can be read as a snapshot.
-    pub async fn snapshot_token(&self, freshness: Freshness) -> Result<Token, Error> {
-        Ok(self.token(self.fresh_source(freshness).await?.revision()))
+    /// Returns the consistency token of a revision at which a tenant satisfies `freshness` and can be read as a snapshot.
+    pub async fn snapshot_token(&self, tenant: &TenantId, freshness: Freshness) -> Result<Token, Error> {
+        let source = if matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
+            self.applied_source(Part::Tenant(tenant)).await?
+        } else {
+            self.whole_source(freshness).await?
+        };
+        Ok(self.token(source.revision()))
     }
 
     /// Fails unless a consistency token is from the history of the call's tenant.
     pub async fn validate_token(&self, tenant: &TenantId, token: Token) -> Result<(), Error> {
         let validated = self.node.validate_token(token, tenant, self.deadline).await;
         validated.map_err(|error| self.record_failure(error::view(&error)))
-    }
-
-    /// Waits for a read source that satisfies `consistency`, for a list or a single record.
-    pub(crate) async fn source(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
-        self.fresh_source(freshness(consistency)?).await
-    }
-
-    /// Waits for a read source that satisfies `freshness`, and that the caller may still read.
-    pub(crate) async fn fresh_source(&self, freshness: Freshness) -> Result<Source, Error> {
-        self.checked_source(freshness, self.node.reads().source(freshness, self.deadline).await).await
     }
 
     async fn checked_source(
@@ -253,17 +248,6 @@ impl CallContext {
         }
     }
 
-    /// Waits for a read source that includes a write, which may be acknowledged before this node has applied it.
-    pub(crate) async fn source_after(&self, revision: Revision) -> Result<Source, Error> {
-        Ok(self.node.reads().source(Freshness::AtLeast(self.token(revision)), self.deadline).await?)
-    }
-
-    /// Returns a read source for the state that a write replaced.
-    pub(crate) async fn source_before(&self, revision: Revision) -> Result<Source, Error> {
-        let before = self.token(Revision(revision.0.saturating_sub(1)));
-        Ok(self.node.reads().source(Freshness::Exactly(before), self.deadline).await?)
-    }
-
     /// Fails if the tenant does not exist. An empty list would make a misspelt tenant look like one without grants or locks.
     ///
     /// A caller that may not read the tenant must not learn whether it exists, and gets the empty list.
@@ -273,16 +257,6 @@ impl CallContext {
             return Err(error::refused(&Refusal::TenantMissing(tenant.clone())));
         }
         Ok(())
-    }
-
-    /// Like [`Self::source`], for data that has no history.
-    pub(crate) async fn source_of_now(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
-        let field = match wire::freshness(consistency) {
-            Ok(wire::Freshness::Exactly(_)) => "consistency.at_exact",
-            Ok(wire::Freshness::ExactlyAt(_)) => "consistency.at_exact_time",
-            Ok(_) | Err(_) => return self.source(consistency).await,
-        };
-        Err(error::invalid(field, "no history is kept for this data: omit the field"))
     }
 
     /// Authorizes the call again with a different set of required permissions.

@@ -156,7 +156,7 @@ impl Service {
         request: Request<v1::GetLeaseConfigRequest>,
     ) -> Result<v1::GetLeaseConfigResponse, Error> {
         let call = Call::new(self, request).await?;
-        let source = call.source_of_now(call.message.consistency.as_ref()).await?;
+        let source = call.source_of_now(&TenantId::system(), call.message.consistency.as_ref()).await?;
         let read = call.node.reads().lease_configuration(&source)?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::GetLeaseConfigResponse { config: Some(lease_config::wire(&read.found)), position })

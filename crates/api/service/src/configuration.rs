@@ -25,7 +25,7 @@ impl Service {
     ) -> Result<v1::GetConfigurationDigestResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         call.require_tenant(&source, &tenant).await?;
         Ok(v1::GetConfigurationDigestResponse {
             digest: wire::page_token(Some(&call.node.reads().configuration_digest(&tenant).await?)),

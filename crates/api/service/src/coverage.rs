@@ -55,7 +55,7 @@ impl Service {
             }
             call.require_named(&message.shard)?;
         }
-        let source = call.source_in(&tenant, None).await?;
+        let source = call.source(&tenant, None).await?;
         call.require_tenant(&source, &tenant).await?;
         let reach = Reach { call: &call, source: &source, tenant: &tenant, subject_only: message.subject_only };
         let covered = Box::pin(reach.covered(&target)).await?;

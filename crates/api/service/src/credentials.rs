@@ -42,7 +42,7 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant: TenantId = wire::field("default_tenant", &message.default_tenant)?;
         let key = message.key.ok_or_else(|| error::invalid("key", "a value is required"))?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         if call.node.shards().placement(&tenant)?.is_none() {
             call.require_tenant(&source, &tenant).await?;
         }
@@ -64,7 +64,7 @@ impl Service {
         let scope: Option<Object> = wire::optional("subject", &message.subject)?;
         let list = paging::list("api-keys", &[&message.subject]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(None).await?;
+        let source = call.source(&TenantId::system(), None).await?;
         let filter = GrantFilter { scope, ..GrantFilter::default() };
         let read = call.node.reads().grants(&source, &TenantId::system(), &filter, true, after.as_deref(), max)?;
         let uses = call.node.auth().key_uses().await;

@@ -54,7 +54,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let subject: Object = wire::field("subject", &call.message.subject)?;
-        let source = call.source_in(&tenant, call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().deactivation(&source, &tenant, &subject)?;
         let deactivation = read.found.ok_or_else(|| error::refused(&Refusal::DeactivationMissing(subject)))?;
@@ -71,7 +71,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("deactivations", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source_in(&tenant, message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().deactivations(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListDeactivationsResponse {

@@ -36,7 +36,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let id: EntitlementId = wire::field("id", &call.message.id)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().entitlement(&source, &tenant, &id)?;
         let entitlement = read.found.ok_or_else(|| missing(&id))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
@@ -68,7 +68,7 @@ impl Service {
         }
         let list = paging::list("entitlements", &[tenant.as_str(), &message.who]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let after = after.as_deref();
         let read = if let Some(who) = who {
@@ -167,8 +167,9 @@ async fn write(
         let shown = if is_edit { v1::Entitlement { id: message.id, ..v1::Entitlement::default() } } else { message };
         return Ok(Stored { entitlement: sizes::fit(shown, &mut warnings), position, warnings });
     }
+    let call = &call.for_warnings(tenant, written.revision).await;
     let examined = async {
-        let source = call.source_after(written.revision).await?;
+        let source = call.source_after(tenant, written.revision).await?;
         message = to_message(call, &source, tenant, &entitlement)?;
         warnings = likely_mistakes(call, &source, tenant, &entitlement, !is_edit).await?;
         Ok::<(), Error>(())
@@ -195,7 +196,7 @@ async fn likely_mistakes(
     // The write may be a retry of one from before the tenant moved here.
     let has_history = call.node.reads().tenant_created(tenant) <= Some(entitlement.modified);
     if replaces && entitlement.created != entitlement.modified && has_history {
-        let before = call.source_before(entitlement.modified).await?;
+        let before = call.source_before(tenant, entitlement.modified).await?;
         let old = call.node.reads().entitlement(&before, tenant, &entitlement.id)?.found;
         warnings.extend(old.and_then(|old| warnings::dropped(&old.policy, &entitlement.policy)));
     }
@@ -211,8 +212,9 @@ pub(crate) async fn examine(
     id: &EntitlementId,
     revision: portcullis_model::Revision,
 ) -> Vec<String> {
+    let call = &call.for_warnings(tenant, revision).await;
     let examined = async {
-        let source = call.source_after(revision).await?;
+        let source = call.source_after(tenant, revision).await?;
         match call.node.reads().entitlement(&source, tenant, id)?.found.filter(|found| found.modified == revision) {
             // The files state every setting, and `apply` prints what changes.
             Some(entitlement) => likely_mistakes(call, &source, tenant, &entitlement, false).await,

@@ -94,7 +94,7 @@ async fn roles_with(
     tenant: &TenantId,
     question: &CheckQuery,
 ) -> Result<Vec<RoleId>, Error> {
-    let source = call.source(consistency).await?;
+    let source = call.source(tenant, consistency).await?;
     let roles = call.node.reads().roles(&source, tenant, None, usize::MAX)?.found.items;
     let roles: BTreeMap<&RoleId, _> = roles.iter().map(|role| (&role.id, role)).collect();
     let object_type = &question.resource.object_type;

@@ -37,7 +37,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let subject: Object = wire::field("subject", &call.message.subject)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().external(&source, &tenant, &subject)?;
         let external = read.found.ok_or_else(|| {
             let message = format!("`{subject}` is not registered as external: see `external list`");
@@ -57,7 +57,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("external-subjects", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().externals(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListExternalSubjectsResponse {

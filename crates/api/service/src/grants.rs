@@ -56,7 +56,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let (call, reader) = delegation::may_get(call, &tenant, &message.id).await?;
         let id: GrantId = wire::field("id", &message.id)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         let read = call.node.reads().grant(&source, &tenant, &id)?;
         let grant = read
             .found
@@ -83,7 +83,7 @@ impl Service {
         let list =
             paging::list("grants", &[tenant.as_str(), &subject, &role, &scope, &session, &tag, &live, &standing]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let labels: Vec<Group> =
             labels.session.map(Group::Session).into_iter().chain(labels.tag.map(Group::Tag)).collect();
@@ -323,7 +323,7 @@ async fn controls_role(call: &CallContext, tenant: &TenantId, role: &RoleId, end
         }
     }
     // The fact is read from the present state, which must not be stale.
-    call.source(None).await?;
+    call.source(tenant, None).await?;
     let observed = Observed { tenant: tenant.clone(), fact: Fact::CustomRoles([role.clone()].into()) };
     let is_independent = call.node.reads().is_true(&observed)?;
     if is_independent {

@@ -106,7 +106,7 @@ pub(crate) async fn read<T: Send + 'static>(
     tenant: &TenantId,
     read: impl FnOnce(&LatestReader, &TenantId) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let source = call.latest_in(tenant).await.map_err(|problem| call.record_failure(error::view(&problem)))?;
+    let source = call.latest(tenant).await.map_err(|problem| call.record_failure(error::view(&problem)))?;
     let tenant = tenant.clone();
     let in_tenant = move |rows: &LatestReader| match rows.tenant(&tenant)? {
         Some(_) => read(rows, &tenant),

@@ -32,7 +32,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let id: LockId = wire::field("id", &call.message.id)?;
-        let source = call.source_in(&tenant, call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().lock(&source, &tenant, &id)?;
         let lock = read
             .found
@@ -47,7 +47,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("locks", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source_in(&tenant, message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().locks(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListLocksResponse {

@@ -117,7 +117,7 @@ impl Service {
         let filter = wire::relationship_filter(message.filter.as_ref())?;
         let list = paging::list("relationships", &[tenant.as_str(), &filter.to_string()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source_in(&tenant, message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let mut read = call.node.reads().relationships(&source, &tenant, &filter, after.as_deref(), max)?;
         reading::fit_message(&mut read.found.items, &mut read.found.next);

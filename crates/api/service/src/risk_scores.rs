@@ -27,7 +27,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let subject: Object = wire::field("subject", &call.message.subject)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().risk(&source, &tenant, &subject)?;
         let risk = read.found.ok_or_else(|| {
             reason::RISK_SCORE_NOT_FOUND.error(format!("`{subject}` has no risk score: see `risk list`"))
@@ -45,7 +45,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("risk-scores", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().risks(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListRiskScoresResponse {

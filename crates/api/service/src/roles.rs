@@ -45,7 +45,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let id: RoleId = wire::field("id", &call.message.id)?;
-        let source = call.source_in(&tenant, call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().role(&source, &tenant, &id)?;
         let role = read
             .found
@@ -61,7 +61,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("roles", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let source = call.source_in(&tenant, message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().roles(&source, &tenant, after.as_deref(), max)?;
         let roles = read.found.items.iter().map(|role| to_message(&call, &source, &tenant, role));
@@ -134,7 +134,7 @@ async fn unused_writer(
     if (tenant.as_str(), id.as_str()) != ("system", "writer") {
         return Ok(None);
     }
-    let source = call.source(None).await?;
+    let source = call.source(tenant, None).await?;
     let reads = call.node.reads();
     // A retry must send the command of its first attempt, although that has changed the role.
     if let Some(key) = wire::idempotency_key(call.message.options.as_ref())? {
@@ -165,7 +165,7 @@ async fn dropped(
     revision: Revision,
 ) -> Result<Option<String>, Error> {
     let id: RoleId = wire::field("id", &new.id)?;
-    let before = call.source_before(revision).await?;
+    let before = call.for_warnings(tenant, revision).await.source_before(tenant, revision).await?;
     let Some(old) = call.node.reads().role(&before, tenant, &id)?.found else {
         return Ok(None);
     };

@@ -28,7 +28,7 @@ impl Service {
     pub async fn list_routes(&self, request: Request<v1::ListRoutesRequest>) -> Result<v1::ListRoutesResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.checks().route_rules(&source, &tenant)?;
         Ok(v1::ListRoutesResponse {

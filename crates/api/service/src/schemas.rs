@@ -24,7 +24,7 @@ impl Service {
     pub async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Result<v1::ReadSchemaResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let source = call.source_in(&tenant, call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().schema(&source, &tenant)?;
         let schema = read.found.ok_or_else(|| {
             let problem = format!("tenant `{tenant}` has no schema: write one with `schema write`");
@@ -59,7 +59,7 @@ impl CallContext {
 
     /// Returns the text of a tenant's schema, if it has one, and the consistency token of the read.
     pub async fn read_schema(&self, tenant: &TenantId, freshness: Freshness) -> Result<(Option<String>, Token), Error> {
-        let source = self.fresh_source(freshness).await?;
+        let source = self.fresh_source(tenant, freshness).await?;
         let read = self.node.reads().schema(&source, tenant)?;
         Ok((read.found.map(|schema| schema.text), self.token(read.revision)))
     }

@@ -25,7 +25,7 @@ impl Service {
     ) -> Result<v1::ListSeparationsResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.reads().separations(&source, &tenant)?;
         Ok(v1::ListSeparationsResponse {

@@ -235,7 +235,7 @@ impl CallContext {
             return Ok(true);
         }
         self.node.shards().catch_up(self.deadline).await?;
-        let source = self.source_in(&TenantId::system(), None).await?;
+        let source = self.source(&TenantId::system(), None).await?;
         Ok(!self.node.reads().grants(&source, &TenantId::system(), filter, true, None, 1)?.found.items.is_empty())
     }
 
@@ -247,7 +247,7 @@ impl CallContext {
             return Ok(());
         }
         // No read overtakes a step of a move, so the residence is as fresh as these rows.
-        let source = self.source_in(&TenantId::system(), None).await?;
+        let source = self.source(&TenantId::system(), None).await?;
         // A later fence has the revocation in its position (M2), and an earlier one may not.
         if shards.has_children(&source, tenant)? || shards.residence(tenant).is_none() {
             shards.await_all(self.deadline).await?;
@@ -337,7 +337,7 @@ impl CallContext {
 
     /// Fails for a key that the shard does not accept, because blocking a mistyped id would stop nobody.
     async fn require_key(&self, key: KeyId) -> Result<(), Error> {
-        let source = self.source_in(&TenantId::system(), None).await?;
+        let source = self.source(&TenantId::system(), None).await?;
         let all = GrantFilter::default();
         let grants = self.node.reads().grants(&source, &TenantId::system(), &all, true, None, usize::MAX)?.found.items;
         let prefix = format!("{}.", api_key::object_of_id(key));

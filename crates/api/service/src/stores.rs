@@ -38,16 +38,21 @@ impl CallContext {
     pub async fn create_store(&self, id: TenantId, name: String) -> Result<Option<Store>, Error> {
         let command = CreateStore { tenant: CreateTenant { id: id.clone() }, name };
         let written = self.write_with_new_key(TenantId::system(), Transaction::default(), command).await?;
-        Ok(self.source_after(written.revision).await?.read_latest(|rows| rows.store(&id))?)
+        Ok(self.source_after(&id, written.revision).await?.read_latest(|rows| rows.store(&id))?)
     }
 
     pub async fn store(&self, id: &TenantId) -> Result<Option<Store>, Error> {
-        self.read_store(|rows| rows.store(id)).await
+        self.read_store(id, |rows| rows.store(id)).await
     }
 
     /// Deletes a store, if it exists. A tenant that is no store stays.
     pub async fn delete_store(&self, id: &TenantId) -> Result<(), Error> {
-        if self.read_store(|rows| Ok(rows.tenant(id)?.is_some() && rows.store(id)?.is_none())).await? {
+        // The deletion must reach the log behind the store's own long command.
+        let is_store = match self.if_held_up(id).await? {
+            Some(early) => early.store(id).await?.is_some(),
+            None => false,
+        };
+        if !is_store && self.read_store(id, |rows| Ok(rows.tenant(id)?.is_some() && rows.store(id)?.is_none())).await? {
             return Ok(());
         }
         // With a key, the deletion is repeated if the leader changes.
@@ -71,7 +76,7 @@ impl CallContext {
         after: Option<&TenantId>,
         max: usize,
     ) -> Result<Vec<ListedStore>, Error> {
-        let source = self.source(None).await?;
+        let source = self.source(&TenantId::system(), None).await?;
         // A tenant that is moving may be in both, and the directory says which shard owns it.
         let mut homes = BTreeMap::new();
         let mut position = None;
@@ -117,7 +122,7 @@ impl CallContext {
 
     /// Returns up to `max` models, from one or else from the newest to ever older ones.
     pub async fn models(&self, store: &TenantId, first: Option<Ulid>, max: usize) -> Result<Vec<Model>, Error> {
-        self.read_store(|rows| {
+        self.read_store(store, |rows| {
             let mut next = if first.is_some() { first } else { rows.store(store)?.and_then(|store| store.newest) };
             let mut models = Vec::new();
             let mut bytes = 0;
@@ -140,7 +145,7 @@ impl CallContext {
     }
 
     pub async fn assertions(&self, store: &TenantId, model: &Ulid) -> Result<Option<WriteAssertions>, Error> {
-        self.read_store(|rows| rows.assertions(store, model)).await
+        self.read_store(store, |rows| rows.assertions(store, model)).await
     }
 
     pub async fn write_assertions(&self, store: TenantId, assertions: WriteAssertions) -> Result<(), Error> {
@@ -159,7 +164,7 @@ impl CallContext {
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<TuplePage, Error> {
-        let source = self.source(None).await?;
+        let source = self.source(store, None).await?;
         let Some(created_at) = source.read_latest(|rows| rows.store(store))?.map(|store| store.created_at) else {
             return Ok((Vec::new(), None));
         };
@@ -179,7 +184,7 @@ impl CallContext {
         filters: &[TupleFilter],
         max: usize,
     ) -> Result<Vec<Vec<Tuple>>, Error> {
-        let source = self.source(None).await?;
+        let source = self.source(store, None).await?;
         let mut left = max;
         let mut all = Vec::new();
         for filter in filters {
@@ -190,7 +195,11 @@ impl CallContext {
         Ok(all)
     }
 
-    async fn read_store<R>(&self, read: impl FnOnce(&LatestReader) -> Result<R, StoreError>) -> Result<R, Error> {
-        Ok(self.source(None).await?.read_latest(read)?)
+    async fn read_store<R>(
+        &self,
+        store: &TenantId,
+        read: impl FnOnce(&LatestReader) -> Result<R, StoreError>,
+    ) -> Result<R, Error> {
+        Ok(self.source(store, None).await?.read_latest(read)?)
     }
 }

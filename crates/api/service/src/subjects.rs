@@ -43,7 +43,7 @@ impl Service {
     pub async fn groups_of(&self, request: Request<v1::ListRolesRequest>, who: &Object) -> Result<Groups, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         let reads = call.node.reads();
         let memberships = reads.memberships(&tenant, who)?;
         // The evaluator adds the memberships that the schema computes, but knows only active grants. The page that locks a
@@ -157,7 +157,8 @@ async fn held(
 
 /// Returns the permissions that each type has now.
 async fn permissions_in(call: &CallContext, tenant: &TenantId) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
-    let source = call.source(None).await?;
+    call.prove_schema_fresh(tenant).await?;
+    let source = call.source(tenant, None).await?;
     let roles = call.node.reads().roles(&source, tenant, None, usize::MAX)?.found.items;
     let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
     Ok(permissions(call.published_schema(tenant).as_ref(), &roles))

@@ -28,7 +28,7 @@ impl Service {
             }
         }
         let report = report(&message)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         let targets = call.node.reads().targets(&source, &tenant)?;
         if targets.len() >= TARGETS_MAX && targets.iter().all(|target| target.id != report.id) {
             return Err(error::too_many("targets", targets.len() + 1, TARGETS_MAX));
@@ -45,7 +45,7 @@ impl Service {
     ) -> Result<v1::ListTargetsResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         call.require_tenant(&source, &tenant).await?;
         let targets = call.node.reads().targets(&source, &tenant)?;
         Ok(v1::ListTargetsResponse {
@@ -73,7 +73,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let id: Label = wire::field("id", &message.id)?;
         let (max, after) = paging::parse("target-grants", message.page_size, &message.page_token)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         call.require_tenant(&source, &tenant).await?;
         if call.node.reads().targets(&source, &tenant)?.iter().all(|target| target.id != id) {
             let problem = format!("target `{id}` does not exist: see `target list`");
@@ -108,7 +108,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let (call, _) = delegation::may_get(call, &tenant, &message.grant_id).await?;
         let id: GrantId = wire::field("grant_id", &message.grant_id)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         let grant = call.node.reads().grant(&source, &tenant, &id)?.found;
         let grant = grant
             .ok_or_else(|| reason::GRANT_NOT_FOUND.error(format!("grant `{id}` does not exist: see `grants list`")))?;

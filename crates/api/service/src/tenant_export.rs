@@ -67,7 +67,7 @@ impl Service {
             }
             if call.node.process().directory().shards().next().is_some() {
                 // An export does not name a shard, and the root may be in a region where the tenant must not be.
-                let source = call.source(None).await?;
+                let source = call.source(&id, None).await?;
                 if call.node.reads().tenant(&source, &id)?.found.is_none() {
                     let remedy = format!("run `tenant create {id} --shard NAME` first, where NAME may be `root`");
                     let problem = format!("tenant `{id}` does not exist, and the cluster has shards: {remedy}");

@@ -30,11 +30,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let (max, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
-        // `--all-tenants` begins with this call, so it must not wait for a tenant's long command.
-        let source = match message.consistency.as_ref().filter(|consistency| consistency.mode.is_some()) {
-            None => call.source_in(&TenantId::system(), None).await?,
-            consistency => call.source_of_now(consistency).await?,
-        };
+        let source = call.source_of_now(&TenantId::system(), message.consistency.as_ref()).await?;
         let read = call.node.reads().tenants(&source, after.as_deref(), max)?;
         Ok(v1::ListTenantsResponse {
             tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),
@@ -46,7 +42,7 @@ impl Service {
     pub async fn get_tenant(&self, request: Request<v1::GetTenantRequest>) -> Result<v1::GetTenantResponse, Error> {
         let call = Call::new(self, request).await?;
         let id: TenantId = wire::field("id", &call.message.id)?;
-        let source = call.source_of_now(call.message.consistency.as_ref()).await?;
+        let source = call.source_of_now(&id, call.message.consistency.as_ref()).await?;
         let read = call.node.reads().tenant(&source, &id)?;
         let missing = || {
             let message = format!("tenant `{id}` does not exist: see `tenant list`");
@@ -91,7 +87,10 @@ pub(crate) async fn delete(call: &Call<v1::DeleteTenantRequest>) -> Result<v1::D
 
 /// Deletes a tenant in its shard, which does not depend on the root, and then frees its name. A repetition finishes both.
 async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Result<v1::DeleteTenantResponse, Error> {
-    call.source(None).await?;
+    // The deletion must reach the log behind the tenant's own long command.
+    if call.if_held_up(&id).await?.is_none() || call.node.shards().placement(&id)?.is_none() {
+        call.source(&id, None).await?;
+    }
     let missing = || error::refused(&Refusal::TenantMissing(id.clone()));
     let generation = call.node.shards().placement(&id)?.ok_or_else(missing)?.generation;
     if is_moving(call, &id).await {

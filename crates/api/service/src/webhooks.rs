@@ -115,7 +115,7 @@ impl Service {
     ) -> Result<v1::ListWebhooksResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.events().webhooks(&source, &tenant)?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
@@ -175,7 +175,7 @@ impl Service {
             paging::list("dead-letters", &[tenant.as_str(), &(message.id.clone() + &arrived.unwrap_or_default())]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let webhook = read_status(&call, &message.tenant, &message.id).await?.found.webhook.id;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         let read = call.node.events().dead_letters(&source, &tenant, &webhook, after.as_deref(), max)?;
         let cluster = cluster(&call)?;
         let origins = call.node.events().origins(&tenant, &read.found.items).await?;
@@ -218,7 +218,7 @@ fn given_or_generated(call: &CallContext, given: &str) -> Result<(Secret, String
 async fn read_status(call: &CallContext, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
     let tenant: TenantId = wire::tenant(tenant)?;
     let id: WebhookId = wire::field("id", id)?;
-    let source = call.source(None).await?;
+    let source = call.source(&tenant, None).await?;
     let read = call.node.events().webhook(&source, &tenant, &id)?;
     let missing = || reason::WEBHOOK_NOT_FOUND.error(format!("webhook `{id}` does not exist: see `webhook list`"));
     Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })

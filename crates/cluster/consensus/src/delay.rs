@@ -9,6 +9,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_lease::Fault;
+use portcullis_machine::{Extent, Touch, WriteSet};
+use portcullis_model::TenantId;
 use tokio::time::Instant;
 
 use crate::error::ReadError;
@@ -32,6 +34,16 @@ pub enum Reached {
     Published,
     /// The entries up to this index are visible, and committed in this node's log.
     Delayed(u64),
+}
+
+/// What a read needs from the published state.
+#[derive(Clone, Copy, Debug)]
+pub enum Part<'a> {
+    /// The cluster's nodes, trust, shards and placements, which only barriers change.
+    Directory,
+    Tenant(&'a TenantId),
+    /// A tenant's schema and models.
+    Schema(&'a TenantId),
 }
 
 impl Applying {
@@ -87,21 +99,34 @@ impl Group {
         if view.entry(last.index).is_none_or(|entry| entry.position() != last) {
             return base;
         }
-        // A barrier, such as the first shard, can invalidate an authorization in ways that its write set does not show.
-        let is_covered =
-            |entry: &Pending| entry.is_of_one_tenant() || entry.command().is_none() || entry.extent().is_some();
         (base + 1..=last.index.min(committed))
-            .take_while(|index| view.entry(*index).is_some_and(is_covered))
+            .take_while(|index| view.entry(*index).is_some_and(Pending::declares_lost_rights))
             .last()
             .unwrap_or(base)
     }
 
-    /// Returns the last entry up to a delayed `index` that is published already, or may change `system` or the cluster.
-    pub fn last_change_of_system(&self, index: u64) -> u64 {
+    /// Returns the last entry up to `index` that is published already, or may change a part of the state.
+    pub fn last_change_of(&self, part: Part<'_>, index: u64) -> u64 {
         let view = self.newest();
-        let leaves_system = |entry: &Pending| entry.extent().is_some_and(|extent| !extent.changes_system());
+        let is_schema = |touch: &Touch| matches!(touch, Touch::Tenant(_) | Touch::Schema(_) | Touch::Model(..));
+        let leaves = |entry: &Pending, extent: &Extent| match part {
+            Part::Directory => true,
+            Part::Tenant(tenant) => !extent.concerns(tenant),
+            Part::Schema(tenant) => entry.write_set_in(tenant).is_some_and(|WriteSet { may_add, may_remove }| {
+                !may_add.iter().chain(may_remove).any(|touch| is_schema(touch) && touch.tenant() == tenant)
+            }),
+        };
+        let is_beside =
+            |entry: &Pending| entry.command().is_none() || entry.extent().is_some_and(|extent| leaves(entry, extent));
         let base = view.mark().base;
-        (base + 1..=index).rev().find(|index| !view.entry(*index).is_some_and(leaves_system)).unwrap_or(base.min(index))
+        (base + 1..=index).rev().find(|index| !view.entry(*index).is_some_and(is_beside)).unwrap_or(base.min(index))
+    }
+
+    /// Returns the last entry that is delayed by a slow one now, if any.
+    pub fn delayed(&self) -> Option<u64> {
+        let view = self.newest();
+        let last = view.mark().visible.min(self.leases.committed_index());
+        (self.leases.applying.until_slow().is_zero() && last > view.mark().base).then_some(last)
     }
 
     /// Waits until an entry is delayed. It must run beside a wait for the entry's publication.

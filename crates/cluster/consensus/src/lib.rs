@@ -52,7 +52,7 @@ mod verdict;
 mod watchdog;
 mod window;
 
-pub use delay::Reached;
+pub use delay::{Part, Reached};
 pub use error::{AnswerError, CallError, ReadError};
 pub use group::{Application, Group, Options, Parts, StartError};
 pub use leases::{Awaited, LeaseCounts, LeaseStatus, ReadWatermark, Ticket, Unsettled, View};

@@ -8,18 +8,23 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_lease::{Fault, Position};
 use portcullis_machine::{EntryFilter, Extent, Selected};
-use portcullis_model::TenantId;
-use portcullis_storage::state::{LatestReader, Reader, SpeculativeState};
+use portcullis_model::{Revision, TenantId};
+use portcullis_storage::resident::Usage;
+use portcullis_storage::state::{Reader, SpeculativeState};
+use tokio::time::Instant;
 
 use crate::delay::SLOW;
+use crate::error::ReadError;
 use crate::group::Group;
-use crate::leases::{Leases, Pending};
+use crate::leases::{Leases, Pending, View};
 use crate::snapshot::spawn_blocking;
 use crate::state_machine::envelope;
 use crate::types::{Acked, Proposed, Reply};
@@ -28,6 +33,8 @@ use crate::types::{Acked, Proposed, Reply};
 const EFFECTS_MAX: usize = 10_000;
 /// How often one attempt begins again, because the replica has caught up or a further tenant must be included.
 const RESTARTS_MAX: usize = 16;
+/// How often a reader looks whether the entry that it waits for is still in the log.
+const REPLACED_POLL: Duration = Duration::from_millis(100);
 
 /// Each tenant has its own lock, so that the cost of its commands falls on no other.
 type Slot = Arc<tokio::sync::Mutex<Option<Overlay>>>;
@@ -36,10 +43,23 @@ pub(crate) struct Overtaker {
     leases: Arc<Leases>,
     reader: Reader,
     slots: Mutex<BTreeMap<TenantId, Slot>>,
+    /// The furthest that each tenant has got. An overlay may begin again or be freed, but no read goes back.
+    ahead: Mutex<BTreeMap<TenantId, Ahead>>,
+    early_answers: AtomicU64,
+}
+
+/// A tenant's rows after entries that may not be published yet.
+#[derive(Clone)]
+struct Ahead {
+    index: u64,
+    reader: Reader,
+    usage: Usage,
 }
 
 struct Overlay {
     state: SpeculativeState,
+    /// The tenant's usage before the first entry.
+    usage: Usage,
     filter: EntryFilter,
     replies: BTreeMap<Position, Reply>,
     effects_left: usize,
@@ -48,24 +68,74 @@ struct Overlay {
 }
 
 impl Group {
-    /// Waits until a write is delayed, and its outcome can be computed. It must run beside the wait for `apply`.
+    /// Waits until the outcome of a delayed write can be computed. It must run beside the wait for `apply`.
     pub(crate) async fn overtaking_answer(&self, tenant: &TenantId, entry: Position) -> Proposed {
         loop {
-            self.until_delayed(entry.index).await;
             let reply = self.overtake(tenant, entry.index, move |overlay| overlay.replies.get(&entry).cloned());
             if let Some(reply) = reply.await {
                 let mut acked = Acked::Everywhere { after_commit: None };
                 self.leases.took_since_commit([(entry.index, &mut acked)].into_iter());
+                self.overtaker.early_answers.fetch_add(1, Ordering::Relaxed);
                 return Proposed { reply, acked };
             }
             tokio::time::sleep(SLOW).await;
         }
     }
 
-    /// Returns rows that include the entries up to a [delayed](crate::Reached::Delayed) index, unless the tenant depends on the entry
-    /// that causes the delay. Only the rows of that tenant and of `system` may be read.
-    pub fn overtaking_rows<'a>(&'a self, tenant: &'a TenantId, index: u64) -> BoxFuture<'a, Option<LatestReader>> {
-        self.overtake(tenant, index, |overlay| overlay.state.rows().ok()).boxed()
+    /// Returns how many writes this node has answered as the leader while they were delayed.
+    pub fn early_answers(&self) -> u64 {
+        self.overtaker.early_answers.load(Ordering::Relaxed)
+    }
+
+    /// Makes [`Self::reader_of`] include the entries up to a [delayed](crate::Reached::Delayed) index. Returns `false` if the tenant
+    /// depends on the entry that causes the delay.
+    pub fn try_overtake<'a>(&'a self, tenant: &'a TenantId, index: u64) -> BoxFuture<'a, bool> {
+        self.overtake(tenant, index, |_| Some(())).map(|done| done.is_some()).boxed()
+    }
+
+    /// Like [`Self::try_overtake`], until it succeeds. It must run beside a wait for the entry's publication.
+    pub async fn until_overtaken(&self, tenant: &TenantId, index: u64) {
+        // `apply` may go on to an entry that can be skipped.
+        while !self.try_overtake(tenant, index).await {
+            tokio::time::sleep(SLOW).await;
+        }
+    }
+
+    /// Waits for the last entry that a View's overlay for a tenant includes by a coarse declaration. If that entry is delayed, replaces
+    /// such declarations by their effects, and returns `true`.
+    pub async fn narrow(&self, view: &View, tenant: &TenantId, deadline: Instant) -> Result<bool, ReadError> {
+        let Some(last) = view.last_coarse(tenant) else { return Ok(false) };
+        if last.is_narrowed() {
+            return Ok(true);
+        }
+        let position = last.position();
+        let overtaken = async {
+            self.until_delayed(position.index).await;
+            self.until_overtaken(tenant, position.index).await;
+        };
+        // If another leader drops the entry, an idle log never reaches its index.
+        let replaced = async {
+            while self.newest().entry(position.index).is_some_and(|entry| entry.position() == position) {
+                tokio::time::sleep(REPLACED_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            published = self.wait_published(position.index, deadline) => published.map(|()| false),
+            () = overtaken => Ok(true),
+            () = replaced => Ok(false),
+        }
+    }
+
+    /// Returns a reader that includes every entry for which a call of the tenant has overtaken others on this node. Only the rows of
+    /// that tenant and of `system` may be read from it.
+    pub fn reader_of(&self, tenant: &TenantId) -> Reader {
+        self.overtaker.ahead().get(tenant).map_or(&self.overtaker.reader, |ahead| &ahead.reader).clone()
+    }
+
+    /// Returns a tenant's usage in [`Self::reader_of`], if that is ahead of the `published` revision.
+    pub fn usage_ahead(&self, tenant: &TenantId, published: Revision) -> Option<Usage> {
+        self.overtaker.ahead().get(tenant).filter(|ahead| ahead.index > published.0).map(|ahead| ahead.usage)
     }
 
     async fn overtake<T: Send + 'static>(
@@ -79,15 +149,49 @@ impl Group {
         }
         let mut kept = self.slot(tenant, index).lock_owned().await;
         let overtaker = Arc::clone(&self.overtaker);
-        let tenant = tenant.clone();
+        let of = tenant.clone();
         let work = move || {
             // A failure leaves the overlay unusable, so it is put back only on success.
-            let advanced = overtaker.advance(kept.take(), &tenant, index);
+            let advanced = overtaker.advance(kept.take(), &of, index);
             let overlay = advanced.inspect_err(|error| tracing::debug!(%error, index, "cannot overtake")).ok()?;
             let overlay = kept.insert(overlay);
-            if overlay.state.at() >= index { read(overlay) } else { None }
+            let Overlay { state, usage, .. } = &*overlay;
+            let found = read(overlay).filter(|_| state.at() >= index)?;
+            let is_further = overtaker.ahead().get(&of).is_none_or(|ahead| ahead.index < state.at());
+            let ahead = || Ahead { index: state.at(), reader: state.reader(), usage: state.usage(&of, *usage) };
+            Some((found, is_further.then(ahead)))
         };
-        spawn_blocking(work).await.flatten()
+        let (found, ahead) = spawn_blocking(work).await.flatten()?;
+        if let Some(ahead) = ahead {
+            self.keep_ahead(tenant, ahead);
+        }
+        Some(found)
+    }
+
+    /// Keeps a tenant's rows until they are published.
+    fn keep_ahead(&self, tenant: &TenantId, ahead: Ahead) {
+        let mut index = ahead.index;
+        let mut all = self.overtaker.ahead();
+        if let Some(known) = all.get_mut(tenant) {
+            if known.index < index {
+                *known = ahead;
+            }
+            return;
+        }
+        all.insert(tenant.clone(), ahead);
+        let overtaker = Arc::clone(&self.overtaker);
+        let mut published = self.published();
+        let tenant = tenant.clone();
+        tokio::spawn(async move {
+            loop {
+                let is_stopped = published.wait_for(|published| *published >= index).await.is_err();
+                let mut all = overtaker.ahead();
+                match all.get(&tenant) {
+                    Some(ahead) if ahead.index > index && !is_stopped => index = ahead.index,
+                    Some(_) | None => return drop(all.remove(&tenant)),
+                }
+            }
+        });
     }
 
     /// Returns a tenant's slot. It is freed once the entry for which it was made is published.
@@ -108,7 +212,11 @@ impl Group {
 
 impl Overtaker {
     pub(crate) fn new(leases: Arc<Leases>, reader: Reader) -> Self {
-        Self { leases, reader, slots: Mutex::default() }
+        Self { leases, reader, slots: Mutex::default(), ahead: Mutex::default(), early_answers: AtomicU64::new(0) }
+    }
+
+    fn ahead(&self) -> MutexGuard<'_, BTreeMap<TenantId, Ahead>> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Raises the invariant alarm if a writer was given another outcome than `apply` has found since.
@@ -144,14 +252,14 @@ impl Overtaker {
         let view = self.leases.newest();
         let mut overlay = match kept.filter(|kept| kept.state.is_ahead().unwrap_or(false)) {
             Some(kept) => kept,
-            None => self.begin(EntryFilter::new(tenant))?,
+            None => self.begin(tenant, EntryFilter::new(tenant))?,
         };
         let mut restarts = 0;
         while overlay.state.at() < index && !overlay.is_stuck && restarts < RESTARTS_MAX {
             let Some(entry) = view.entry(overlay.state.at() + 1) else { break };
             if !self.step(&mut overlay, entry)? {
                 restarts += 1;
-                overlay = self.begin(overlay.filter)?;
+                overlay = self.begin(tenant, overlay.filter)?;
                 if !self.may_skip_current(&overlay.filter) {
                     break;
                 }
@@ -160,9 +268,10 @@ impl Overtaker {
         Ok(overlay)
     }
 
-    fn begin(&self, filter: EntryFilter) -> io::Result<Overlay> {
+    fn begin(&self, tenant: &TenantId, filter: EntryFilter) -> io::Result<Overlay> {
         let state = SpeculativeState::begin(&self.reader).map_err(io::Error::other)?;
-        Ok(Overlay { state, filter, replies: BTreeMap::new(), effects_left: EFFECTS_MAX, is_stuck: false })
+        let usage = self.reader.view().resident.tenant(tenant).map(|index| index.usage()).unwrap_or_default();
+        Ok(Overlay { state, usage, filter, replies: BTreeMap::new(), effects_left: EFFECTS_MAX, is_stuck: false })
     }
 
     /// Skips or applies the next entry. Returns `false` if the overlay must begin again.
@@ -176,7 +285,7 @@ impl Overtaker {
             overlay.is_stuck = true;
             return Ok(true);
         };
-        match self.select(&mut overlay.filter, extent) {
+        match self.select(&mut overlay.filter, Revision(position.index), extent) {
             Selected::Restart => return Ok(false),
             Selected::Skip if self.leases.faults().has(Fault::OvertakesStamps) => overlay.state.skip(position.index),
             Selected::Skip => overlay.state.skip_stamped(position.index, extent.stamp).map_err(io::Error::other)?,
@@ -186,6 +295,7 @@ impl Overtaker {
                 let decided = overlay.state.decide_within(position.index, envelope(&command)?, overlay.effects_left);
                 match decided.map_err(io::Error::other)? {
                     Some(applied) => {
+                        entry.narrow(&applied.change.effects);
                         overlay.effects_left -= applied.change.effects.len().max(1);
                         overlay.replies.insert(position, Reply { revision: applied.revision, result: applied.result });
                     }
@@ -197,11 +307,11 @@ impl Overtaker {
         Ok(true)
     }
 
-    fn select(&self, filter: &mut EntryFilter, extent: &Extent) -> Selected {
-        if self.leases.faults().has(Fault::OvertakesSystem) && extent.changes_system() {
+    fn select(&self, filter: &mut EntryFilter, revision: Revision, extent: &Extent) -> Selected {
+        if self.leases.faults().has(Fault::OvertakesSystem) && extent.concerns(&TenantId::system()) {
             return Selected::Skip;
         }
-        filter.select(extent)
+        filter.select(revision, extent)
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<TenantId, Slot>> {

@@ -14,6 +14,7 @@ use portcullis_fault::Point;
 use portcullis_lease::{Fault, Position};
 use portcullis_machine::Envelope;
 use portcullis_machine::command::{Adds, Command, Scope};
+use portcullis_machine::shard::ShardCommand;
 use portcullis_model::{NodeId, Verified};
 use portcullis_storage::codec;
 use tokio::sync::SetOnce;
@@ -61,6 +62,17 @@ impl Group {
         envelope: &'a Envelope,
         ack: Ack,
         forwarder: Option<(NodeId, Ticket)>,
+    ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
+        self.propose_watched(envelope, ack, forwarder, &|_| {})
+    }
+
+    /// Like [`Self::propose`]. Calls `when_delayed` with the entry's index if it is [delayed](crate::Reached::Delayed) before its answer.
+    pub fn propose_watched<'a>(
+        &'a self,
+        envelope: &'a Envelope,
+        ack: Ack,
+        forwarder: Option<(NodeId, Ticket)>,
+        when_delayed: &'a (dyn Fn(u64) + Sync),
     ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
         async move {
             if self.leases.verdict.is_giving_way() {
@@ -110,7 +122,13 @@ impl Group {
             };
             let overtaking = async {
                 self.leases.applying.may_be_slow().await;
-                Box::pin(self.overtaking_answer(&envelope.tenant, *appended.wait().await)).await
+                let entry = *appended.wait().await;
+                self.until_delayed(entry.index).await;
+                when_delayed(entry.index);
+                if !may_overtake {
+                    return std::future::pending().await;
+                }
+                Box::pin(self.overtaking_answer(&envelope.tenant, entry)).await
             };
             let is_speculated = ack == Ack::Quorum || forwarder.is_some() || tells_repeated;
             let early = tokio::select! {
@@ -123,7 +141,7 @@ impl Group {
                     return decided;
                 }
                 Some(early) = at_commit => early,
-                early = overtaking, if may_overtake => early,
+                early = overtaking => early,
             };
             let speculator = is_speculated.then(|| Arc::clone(&self.speculator));
             let overtaker = Arc::clone(&self.overtaker);
@@ -203,10 +221,11 @@ fn may_overtake(Envelope { actor, command, .. }: &Envelope, bytes: usize) -> boo
         Command::WriteSchema(_) | Command::WriteModel(_) | Command::ApplyConfiguration(_) | Command::ImportRecords(_)
     ) || (declaration.adds == Adds::Only && bytes > OVERTAKING_BYTES_MAX);
     let enables_scim = matches!(command, Command::Idp(step) if matches!(**step, portcullis_machine::idp::IdpCommand::ConfigureScim(_)));
-    actor.verified != Verified::Internal
-        && !enables_scim
-        && matches!(declaration.scope, Scope::Tenant | Scope::Rights)
-        && !is_bulk
+    let is_of_callers = matches!(declaration.scope, Scope::Tenant | Scope::Rights)
+        || matches!(command, Command::CreateTenant(_) | Command::CreateStore(_));
+    // A later copy may hold a revocation, and continues from this one.
+    let is_copy = matches!(command, Command::Shard(step) if matches!(**step, ShardCommand::CopySystem(_)));
+    is_copy || (actor.verified != Verified::Internal && !enables_scim && is_of_callers && !is_bulk)
 }
 
 fn decided<E>(done: Result<ClientWriteResult<Types>, E>) -> Result<Proposed, ProposeError> {

@@ -44,6 +44,7 @@ pub use auth::rights::{Admission, CachedAdmission, Credential, Holding, Party, R
 pub use config::{ClockSync, Config, Databases};
 pub use entropy::{Entropy, SystemEntropy};
 pub use node::{Lease, MemberStatus, Node};
+pub use portcullis_consensus::Part;
 pub use portcullis_model::Contextual;
 pub use portcullis_storage::ROOT_GROUP;
 pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError, TupleChange};

@@ -31,6 +31,7 @@ use crate::time::Time;
 use crate::watch::Watchers;
 use crate::write::bulk_removals::BulkRemovals;
 use crate::write::fair_queue::FairQueue;
+use crate::write::permits::Backlogs;
 use crate::write::write_budget::WriteBudget;
 
 /// The longest that a node works on a request from another shard.
@@ -68,6 +69,8 @@ pub struct Node {
     pub(crate) bulk_removals: BulkRemovals,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
+    /// Bounds each tenant's writes that are visible and wait for `apply`.
+    pub(crate) backlogs: Backlogs,
     /// The replication alarms, while this node leads.
     pub(crate) replication_alarms: RaisedAlarms,
     /// The fatal error, set if the replica has diverged or the node was removed.
@@ -216,6 +219,11 @@ impl Node {
     /// The leases of this node, in full.
     pub fn lease_status(&self) -> LeaseStatus {
         self.group.lease_status()
+    }
+
+    /// Returns how many writes this node has answered as the leader while a long command delayed them.
+    pub fn early_answers(&self) -> u64 {
+        self.group.early_answers()
     }
 
     pub fn lease(&self) -> Lease {

@@ -39,6 +39,7 @@ use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::watch::Watchers;
 use crate::write::bulk_removals::BulkRemovals;
 use crate::write::fair_queue::FairQueue;
+use crate::write::permits::Backlogs;
 use crate::write::precompile::precompile_entitlements;
 use crate::write::propose;
 use crate::write::write_budget::WriteBudget;
@@ -198,6 +199,7 @@ impl Node {
                 bulk_removals: BulkRemovals::new(propose::slot_limits(config.timing)),
                 probes: FairQueue::new(propose::PROBES),
                 write_budget: WriteBudget::new(),
+                backlogs: Backlogs::default(),
                 replication_alarms: RaisedAlarms::default(),
                 fatal_error: SetOnce::new(),
                 must_join: AtomicBool::new(false),

@@ -216,6 +216,7 @@ fn metrics(node: &Node) -> String {
     }
     gauge("portcullis_watchers", node.watches().watchers() as u64);
     gauge("portcullis_visible_revision", node.visible().0);
+    metrics::counter!("portcullis_early_answers_total", "group" => group.clone()).absolute(node.early_answers());
     lease_metrics(node, &group) + &report.map(|report| replication::render(&group, &report)).unwrap_or_default()
 }
 

@@ -2,7 +2,7 @@
 
 use portcullis_model::{RelationName, TenantId, TupleFilter, limit};
 use portcullis_schema::Schema;
-use portcullis_service::{Call, CallContext, Code, Error, Freshness, ReadStart, Reading, Stream, error as native};
+use portcullis_service::{Call, CallContext, Code, Error, ReadStart, Reading, Stream, error as native};
 use portcullis_wire::authzed::{self as wire, v1};
 
 use super::{error, freshness, token};
@@ -47,7 +47,8 @@ pub(super) async fn from(
     consistency: Option<&v1::Consistency>,
     cursor: Option<&v1::Cursor>,
 ) -> Result<ReadStart, Error> {
-    let Some(cursor) = cursor else { return Ok(ReadStart::First(freshness(call, tenant, consistency).await?)) };
+    let freshness = freshness(call, tenant, consistency).await?;
+    let Some(cursor) = cursor else { return Ok(ReadStart::First(freshness)) };
     ReadStart::parse(list, tenant, filter, &cursor.token)
         .map_err(|problem| error::new(Code::InvalidArgument, "INVALID_CURSOR", problem))
 }
@@ -60,7 +61,7 @@ pub(super) async fn check_filter(call: &CallContext, tenant: &TenantId, filter: 
     if is_known(call.published_schema(tenant).as_ref(), filter).is_ok() {
         return Ok(());
     }
-    call.snapshot_token(Freshness::Linearizable).await?;
+    call.prove_schema_fresh(tenant).await?;
     is_known(call.published_schema(tenant).as_ref(), filter)
 }
 

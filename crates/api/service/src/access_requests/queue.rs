@@ -135,7 +135,7 @@ impl Service {
             call.require(&[Right::Read], &tenant).await?;
             selection.filter = RequestFilter { of: Some(Subject::Object(of)), open: true, ..selection.filter };
         }
-        let source = call.source(call.message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, call.message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let size = call.message.page_size as usize;
         let mut details = Details::new(&call.node, &source, &tenant);

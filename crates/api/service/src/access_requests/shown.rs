@@ -36,7 +36,7 @@ impl Service {
         let earlier = if is_pending && !call.node.reads().is_original(&tenant, &request)? {
             None
         } else if is_pending && modified > request.created {
-            let source = call.fresh_source(Freshness::Exactly(call.token(request.created))).await.ok();
+            let source = call.whole_source(Freshness::Exactly(call.token(request.created))).await.ok();
             source.and_then(|source| role_permissions(&call, &source, &tenant, &request).ok()).map(|found| found.0)
         } else {
             Some(present.clone())
@@ -105,7 +105,7 @@ async fn review_shown(
 async fn rely_on_shown(call: &CallContext, message: &v1::ReviewAccessRequestRequest, shown: &str) -> Result<(), Error> {
     let tenant = wire::tenant(&message.tenant)?;
     let id: RequestId = wire::field("id", &message.id)?;
-    let source = call.source(None).await?;
+    let source = call.source(&tenant, None).await?;
     let reads = call.node.reads();
     let request = reads.access_request(&source, &tenant, &id)?.found.ok_or_else(|| missing(&id))?;
     let caller = call.admission.actor.caller.clone();

@@ -33,7 +33,7 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
         let id: AccessReviewId = wire::field("id", &message.id)?;
-        let source = call.source(message.consistency.as_ref()).await?;
+        let source = call.source(&tenant, message.consistency.as_ref()).await?;
         let reads = call.node.reads();
         let review = reads.access_review(&source, &tenant, &id)?.found.ok_or_else(|| missing(&id))?;
         let awaits_caller = awaits(&call, &tenant, &review)?;

@@ -26,7 +26,7 @@ impl Service {
         self.route_records(&request, &request.message.tenant, &default).await?;
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
-        call.source_of_now(message.consistency.as_ref()).await?;
+        call.whole_source_of_now(message.consistency.as_ref()).await?;
         let log = call.node.history().evidence()?;
         if message.evidence && tenant.is_some() {
             let problem = "evidence may contain the changes of several tenants: omit `tenant` or `evidence`";
@@ -131,7 +131,7 @@ async fn scope(caller: Caller, given: &str, default: &str) -> Result<(CallContex
     }
     let tenant = tenant.map_or_else(|| wire::tenant(default), Ok)?;
     let call = caller.needing(&[Right::Audit], &tenant).await?;
-    call.source(None).await?;
+    call.whole_source_of_now(None).await?;
     let missing = || match call.node.shards().residence(&tenant) {
         None if !call.node.is_root() && call.node.process().directory().last_move > Revision::default() => {
             error::denied(format!(

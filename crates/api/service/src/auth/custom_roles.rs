@@ -51,7 +51,7 @@ impl RoleChange {
             return Err(self.denied(call, "cannot make a role elevated-only"));
         }
         // The version and the fact are read from the present state, which must not be stale.
-        call.source(None).await?;
+        call.source(tenant, None).await?;
         if !call.has_custom_roles() {
             return Err(self.denied(call, &format!("needs cluster version {}", since::CUSTOM_ROLES)));
         }

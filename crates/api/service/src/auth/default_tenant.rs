@@ -135,7 +135,11 @@ async fn read_default(
     freshness: Freshness,
     deadline: Instant,
 ) -> Result<Option<Option<TenantId>>, Error> {
-    let source = node.reads().source(freshness, deadline).await;
+    let source = if freshness == Freshness::Linearizable {
+        node.reads().tenant_rows(&TenantId::system(), deadline).await.map(Source::from)
+    } else {
+        node.reads().source(freshness, deadline).await
+    };
     let source = source.map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
     if stored_secrets(node, &source, id, 1)?.is_empty() { Ok(None) } else { of_key(node, &source, id).map(Some) }
 }

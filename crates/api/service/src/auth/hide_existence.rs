@@ -30,11 +30,7 @@ pub(crate) const LOCKED: (&str, &str) =
 impl CallContext {
     /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.
     pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Error> {
-        let source = match concern {
-            Concern::Access(_) => self.source_in(tenant, None).await?,
-            // Memberships are evaluated on the published state.
-            Concern::Entitlement(_) => self.source(None).await?,
-        };
+        let source = self.source(tenant, None).await?;
         // Tested first, so that a party's write does not depend on a right that it does not need.
         let concerns = self.node.reads().concerns(&source, tenant, concern, self.admission.actor.person());
         if matches!(concerns, Ok(true)) || self.has(&[Right::Read], tenant).await? {
@@ -48,7 +44,7 @@ impl CallContext {
         let is_party =
             |source| self.node.reads().concerns(&source, tenant, Concern::Access(id), self.admission.actor.person());
         self.may_read(tenant).await
-            || self.source_in(tenant, None).await.is_ok_and(|source| matches!(is_party(source), Ok(true)))
+            || self.source(tenant, None).await.is_ok_and(|source| matches!(is_party(source), Ok(true)))
     }
 
     /// Returns `error`, or, if the caller cannot read the tenant, an error that does not reveal what exists.

@@ -293,12 +293,12 @@ impl CallContext {
         Err(WriteError::RightLost(format!("restricting `{target}` would suspend an administrator, and {problem}")))
     }
 
-    /// Tests a fact on the published state. The state machine tests it again, so only a failure has to wait for delayed entries.
+    /// Tests a fact on the rows that this node has. The state machine tests it again, so only a failure needs fresh ones.
     async fn is_true(&self, observed: &Observed) -> Result<bool, WriteError> {
         if self.node.reads().is_true(observed)? {
             return Ok(true);
         }
-        self.node.prove_fresh(self.deadline).await?;
+        self.node.reads().tenant_rows(&observed.tenant, self.deadline).await?;
         Ok(self.node.reads().is_true(observed)?)
     }
 

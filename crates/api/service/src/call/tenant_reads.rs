@@ -1,4 +1,4 @@
-//! Reads that concern one tenant and `system`, and so need not wait for the slow commands of other tenants.
+//! The sources that handlers read from. Most reads concern one tenant and `system`, so they do not wait for other tenants' long commands.
 //!
 //! A removal that reads before it writes must reach the log even if that read is held up, for example by its own tenant's large
 //! deletion. Otherwise it would time out, and the access would stay. It is then planned on the rows that this node has, and its
@@ -10,40 +10,107 @@ use std::time::Duration;
 use portcullis_machine::Precondition;
 use portcullis_machine::command::Adds;
 use portcullis_model::{Revision, TenantId};
-use portcullis_node::{Freshness, Source, WriteRequest};
+use portcullis_node::{Freshness, Part, Source, WriteRequest};
 use portcullis_wire::v1;
+use tokio::time::Instant;
 
 use super::{CallContext, freshness};
 use crate::{Error, error};
 
 /// How long a step of a removal waits for the answer to the step before it.
 const LATE: Duration = Duration::from_millis(250);
+/// How long the warnings about a write that was answered early may wait for `apply`.
+const WARNINGS_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl CallContext {
-    /// Like [`Self::source`], for the stored rows of `tenant` and of `system`. It must not be used to evaluate access.
-    pub(crate) async fn source_in(
+    /// Waits for the stored rows of `tenant` and of `system` at a consistency, and tests that the caller may still read them.
+    ///
+    /// The history and the in-memory index, which has the schema, may be older. [`Self::applied_source`] waits for those too.
+    pub(crate) async fn source(
         &self,
         tenant: &TenantId,
         consistency: Option<&v1::Consistency>,
     ) -> Result<Source, Error> {
-        let freshness = freshness(consistency)?;
-        if !matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
-            return self.fresh_source(freshness).await;
-        }
-        self.checked_source(freshness, self.latest_in(tenant).await).await
+        self.fresh_source(tenant, freshness(consistency)?).await
     }
 
-    /// Like [`Self::source_in`], without testing the caller's rights again.
-    pub(crate) async fn latest_in(&self, tenant: &TenantId) -> Result<Source, portcullis_node::ViewError> {
+    pub(crate) async fn fresh_source(&self, tenant: &TenantId, freshness: Freshness) -> Result<Source, Error> {
+        let source = match freshness {
+            Freshness::Linearizable | Freshness::FailClosed => self.latest(tenant).await,
+            // The token may be that of an early answer.
+            Freshness::AtLeast(token)
+                if token.group == self.node.group_id() && token.revision > self.node.visible() =>
+            {
+                self.validate_token(tenant, token).await?;
+                self.node.reads().tenant_rows_after(tenant, token.revision, self.deadline).await.map(Source::from)
+            }
+            Freshness::AtLeast(_) | Freshness::Exactly(_) | Freshness::ExactlyAt(_) | Freshness::MinimizeLatency => {
+                return self.whole_source(freshness).await;
+            }
+        };
+        self.checked_source(freshness, source).await
+    }
+
+    /// Like [`Self::source`], without testing the caller's rights again.
+    pub(crate) async fn latest(&self, tenant: &TenantId) -> Result<Source, portcullis_node::ViewError> {
         if self.reads_locally {
             return self.node.reads().source(Freshness::MinimizeLatency, self.deadline).await;
         }
         self.node.reads().tenant_rows(tenant, self.deadline).await.map(Source::from)
     }
 
-    /// Like [`Self::source_after`], with the limits of [`Self::source_in`].
-    pub(crate) async fn source_in_after(&self, tenant: &TenantId, revision: Revision) -> Result<Source, Error> {
+    /// Like [`Self::source`], for data that has no history.
+    pub(crate) async fn source_of_now(
+        &self,
+        tenant: &TenantId,
+        consistency: Option<&v1::Consistency>,
+    ) -> Result<Source, Error> {
+        self.fresh_source(tenant, present_freshness(consistency)?).await
+    }
+
+    /// Waits until this node has applied every acknowledged change to a part of the state. Behind a long command, that takes as long as
+    /// the command if the part has changed meanwhile.
+    pub(crate) async fn applied_source(&self, part: Part<'_>) -> Result<Source, Error> {
+        let reads = self.node.reads();
+        let source = async {
+            reads.prove_applied(part, self.deadline).await?;
+            reads.source(Freshness::MinimizeLatency, self.deadline).await
+        };
+        self.checked_source(Freshness::Linearizable, source.await).await
+    }
+
+    /// Waits until a tenant's published schema is the latest.
+    pub async fn prove_schema_fresh(&self, tenant: &TenantId) -> Result<(), Error> {
+        self.applied_source(Part::Schema(tenant)).await.map(drop)
+    }
+
+    /// Waits until the whole replica satisfies `freshness`, as a read of the audit log must.
+    pub(crate) async fn whole_source(&self, freshness: Freshness) -> Result<Source, Error> {
+        self.checked_source(freshness, self.node.reads().source(freshness, self.deadline).await).await
+    }
+
+    /// Like [`Self::whole_source`], for data that has no history.
+    pub(crate) async fn whole_source_of_now(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
+        self.whole_source(present_freshness(consistency)?).await
+    }
+
+    /// Waits for a tenant's rows that include a write, which may be acknowledged before this node has applied it.
+    pub(crate) async fn source_after(&self, tenant: &TenantId, revision: Revision) -> Result<Source, Error> {
         Ok(self.node.reads().tenant_rows_after(tenant, revision, self.deadline).await?.into())
+    }
+
+    /// Returns a read source for the state that a write replaced.
+    pub(crate) async fn source_before(&self, tenant: &TenantId, revision: Revision) -> Result<Source, Error> {
+        let reads = self.node.reads();
+        let before = reads.wait_applied(tenant, Revision(revision.0.saturating_sub(1)), self.deadline).await?;
+        Ok(reads.source(Freshness::Exactly(self.token(before)), self.deadline).await?)
+    }
+
+    /// Returns a copy of the call for finding the warnings about a write. If the write was answered early, they do not hold it up.
+    pub(crate) async fn for_warnings(&self, tenant: &TenantId, revision: Revision) -> Self {
+        let is_early = self.source_after(tenant, revision).await.is_ok() && self.node.visible() < revision;
+        let deadline = if is_early { self.deadline.min(Instant::now() + WARNINGS_TIMEOUT) } else { self.deadline };
+        Self { deadline, ..self.clone() }
     }
 
     /// Keeps an addition to `system` out of the log while a tenant in its preconditions has a long command. Every tenant depends on
@@ -66,6 +133,16 @@ impl CallContext {
         let is_held_up = is_held_up.map_err(|problem| self.record_failure(error::view(&problem)))?;
         Ok(is_held_up.then(|| Self { reads_locally: true, ..self.clone() }))
     }
+}
+
+/// Parses the consistency of a read of data that has no history.
+fn present_freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, Error> {
+    let field = match freshness(consistency)? {
+        Freshness::Exactly(_) => "consistency.at_exact",
+        Freshness::ExactlyAt(_) => "consistency.at_exact_time",
+        freshness => return Ok(freshness),
+    };
+    Err(error::invalid(field, "no history is kept for this data: omit the field"))
 }
 
 /// Runs one step of a removal. If its answer is late, also runs the next step, which might otherwise never reach the log.

@@ -10,7 +10,7 @@ use crate::call::{Call, position};
 use crate::{Error, error};
 
 pub(crate) async fn get(call: Call<v1::GetLeaderPreferenceRequest>) -> Result<v1::GetLeaderPreferenceResponse, Error> {
-    let source = call.source_of_now(call.message.consistency.as_ref()).await?;
+    let source = call.source_of_now(&TenantId::system(), call.message.consistency.as_ref()).await?;
     let read = call.node.admin().leader_preference(&source)?;
     let position = Some(wire::position(call.node.group_id(), read.revision));
     Ok(v1::GetLeaderPreferenceResponse { regions: read.found.iter().map(ToString::to_string).collect(), position })

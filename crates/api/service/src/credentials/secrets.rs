@@ -29,7 +29,7 @@ pub(super) struct Secrets {
 
 impl Secrets {
     pub(super) async fn read(call: &CallContext, id: KeyId) -> Result<Option<Self>, Error> {
-        Ok(Self::at(&call.node, call.source_in(&TenantId::system(), None).await?, id)?)
+        Ok(Self::at(&call.node, call.source(&TenantId::system(), None).await?, id)?)
     }
 
     /// Makes the call's write depend on there being no further secret.

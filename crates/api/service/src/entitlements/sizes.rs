@@ -34,7 +34,7 @@ pub(super) async fn check_edit(
     edit: &v1::EditEntitlementRequest,
 ) -> Result<(), Error> {
     let local = v1::Consistency { mode: Some(v1::consistency::Mode::MinimizeLatency(true)) };
-    let Ok(source) = call.source(Some(&local)).await else { return Ok(()) };
+    let Ok(source) = call.source(tenant, Some(&local)).await else { return Ok(()) };
     let stored = call.node.reads().entitlement(&source, tenant, id).ok().and_then(|read| read.found);
     let (Some(stored), Some(given), Some(mask)) = (stored, &edit.entitlement, &edit.update_mask) else { return Ok(()) };
     let mut edited = wire::wire_entitlement(&stored);

@@ -4,7 +4,7 @@
 //! read and revoke. Every other caller gets the same error, whether or not the grant exists.
 
 use portcullis_model::{Grant, GrantId, Object, Revision, Subject, TenantId, limit};
-use portcullis_node::Right;
+use portcullis_node::{Part, Right};
 use portcullis_wire::v1;
 
 use crate::auth::AS;
@@ -91,7 +91,7 @@ pub(super) async fn may_list(
         if let Some(over) = scope.and_then(|scope| managed(tenant, &scope))
             && call.has(MANAGES_RIGHTS, &over).await?
         {
-            call.source(None).await?;
+            call.applied_source(Part::Tenant(&over)).await?;
             if let Some(created) = call.node.shards().records_begin(&over)? {
                 return Ok((call.needing(MANAGES_RIGHTS, &over).await?, Reader::Manager(created)));
             }
@@ -152,7 +152,7 @@ pub(super) async fn may_revoke_by_filter(call: CallContext, tenant: &TenantId) -
 
 /// Returns a grant, and the revision that was read.
 async fn find(call: &CallContext, tenant: &TenantId, id: &str) -> Result<(Option<Grant>, Revision), Error> {
-    let source = call.source_in(tenant, None).await?;
+    let source = call.source(tenant, None).await?;
     let Ok(id) = id.parse::<GrantId>() else { return Ok((None, source.revision())) };
     Ok((call.node.reads().grant(&source, tenant, &id)?.found, source.revision()))
 }

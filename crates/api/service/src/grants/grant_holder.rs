@@ -64,8 +64,15 @@ async fn step(
         Change::End(_) => &[Right::Revoke],
         Change::Extend(_) => &[Right::Grant, Right::Escalate],
     };
-    let source = call.source_in(tenant, None).await?;
-    let found = call.node.reads().grant(&source, tenant, &grant)?.found;
+    let find = async |call: &CallContext| {
+        Ok::<_, Error>(call.node.reads().grant(&call.source(tenant, None).await?, tenant, &grant)?.found)
+    };
+    // A grant's holder never changes, so older rows suffice to end it behind the tenant's own long command.
+    let early = if matches!(how, Change::End(_)) { call.if_held_up(tenant).await? } else { None };
+    let found = match find(early.as_ref().unwrap_or(call)).await? {
+        None if early.is_some() => find(call).await?,
+        found => found,
+    };
     // A holder's write must not depend on a right that it does not need.
     let is_holder = found.as_ref().is_some_and(|found| found.subject == *call.admission.actor.person());
     let by_right = !is_holder && call.has(for_others, tenant).await?;
@@ -98,10 +105,7 @@ async fn changed(
 ) -> Result<Changed, Error> {
     let position = Some(position(&call.node, &written));
     // The write was applied, so a failure to read more about it must not fail the call.
-    let source = match written.outcome {
-        GrantOrRequest::Grant(_) => call.source_in_after(tenant, written.revision).await.ok(),
-        GrantOrRequest::Request(_) => call.source_after(written.revision).await.ok(),
-    };
+    let source = call.source_after(tenant, written.revision).await.ok();
     let (grant, request) = match written.outcome {
         GrantOrRequest::Grant(grant) => (Some(*grant), None),
         GrantOrRequest::Request(request) => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use portcullis_eval::{Statement, contributing};
 use portcullis_model::{AccessRequest, GrantId, RequestFilter, RequestState, Revision, Subject, TenantId, limit};
-use portcullis_node::{AccessInterval, Origin, Point, Source, ViewError};
+use portcullis_node::{AccessInterval, Origin, Part, Point, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use super::lookback::{intervals, past_subject};
@@ -71,7 +71,7 @@ async fn past_access(
     }
     found.sort_by_cached_key(|one| (one.subject.to_string(), one.since.map(|since| (since.time, since.revision))));
     // Grants and requests outlive their history, and the latest state has the reviews of emergency access too.
-    let source = call.source(None).await?;
+    let source = call.applied_source(Part::Tenant(&tenant)).await?;
     let mut known = BTreeMap::new();
     let mut answer = Vec::with_capacity(found.len());
     for interval in &found {

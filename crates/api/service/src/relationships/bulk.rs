@@ -9,7 +9,7 @@ use portcullis_machine::Operation;
 use portcullis_machine::command::{Update, WriteRelationships, check_storable};
 use portcullis_machine::outcome::Counts;
 use portcullis_model::{Context, IdempotencyKey, Reason, Revision, TenantId, Tuple, limit};
-use portcullis_node::{Right, WriteError, WriteRequest, Written};
+use portcullis_node::{Part, Right, WriteError, WriteRequest, Written};
 use portcullis_wire::v1::OnConflict;
 use portcullis_wire::{self as wire, FieldError, v1};
 use sha2::{Digest, Sha256};
@@ -225,7 +225,7 @@ async fn validate(
     batches: Stream<Vec<Tuple>>,
     takes_older_models: bool,
 ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
-    let source = call.source(None).await?;
+    let source = call.applied_source(Part::Schema(&tenant)).await?;
     call.require_tenant(&source, &tenant).await?;
     let schema = call.node.published_schema(&tenant);
     let mut models = call.node.published_schemas(&tenant);

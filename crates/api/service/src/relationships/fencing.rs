@@ -80,7 +80,7 @@ async fn create_if_missing(
     id: &RoleId,
 ) -> Result<(), Error> {
     let options = call.message.options.as_ref();
-    let source = call.source_in(tenant, None).await?;
+    let source = call.source(tenant, None).await?;
     if let Some(key) = wire::idempotency_key(options)? {
         let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: call.admission.actor.caller.clone(), key };
         if call.node.reads().recorded(&key)?.is_some() {

@@ -16,7 +16,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let mut updates = super::updates(&call.message.updates)?;
-        let source = call.source(None).await?;
+        let source = call.source(&tenant, None).await?;
         call.require_tenant(&source, &tenant).await?;
         let position = Some(wire::position(call.node.group_id(), source.revision()));
         call.check_updates(&tenant, &updates).await?;

@@ -72,7 +72,7 @@ impl Reading {
         page_size: usize,
     ) -> Result<Self, Error> {
         let (token, after) = match from {
-            ReadStart::First(freshness) => (call.snapshot_token(freshness).await?, None),
+            ReadStart::First(freshness) => (call.snapshot_token(&tenant, freshness).await?, None),
             ReadStart::After(token, after) => {
                 let kinds = [ChangeKind::Relationship].into();
                 let relationships = vec![filter.clone()];

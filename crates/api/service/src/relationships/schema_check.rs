@@ -6,7 +6,7 @@
 use portcullis_machine::Refusal;
 use portcullis_machine::command::{Update, check_filter, check_relationship, check_storable};
 use portcullis_model::{TenantId, TupleFilter};
-use portcullis_node::{Freshness, WriteError};
+use portcullis_node::{Part, WriteError};
 use portcullis_schema::Schema;
 
 use crate::call::CallContext;
@@ -45,7 +45,7 @@ impl CallContext {
             schemas.is_empty() || schemas.iter().any(|schema| schema.has_relation(relation.as_str()))
         };
         if !is_known() {
-            self.snapshot_token(Freshness::Linearizable).await?;
+            self.applied_source(Part::Schema(tenant)).await?;
         }
         if is_known() {
             return Ok(());
@@ -62,7 +62,7 @@ impl CallContext {
         if check(&self.node.published_schemas(tenant)).is_ok() {
             return Ok(());
         }
-        let source = self.source(None).await?;
+        let source = self.applied_source(Part::Schema(tenant)).await?;
         self.require_tenant(&source, tenant).await?;
         let checked = check(&self.node.published_schemas(tenant));
         checked.map_err(|refusal| error::write(&WriteError::Refused { revision: source.revision(), refusal }))

@@ -56,11 +56,11 @@ impl TenantSnapshot {
         pinning.deadline = call.deadline.min(Instant::now() + PIN_TIMEOUT);
         let when = match (freshness(consistency.as_ref())?, consistency) {
             (Freshness::Exactly(_) | Freshness::ExactlyAt(_), Some(when)) => when,
-            (freshness, _) => {
-                v1::Consistency { mode: Some(Mode::AtExact(pinning.snapshot_token(freshness).await?.to_string())) }
-            }
+            (freshness, _) => v1::Consistency {
+                mode: Some(Mode::AtExact(pinning.snapshot_token(&tenant, freshness).await?.to_string())),
+            },
         };
-        let source = pinning.source(Some(&when)).await?;
+        let source = pinning.source(&tenant, Some(&when)).await?;
         pinning.require_tenant(&source, &tenant).await?;
         Ok(Self { service: service.clone(), tenant, when, source, caller, call })
     }

@@ -37,7 +37,7 @@ impl Service {
     ) -> Result<v1::GetShardStatusResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         call.require_named(&message.name)?;
-        let source = call.fresh_source(Freshness::MinimizeLatency).await?;
+        let source = call.whole_source(Freshness::MinimizeLatency).await?;
         let copy = call.node.shards().copy_status(&source)?;
         let directory = call.node.process().directory();
         let shard = directory.named(&message.name).map(|shard| describe(&directory, shard));
@@ -67,8 +67,9 @@ impl Service {
         let ids: Vec<TenantId> = wire::fields("ids", &message.ids)?;
         call.node.shards().refresh(call.deadline).await?;
         let directory = call.node.process().directory();
+        let source = call.source(&TenantId::system(), None).await?;
         let locate = |id: TenantId| {
-            let own = || call.node.reads().tenant_created(&id).map(|_| ROOT_GROUP);
+            let own = || call.node.reads().tenant(&source, &id).ok()?.found.map(|_| ROOT_GROUP);
             let shard = directory.tenants.get(&id).copied().or_else(own)?;
             Some(v1::TenantLocation { id: id.to_string(), shard: directory.name_of(shard).to_owned() })
         };

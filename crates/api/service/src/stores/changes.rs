@@ -1,7 +1,7 @@
 //! The changes of a store's tuples, in log order.
 
 use portcullis_model::{GroupId, Revision, TenantId, Timestamp, Token, TypeName};
-use portcullis_node::{ChangeKind, Position, TupleChange, ViewError, WatchFilter};
+use portcullis_node::{ChangeKind, Part, Position, TupleChange, ViewError, WatchFilter};
 use tokio::time::Instant;
 
 use crate::call::CallContext;
@@ -48,7 +48,7 @@ pub enum TupleChanges {
 
 impl CallContext {
     pub async fn tuple_changes(&self, store: &TenantId, query: &ChangeQuery) -> Result<TupleChanges, Error> {
-        let source = self.source(None).await?;
+        let source = self.applied_source(Part::Tenant(store)).await?;
         let group = self.node.group_id();
         let read_upto =
             |after: ChangePosition| Revision(after.revision.0.saturating_sub(u64::from(after.index != LAST)));

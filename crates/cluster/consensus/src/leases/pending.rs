@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use portcullis_lease::{AssumedBounds, Position};
-use portcullis_machine::{Command, Envelope, Extent, Head, Preamble, VERSION_SUPPORTED, WriteSet};
-use portcullis_model::TenantId;
+use portcullis_machine::{Command, Effect, Envelope, Extent, Head, Preamble, VERSION_SUPPORTED, WriteSet};
+use portcullis_model::{Revision, TenantId};
 use portcullis_storage::resident::PendingOverlay;
 use portcullis_storage::{codec, state};
 
@@ -23,16 +23,20 @@ pub(crate) struct Pending {
     only: OnceLock<Option<TenantId>>,
     /// The declared write set. Decoded lazily, so that writes do not pay for it when there are no concurrent reads.
     write_set: OnceLock<Option<WriteSet>>,
+    /// What the entry's effects touch, if its declaration is coarse and they have been computed ahead of `apply`.
+    exact: OnceLock<WriteSet>,
+    /// Whether the declaration is coarse. A large one takes long to search.
+    is_coarse: OnceLock<bool>,
     extent: OnceLock<Option<Extent>>,
     /// For a large entry, the last overlay that was built with it for its tenant.
     overlay: Mutex<Option<BuiltOverlay>>,
 }
 
-/// An overlay, with everything that it was built from.
+/// An overlay, with everything that it was built from: the state, and each entry with whether it was narrowed.
 #[derive(Debug)]
 struct BuiltOverlay {
     state: Weak<state::View>,
-    entries: Vec<Position>,
+    entries: Vec<(Position, bool)>,
     overlay: Arc<PendingOverlay>,
 }
 
@@ -66,6 +70,8 @@ impl Pending {
             content,
             only: OnceLock::new(),
             write_set: OnceLock::new(),
+            exact: OnceLock::new(),
+            is_coarse: OnceLock::new(),
             extent: OnceLock::new(),
             overlay: Mutex::default(),
         })
@@ -75,17 +81,54 @@ impl Pending {
         matches!(&self.content, Content::Command(bytes) if bytes.len() >= LARGE_BYTES)
     }
 
-    /// Returns the overlay of this entry's tenant, and builds it unless the last call had the same state and entries.
+    /// Returns the overlay of this entry's tenant. If the last call had the same state and the first of these entries, only the others
+    /// are indexed.
     pub(super) fn overlay(
         &self,
         state: &Arc<state::View>,
-        entries: Vec<Position>,
-        build: impl FnOnce() -> Arc<PendingOverlay>,
+        tenant: &TenantId,
+        pending: &[&Arc<Self>],
     ) -> Arc<PendingOverlay> {
-        let state = Arc::downgrade(state);
+        let entries: Vec<_> = pending.iter().map(|entry| (entry.position, entry.is_narrowed())).collect();
+        let weak = Arc::downgrade(state);
         let mut last = self.overlay.lock().expect("INVARIANT: building an overlay does not panic");
-        last.take_if(|last| !last.state.ptr_eq(&state) || last.entries != entries);
-        Arc::clone(&last.get_or_insert_with(|| BuiltOverlay { state, entries, overlay: build() }).overlay)
+        // A reader of an older View gets more entries than it asks for, which only makes more rows uncertain.
+        last.take_if(|last| {
+            !last.state.ptr_eq(&weak) || last.entries.iter().zip(&entries).any(|(old, new)| old != new)
+        });
+        let last =
+            last.get_or_insert_with(|| BuiltOverlay { state: weak, entries: Vec::new(), overlay: Arc::default() });
+        if let Some(added) = pending.get(last.entries.len()..).filter(|added| !added.is_empty()) {
+            let write_sets = added.iter().map(|entry| entry.write_set_in(tenant));
+            Arc::make_mut(&mut last.overlay).extend(&state.resident, tenant, write_sets);
+            last.entries = entries;
+        }
+        Arc::clone(&last.overlay)
+    }
+
+    /// Returns whether the entry's declaration for a tenant may be much wider than its effects.
+    pub(crate) fn is_coarse_in(&self, tenant: &TenantId) -> bool {
+        self.may_change(tenant) && self.is_coarse()
+    }
+
+    fn is_coarse(&self) -> bool {
+        *self.is_coarse.get_or_init(|| self.declared().is_some_and(WriteSet::is_coarse))
+    }
+
+    /// Replaces a coarse declaration by what the effects touch.
+    ///
+    /// INVARIANT: the entry is committed, so every replica will find the same effects.
+    pub(crate) fn narrow(&self, effects: &[Effect]) {
+        if !self.is_narrowed()
+            && self.is_coarse()
+            && let Some(exact) = WriteSet::of_effects(Revision(self.position.index), effects)
+        {
+            self.exact.get_or_init(|| exact);
+        }
+    }
+
+    pub(crate) fn is_narrowed(&self) -> bool {
+        self.exact.get().is_some()
     }
 
     pub(crate) fn position(&self) -> Position {
@@ -106,12 +149,24 @@ impl Pending {
     /// Returns a write set that covers the entry's changes in `tenant`; `None` means that it may change anything. An
     /// entry that affects only another tenant is not decoded, because it may be large and only that tenant's callers
     /// should pay for it.
-    pub(super) fn write_set_in(&self, tenant: &TenantId) -> Option<&WriteSet> {
-        let only = self.only.get_or_init(|| self.only_tenant());
-        if only.as_ref().is_some_and(|only| only != tenant) {
-            return Some(&NOTHING);
-        }
+    pub(crate) fn write_set_in(&self, tenant: &TenantId) -> Option<&WriteSet> {
+        if self.may_change(tenant) { self.exact.get().or_else(|| self.declared()) } else { Some(&NOTHING) }
+    }
+
+    pub(super) fn may_change(&self, tenant: &TenantId) -> bool {
+        self.only.get_or_init(|| self.only_tenant()).as_ref().is_none_or(|only| only == tenant)
+    }
+
+    fn declared(&self) -> Option<&WriteSet> {
         self.write_set.get_or_init(|| self.read()).as_ref()
+    }
+
+    /// Returns whether the entry's write set shows every way in which it can invalidate an authorization.
+    pub(crate) fn declares_lost_rights(&self) -> bool {
+        let Content::Command(bytes) = &self.content else { return self.is_known() };
+        self.is_of_one_tenant()
+            || self.extent().is_some()
+            || envelope(bytes).is_some_and(|it| it.command.keeps_rights())
     }
 
     /// Returns what the entry's command may read and change; `None` if it has none, or is a barrier.

@@ -24,7 +24,14 @@ pub struct View {
     pub(super) entries: imbl::Vector<Arc<Pending>>,
     /// The pending-write overlay for each tenant. Built lazily, so that writes do not pay for it when there are no
     /// concurrent reads.
-    pub(super) overlay: Mutex<BTreeMap<TenantId, Arc<OnceLock<Arc<PendingOverlay>>>>>,
+    pub(super) overlay: Mutex<BTreeMap<TenantId, Arc<OnceLock<Built>>>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Built {
+    overlay: Arc<PendingOverlay>,
+    /// The entries that it includes by a coarse declaration. It is built again once one of them is narrowed.
+    coarse: Vec<Arc<Pending>>,
 }
 
 impl View {
@@ -137,30 +144,40 @@ impl View {
     pub fn overlay(&self, tenant: &TenantId) -> Arc<PendingOverlay> {
         let cell = {
             let mut cells = self.overlay.lock().expect("INVARIANT: nothing panics while holding the doubts");
-            Arc::clone(cells.entry(tenant.clone()).or_default())
+            let cell = cells.entry(tenant.clone()).or_default();
+            if cell.get().is_some_and(|built| built.coarse.iter().any(|entry| entry.is_narrowed())) {
+                *cell = Arc::default();
+            }
+            Arc::clone(cell)
         };
         // Built outside the lock so that reads in other tenants do not wait.
-        Arc::clone(cell.get_or_init(|| self.build_overlay(tenant)))
+        Arc::clone(&cell.get_or_init(|| self.build_overlay(tenant)).overlay)
     }
 
-    fn build_overlay(&self, tenant: &TenantId) -> Arc<PendingOverlay> {
+    /// Returns the last pending entry whose declaration for a tenant is coarse.
+    pub(crate) fn last_coarse(&self, tenant: &TenantId) -> Option<&Arc<Pending>> {
+        self.pending_in(tenant).rfind(|entry| entry.is_coarse_in(tenant))
+    }
+
+    fn pending_in(&self, tenant: &TenantId) -> impl DoubleEndedIterator<Item = &Arc<Pending>> {
         // Applied entries are retained for older watermarks. Including them would make settled rows uncertain.
-        let pending: Vec<&Arc<Pending>> = self
-            .entries
-            .iter()
-            .filter(|entry| entry.position().index > self.mark.base)
-            .filter(|entry| !entry.is_of_one_tenant() || entry.is_of(tenant.as_str()))
-            .collect();
-        let write_sets = pending.iter().map(|entry| entry.write_set_in(tenant));
-        let build = || Arc::new(PendingOverlay::new(&self.state.resident, tenant, write_sets));
-        // Each write of another tenant makes a new View, which must not repeat the work for a large entry. A position identifies
-        // an entry's contents, unless it is that of a placeholder.
-        match pending.iter().find(|entry| entry.is_large() && entry.is_of_one_tenant()) {
-            Some(large) if pending.iter().all(|entry| entry.is_known()) => {
-                large.overlay(&self.state, pending.iter().map(|entry| entry.position()).collect(), build)
+        self.entries.iter().filter(move |entry| entry.position().index > self.mark.base && entry.may_change(tenant))
+    }
+
+    fn build_overlay(&self, tenant: &TenantId) -> Built {
+        let pending: Vec<&Arc<Pending>> = self.pending_in(tenant).collect();
+        let coarse = pending.iter().filter(|entry| !entry.is_narrowed() && entry.is_coarse_in(tenant));
+        let coarse = coarse.map(|entry| Arc::clone(entry)).collect();
+        // Each write makes a new View, which must not repeat the work for a large entry. A position identifies an entry's contents,
+        // unless it is that of a placeholder.
+        let overlay = match pending.iter().find(|entry| entry.is_large() && entry.is_of_one_tenant()) {
+            Some(large) if pending.iter().all(|entry| entry.is_known()) => large.overlay(&self.state, tenant, &pending),
+            Some(_) | None => {
+                let write_sets = pending.iter().map(|entry| entry.write_set_in(tenant));
+                Arc::new(PendingOverlay::new(&self.state.resident, tenant, write_sets))
             }
-            Some(_) | None => build(),
-        }
+        };
+        Built { overlay, coarse }
     }
 }
 
@@ -318,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn the_overlay_of_a_large_write_is_shared_until_its_tenant_or_the_state_changes() {
+    fn the_overlay_of_a_large_write_is_extended_until_the_state_changes() {
         let then = |earlier: &View, tenant: &str, command| {
             let position = Position::new(EPOCH, earlier.mark.registered.index + 1);
             let envelope =
@@ -337,6 +354,7 @@ mod tests {
         assert!(shares(&first, &then(&first, "other", revokes())));
         let revoked = then(&first, "acme", revokes());
         assert!(!shares(&first, &revoked));
+        assert!(shares(&revoked, &then(&first, "other", revokes())));
         let state = Arc::new(state::View::in_memory(<_>::default(), Revision(6)));
         assert!(!shares(&revoked, &View { state, ..then(&revoked, "other", revokes()) }));
     }

@@ -1,7 +1,7 @@
 //! Tenant quota enforcement.
 //!
 //! Each node enforces rate and watcher quotas locally. The leader enforces storage quotas before proposing a write, as
-//! of the last applied command, so concurrent writes may exceed a quota by the amount that they add. A write that
+//! of the last command that it has answered, so concurrent writes may exceed a quota by the amount that they add. A write that
 //! only narrows access is never refused.
 
 use std::sync::Arc;
@@ -112,7 +112,7 @@ impl Metering<'_> {
 
     /// Returns whether a write that is not a plain removal may do nothing but narrow access.
     pub(crate) async fn only_narrows(self, write_request: &WriteRequest) -> bool {
-        let reader = self.node.reader.clone();
+        let reader = self.node.group.reader_of(&write_request.tenant);
         let (revision, envelope) = self.rehearsal(write_request);
         let demand = blocking(move || Ok(reader.demand(revision, &envelope))).await;
         matches!(demand, Ok(Ok(demand)) if demand.narrows)
@@ -164,7 +164,8 @@ impl Metering<'_> {
         };
         let (checks, writes, watchers) = self.node.accounts.with_account(tenant, created, counters).unwrap_or_default();
         let quotas = view.resident.quotas(tenant).cloned().unwrap_or_default();
-        Some(Measured { quotas, stored: index.usage(), checks, writes, watchers })
+        let stored = self.node.group.usage_ahead(tenant, view.revision).unwrap_or_else(|| index.usage());
+        Some(Measured { quotas, stored, checks, writes, watchers })
     }
 
     /// Returns the usage of all tenants, unordered.
@@ -185,7 +186,8 @@ impl Metering<'_> {
         let quotas = view.resident.quotas(&write_request.tenant);
         let index = view.resident.tenant(&write_request.tenant);
         let Some((quotas, index)) = quotas.zip(index) else { return Ok(None) };
-        let exceeded = self.exceeded(quotas, index.usage(), write_request)?;
+        let usage = self.node.group.usage_ahead(&write_request.tenant, view.revision).unwrap_or_else(|| index.usage());
+        let exceeded = self.exceeded(quotas, usage, write_request)?;
         let Some((quota, max)) = exceeded else { return Ok(None) };
         // A retry of an applied write gets its stored outcome, regardless of the quota.
         if let Some(key) = write_request.idempotency_key.clone() {
@@ -220,7 +222,7 @@ impl Metering<'_> {
             return Ok(None);
         }
         let (revision, envelope) = self.rehearsal(write_request);
-        Ok(first_exceeded(self.node.reader.demand(revision, &envelope)?))
+        Ok(first_exceeded(self.node.group.reader_of(&write_request.tenant).demand(revision, &envelope)?))
     }
 
     /// Returns the command that a write would be if it were applied next. A failed precondition would hide its demand.

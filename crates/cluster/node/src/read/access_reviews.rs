@@ -68,6 +68,10 @@ impl Reads<'_> {
         holder: (&Object, &[Object]),
         grants: &[Grant],
     ) -> Result<Vec<bool>, ViewError> {
-        self.node.reader.own_grants(tenant, self.node.wall(), holder, grants).map_err(|error| ViewError::failed(&error))
+        self.node
+            .group
+            .reader_of(tenant)
+            .own_grants(tenant, self.node.wall(), holder, grants)
+            .map_err(|error| ViewError::failed(&error))
     }
 }

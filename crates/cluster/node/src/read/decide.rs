@@ -190,7 +190,8 @@ impl Checks<'_> {
             if let Freshness::AtLeast(token) = freshness
                 && token.revision > self.node.visible()
                 && let Some(index) = Box::pin(self.node.delayed_token(token, tenant, deadline)).await?
-                && let Some(decided) = self.overtaking(index, ServedBy::Nothing, tenant, false, &evaluate_on)?
+                && let Some(decided) =
+                    Box::pin(self.overtaking(index, ServedBy::Nothing, (tenant, false), deadline, &evaluate_on)).await?
             {
                 return Ok(decided);
             }
@@ -202,8 +203,14 @@ impl Checks<'_> {
             let Ok((began, view)) = self.node.group.begin_read() else {
                 let reached = Box::pin(self.node.reach_read_index(deadline)).await?;
                 if let Reached::Delayed(index) = reached
-                    && let Some(decided) =
-                        self.overtaking(index, ServedBy::Leader, tenant, fail_closed, &evaluate_on)?
+                    && let Some(decided) = Box::pin(self.overtaking(
+                        index,
+                        ServedBy::Leader,
+                        (tenant, fail_closed),
+                        deadline,
+                        &evaluate_on,
+                    ))
+                    .await?
                 {
                     return Ok(decided);
                 }
@@ -211,7 +218,13 @@ impl Checks<'_> {
                 let evaluated = evaluate_on(&ReadContext::certain(&served.view, fail_closed))?;
                 return Ok((evaluated.value, served));
             };
-            let (evaluated, view, by) = match evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed)) {
+            let with_pending = || evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed));
+            let mut evaluated = with_pending();
+            if matches!(evaluated, Err(CheckError::Undecided)) && Box::pin(self.narrows(&view, tenant, deadline)).await
+            {
+                evaluated = with_pending();
+            }
+            let (evaluated, view, by) = match evaluated {
                 Err(CheckError::Undecided) => {
                     let waited =
                         Box::pin(self.node.group.unless_cut_off(self.node.group.wait_registered(&began, deadline)))
@@ -258,19 +271,30 @@ impl Checks<'_> {
     }
 
     /// Decides without waiting for the delayed entries up to `index`. Returns `None` if they could change the decision.
-    fn overtaking<T>(
+    async fn overtaking<T>(
         self,
         index: u64,
         by: ServedBy,
-        tenant: &TenantId,
-        fail_closed: bool,
+        (tenant, fail_closed): (&TenantId, bool),
+        deadline: Instant,
         evaluate_on: &impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
     ) -> Result<Option<(T, Served)>, CheckError> {
         let view = self.node.group.newest();
-        match evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed)) {
+        let with_pending = || evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed));
+        let mut evaluated = with_pending();
+        if matches!(evaluated, Err(CheckError::Undecided)) && self.narrows(&view, tenant, deadline).await {
+            evaluated = with_pending();
+        }
+        match evaluated {
             Err(CheckError::Undecided) => Ok(None),
             evaluated => Ok(Some((evaluated?.value, Served::overtaking(&view, index, by)))),
         }
+    }
+
+    /// Returns whether a View's overlay for a tenant has become narrower, because its coarse entries were delayed.
+    async fn narrows(self, view: &View, tenant: &TenantId, deadline: Instant) -> bool {
+        let group = &self.node.group;
+        group.unless_cut_off(group.narrow(view, tenant, deadline)).await.unwrap_or(false)
     }
 
     /// Revalidates an allow: the lease must still be valid, and no newer entry may revoke it. Returns `None` if the

@@ -55,7 +55,7 @@ impl Reads<'_> {
     /// Returns how a grant was obtained, which never changes. Blocks on disk I/O.
     pub fn origin(self, tenant: &TenantId, grant: &GrantId) -> Result<Origin, ViewError> {
         let read = || {
-            let present = self.node.reader.present()?;
+            let present = self.node.group.reader_of(tenant).present()?;
             if present.terms(tenant, grant)?.is_none_or(|terms| terms.entitlement.is_none()) {
                 return Ok(Origin::Given);
             }
@@ -233,7 +233,7 @@ impl Reads<'_> {
         self,
         key: &IdempotencyRecordKey,
     ) -> portcullis_machine::Read<Option<IdempotencyRecord>> {
-        let record = self.node.reader.idempotency_record(key)?;
+        let record = self.node.group.reader_of(&key.tenant).idempotency_record(key)?;
         // As in `apply`, time does not fall behind the log.
         let now = self.node.wall().reading.max(self.node.reader.last_stamp()?).0;
         Ok(record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS))
@@ -284,7 +284,7 @@ impl Reads<'_> {
             Subject::Object(object) => self.memberships(tenant, object)?.iter().cloned().collect(),
             Subject::Userset { .. } | Subject::Wildcard(_) => BTreeSet::new(),
         };
-        let present = self.node.reader.present().map_err(|error| ViewError::failed(&error))?;
+        let present = self.node.group.reader_of(tenant).present().map_err(|error| ViewError::failed(&error))?;
         let is_deactivated = match who {
             Subject::Object(who) => {
                 present.deactivation(tenant, who).map_err(|error| ViewError::failed(&error))?.is_some()
@@ -337,7 +337,8 @@ impl Reads<'_> {
         request: &RequestAccess,
     ) -> Result<Preview, ViewError> {
         self.node
-            .reader
+            .group
+            .reader_of(tenant)
             .preview(tenant, caller, reason, self.node.wall(), request)
             .map_err(|error| ViewError::failed(&error))
     }
@@ -345,7 +346,7 @@ impl Reads<'_> {
     /// Returns whether the state machine would accept a caller's review, using the latest state.
     pub fn can_review(self, tenant: &TenantId, caller: &Admission, review: ReviewOf<'_>) -> Result<bool, ViewError> {
         let caller = (&caller.actor, caller.token_groups());
-        let refusal = self.node.reader.preview_review(tenant, caller, self.node.wall(), review);
+        let refusal = self.node.group.reader_of(tenant).preview_review(tenant, caller, self.node.wall(), review);
         Ok(refusal.map_err(|error| ViewError::failed(&error))?.is_none())
     }
 
@@ -355,7 +356,7 @@ impl Reads<'_> {
         tenant: &TenantId,
         request: &AccessRequest,
     ) -> Result<Option<portcullis_machine::Refusal>, ViewError> {
-        let refusal = self.node.reader.preview_last_approval(tenant, self.node.wall(), request);
+        let refusal = self.node.group.reader_of(tenant).preview_last_approval(tenant, self.node.wall(), request);
         refusal.map_err(|error| ViewError::failed(&error))
     }
 
@@ -364,6 +365,16 @@ impl Reads<'_> {
     pub fn ended_with_entitlement(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
         if self.tenant_created(tenant) > Some(request.modified) {
             return Ok(false);
+        }
+        // The history lacks a change that was answered ahead of `apply`.
+        if request.modified > self.node.visible() {
+            let change = self.node.group.reader_of(tenant).change(request.modified);
+            let effects = change.map_err(|error| ViewError::failed(&error))?.map(|change| change.effects);
+            let id = &request.entitlement;
+            return Ok(effects.into_iter().flatten().any(|effect| match effect {
+                portcullis_machine::Effect::Elevation { put: portcullis_machine::elevation::Put::Entitlement(entitlement), .. } => entitlement.id == *id,
+                effect => matches!(effect, portcullis_machine::Effect::Elevation { put: portcullis_machine::elevation::Put::NoEntitlement(deleted), .. } if deleted == *id),
+            }));
         }
         let was_current = |revision| {
             let found = self.node.reader.past(revision).entitlement(tenant, &request.entitlement)?;
@@ -378,7 +389,7 @@ impl Reads<'_> {
 
     /// Returns the digest of a tenant's latest configuration. During a change it may be that of no revision.
     pub async fn configuration_digest(self, tenant: &TenantId) -> Result<[u8; 32], ViewError> {
-        let reader = self.node.reader.clone();
+        let reader = self.node.group.reader_of(tenant);
         let tenant = tenant.clone();
         let digest = crate::read::past::blocking(move || Ok(reader.configuration_digest(&tenant))).await?;
         digest.map_err(|error| ViewError::failed(&error))
@@ -386,7 +397,8 @@ impl Reads<'_> {
 
     /// Returns whether a request was certainly made at the revision that it names. A move or an import gives it another.
     pub fn is_original(self, tenant: &TenantId, request: &AccessRequest) -> Result<bool, ViewError> {
-        let change = self.node.reader.change(request.created).map_err(|error| ViewError::failed(&error))?;
+        let change =
+            self.node.group.reader_of(tenant).change(request.created).map_err(|error| ViewError::failed(&error))?;
         Ok(change.is_some_and(|change| {
             change.tenant == *tenant
                 && change.at == request.requested_at
@@ -396,12 +408,20 @@ impl Reads<'_> {
 
     /// Returns the objects whose locks may cover a resource, other than itself, using the latest state.
     pub fn ancestors(self, tenant: &TenantId, resource: &Object) -> Result<BTreeSet<Object>, ViewError> {
-        self.node.reader.ancestors(tenant, resource, self.node.wall()).map_err(|error| ViewError::failed(&error))
+        self.node
+            .group
+            .reader_of(tenant)
+            .ancestors(tenant, resource, self.node.wall())
+            .map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns `who`, the wildcard of its type and the groups that it is certainly in, using the latest state.
     pub fn memberships(self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
-        self.node.reader.memberships(tenant, who, self.node.wall()).map_err(|error| ViewError::failed(&error))
+        self.node
+            .group
+            .reader_of(tenant)
+            .memberships(tenant, who, self.node.wall())
+            .map_err(|error| ViewError::failed(&error))
     }
 }
 

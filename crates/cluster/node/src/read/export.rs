@@ -24,7 +24,7 @@ pub struct TenantExport {
 impl Reads<'_> {
     /// Begins an export that includes every write acknowledged before the call.
     pub async fn export_tenant(self, tenant: TenantId, deadline: Instant) -> Result<TenantExport, DecideError> {
-        self.node.prove_fresh(deadline).await?;
+        self.node.reads().prove_applied(portcullis_consensus::Part::Tenant(&tenant), deadline).await?;
         let failed = |error| ViewError::failed(&error);
         let open = self.node.reader.postpone_purge();
         let rows = self.node.reader.present().map_err(failed)?;

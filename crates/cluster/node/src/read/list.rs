@@ -121,7 +121,7 @@ impl<'n> Reads<'n> {
 
     /// Returns whether a fact is true of this node's latest state.
     pub fn is_true(self, observed: &Observed) -> Result<bool, ViewError> {
-        self.node.reader.holds(observed).map_err(|error| ViewError::failed(&error))
+        self.node.group.reader_of(&observed.tenant).holds(observed).map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns the revision at which a tenant was created, as published on this node.
@@ -150,7 +150,8 @@ impl<'n> Reads<'n> {
 
     /// Returns the lease configuration. Always reads the latest state, even for a historical `source`.
     pub fn lease_configuration(self, source: &Source) -> Result<Listed<Configuration>, ViewError> {
-        let found = self.node.reader.leases().map_err(|error| ViewError::failed(&error))?;
+        let found =
+            self.node.group.reader_of(&TenantId::system()).leases().map_err(|error| ViewError::failed(&error))?;
         Ok(source.listed(found))
     }
 

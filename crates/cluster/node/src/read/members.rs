@@ -47,7 +47,8 @@ impl Checks<'_> {
         max: usize,
         deadline: Instant,
     ) -> Result<Members, DecideError> {
-        let holdings = self.node.reader.holdings_at(source.revision());
+        let holdings =
+            self.node.reader.holdings_at(self.node.reads().wait_applied(tenant, source.revision(), deadline).await?);
         let of = tenant.clone();
         let members = self.evaluate_at(source, tenant, deadline, move |stored, now, budget| {
             let graph = (rule == MembershipRule::Elevation).then(|| Graph::new(&holdings, &of, now));

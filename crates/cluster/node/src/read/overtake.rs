@@ -4,22 +4,21 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_consensus::{Reached, ReadError};
-use portcullis_model::TenantId;
+use portcullis_consensus::{Part, Reached, ReadError};
+use portcullis_model::{Revision, TenantId};
 use portcullis_storage::state::LatestReader;
 use tokio::time::Instant;
 
 use crate::facets::Reads;
 use crate::read::view::ViewError;
 
-/// How often a read tries again to overtake, because `apply` may have gone on to an entry that it can skip.
-const RETRY_EVERY: Duration = Duration::from_millis(10);
 /// How long a removal tries before it is planned on older rows.
 const REMOVAL_PATIENCE: Duration = Duration::from_millis(50);
 
 impl<'n> Reads<'n> {
     /// Returns rows that reflect every write to a tenant and to `system` that was acknowledged before the call. The rows of other
-    /// tenants, the history and the in-memory index may be older than their revision.
+    /// tenants, the history and the in-memory index may be older than their revision. From then on, the other methods that read the
+    /// tenant's latest rows reflect those writes too.
     pub fn tenant_rows(
         self,
         tenant: &'n TenantId,
@@ -32,7 +31,7 @@ impl<'n> Reads<'n> {
     pub fn tenant_rows_after(
         self,
         tenant: &'n TenantId,
-        revision: portcullis_model::Revision,
+        revision: Revision,
         deadline: Instant,
     ) -> BoxFuture<'n, Result<LatestReader, ViewError>> {
         let group = &self.node.group;
@@ -52,11 +51,31 @@ impl<'n> Reads<'n> {
         .boxed()
     }
 
-    /// Waits until every change to `system` or to the cluster that was acknowledged before the call is published on this node.
-    pub(crate) async fn prove_system_fresh(self, deadline: Instant) -> Result<(), ViewError> {
-        if let Reached::Delayed(index) = self.node.reach_fresh(deadline).await? {
+    /// Waits until every change to a part of the state that was acknowledged before the call is published on this node, so that the
+    /// history and the in-memory index have it too.
+    pub fn prove_applied(self, part: Part<'n>, deadline: Instant) -> BoxFuture<'n, Result<(), ViewError>> {
+        async move { self.applied_at(self.node.reach_fresh(deadline).await?, part, deadline).await }.boxed()
+    }
+
+    /// Waits until a tenant's writes up to a revision are published. Returns a published revision at which the tenant is the same.
+    pub async fn wait_applied(
+        self,
+        tenant: &TenantId,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<Revision, ViewError> {
+        if revision > self.node.visible() {
             let group = &self.node.group;
-            group.wait_published(group.last_change_of_system(index), deadline).await?;
+            let reached = group.unless_cut_off(group.wait_reached(revision.0, deadline)).await?;
+            self.applied_at(reached, Part::Tenant(tenant), deadline).await?;
+        }
+        Ok(revision.min(self.node.visible()))
+    }
+
+    async fn applied_at(self, reached: Reached, part: Part<'_>, deadline: Instant) -> Result<(), ViewError> {
+        if let Reached::Delayed(index) = reached {
+            let group = &self.node.group;
+            group.wait_published(group.last_change_of(part, index), deadline).await?;
         }
         Ok(())
     }
@@ -64,21 +83,13 @@ impl<'n> Reads<'n> {
     async fn rows_at(self, reached: Reached, tenant: &TenantId, deadline: Instant) -> Result<LatestReader, ViewError> {
         if let Reached::Delayed(index) = reached {
             let group = &self.node.group;
-            let overtake = async {
-                loop {
-                    if let Some(rows) = group.overtaking_rows(tenant, index).await {
-                        return rows;
-                    }
-                    tokio::time::sleep(RETRY_EVERY).await;
-                }
-            };
             let published: Result<(), ReadError> = tokio::select! {
                 biased;
                 published = group.wait_published(index, deadline) => published,
-                rows = overtake => return Ok(rows),
+                () = group.until_overtaken(tenant, index) => Ok(()),
             };
             published?;
         }
-        self.node.reader.present().map_err(|error| ViewError::failed(&error))
+        self.node.group.reader_of(tenant).present().map_err(|error| ViewError::failed(&error))
     }
 }

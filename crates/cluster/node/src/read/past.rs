@@ -57,7 +57,8 @@ impl Checks<'_> {
         deadline: Instant,
         evaluate: impl FnOnce(Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
     ) -> Result<T, DecideError> {
-        let token = Token { group: self.node.group_id(), revision: source.revision() };
+        let revision = self.node.reads().wait_applied(tenant, source.revision(), deadline).await?;
+        let token = Token { group: self.node.group_id(), revision };
         let served = self.node.at_revision(token, source.time, tenant, deadline).await?;
         let now = served.then.unwrap_or_else(|| self.node.wall());
         let of = tenant.clone();

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use crate::facets::{Checks, Reads};
 use crate::read::check::CheckError;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
+use crate::read::list::Source;
 use crate::read::view::{Freshness, ViewError};
 
 /// What a list of stores shows.
@@ -42,7 +43,7 @@ impl Checks<'_> {
 impl Reads<'_> {
     /// Returns those of the tenants that are stores in this replica. It is linearizable.
     pub async fn stores(self, tenants: Vec<TenantId>, deadline: Instant) -> Result<Vec<ListedStore>, ViewError> {
-        self.source(Freshness::Linearizable, deadline).await?.read_latest(|rows| {
+        Source::from(self.tenant_rows(&TenantId::system(), deadline).await?).read_latest(|rows| {
             let mut stores = Vec::new();
             for id in tenants {
                 stores.extend(rows.store(&id)?.map(|it| ListedStore { id, name: it.name, created_at: it.created_at }));

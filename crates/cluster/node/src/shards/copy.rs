@@ -5,7 +5,7 @@
 //! 2. Any replica of the root supplies them, or a dump, which the leader reduces to its differences from the copy.
 //! 3. The leader proposes the rows. A waiting write is confirmed by any replica that has published its position.
 //!
-//! [`portcullis_machine::shard::copy`] has the rules, S1 to S7.
+//! [`portcullis_machine::shard::copy`] has the rules, S1 to S8.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -14,10 +14,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use portcullis_fault::Fault;
-use portcullis_machine::Command;
 use portcullis_machine::shard::copy::Rows;
 use portcullis_machine::shard::{CopySystem, Phase, Progress, ShardCommand};
-use portcullis_model::{GroupId, Revision};
+use portcullis_machine::{Command, since};
+use portcullis_model::{GroupId, Revision, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::state::{StoreError, Supply};
 use tokio::sync::watch;
@@ -84,15 +84,20 @@ impl CopyState {
 pub(crate) async fn keep_copying(node: Weak<Node>) {
     let Some(mut wanted) = node.upgrade().map(|node| node.copy.wanted.subscribe()) else { return };
     let mut timeout = SUPPLY_TIMEOUTS.0;
+    let mut last_removals = None;
     loop {
         let Some(node) = node.upgrade() else { return };
         let at_least = *wanted.borrow_and_update();
         let status = node.group_status();
-        // A new leader's position may be stale until it has applied its term, and its batch would be refused (S2).
-        if status.leads && status.has_applied_term {
-            let begun = Instant::now();
+        let system = TenantId::system();
+        let begun = Instant::now();
+        // A new leader's position may be stale until it has reached its term, and its batch would be refused (S2).
+        if status.leads
+            && (status.has_applied_term
+                || node.group.delayed().is_some() && node.reads().tenant_rows(&system, begun + ASK_EVERY).await.is_ok())
+        {
             node.copy.failing_since().get_or_insert(begun);
-            match copy_once(&node, at_least, begun + timeout).await {
+            match copy_once(&node, at_least, &mut last_removals, begun + timeout).await {
                 Ok(()) => {
                     *node.copy.failing_since() = None;
                     timeout = SUPPLY_TIMEOUTS.0;
@@ -114,9 +119,18 @@ pub(crate) async fn keep_copying(node: Weak<Node>) {
     }
 }
 
-async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> Result<(), ShardError> {
+/// `last_removals` is the last batch that left the position as it was. The root repeats it until its long command ends.
+async fn copy_once(
+    node: &Arc<Node>,
+    at_least: Revision,
+    last_removals: &mut Option<CopySystem>,
+    deadline: Instant,
+) -> Result<(), ShardError> {
     let shards = node.shards();
-    let Some(Progress { shard, position: continues, .. }) = shards.progress() else { return Ok(()) };
+    // The last batch may have overtaken a long command.
+    let reader = node.group.reader_of(&TenantId::system());
+    let progress = reader.shard_progress().map_err(|error| ShardError::failed(&error))?;
+    let Some(Progress { shard, position: continues, .. }) = progress else { return Ok(()) };
     // The search for a host is short, so that a long timeout is spent only on a transfer.
     let host = shards.find_host(ROOT_GROUP, Instant::now() + ASK_EVERY).await?;
     let incarnation = node.incarnation().unwrap_or_default();
@@ -141,16 +155,24 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
     let Some(Supply { position, is_dump, reduces_rights, mut rows }) = supply else { return Ok(()) };
     if is_dump && !node.process.faults.has(Fault::DumpKeepsRows) {
         // Only expiries and blocks change the copy meanwhile. A dump removes neither, and what it keeps expires again.
-        let reader = node.reader.clone();
         let whole: Rows = rows.into_iter().collect();
         rows = read(node, move || Ok(whole.changed_from(reader.present()?.dump(shard)?).into_vec())).await?;
     }
-    let copy = ShardCommand::CopySystem(CopySystem { continues, position, reduces_rights, rows });
-    if propose(node, node.reached_clock(), Command::Shard(Box::new(copy))).await {
+    let copy = CopySystem { continues, position, reduces_rights, rows };
+    let removals = (position == continues).then(|| copy.clone());
+    if removals.is_some() && (removals == *last_removals || !supports_early_removals(node)) {
+        return Ok(());
+    }
+    if propose(node, node.reached_clock(), Command::Shard(Box::new(ShardCommand::CopySystem(copy)))).await {
+        *last_removals = removals;
         Ok(())
     } else {
         Err(ShardError::failed(&"the copy was not applied"))
     }
+}
+
+fn supports_early_removals(node: &Node) -> bool {
+    node.active_version().is_some_and(|version| version >= since::EARLY_REMOVALS)
 }
 
 pub(super) async fn read<T: Send + 'static>(
@@ -262,16 +284,34 @@ impl<'n> Shards<'n> {
         }
         let reached = node.group.wait_published(at_least.0, deadline.min(Instant::now() + ASK_EVERY)).await;
         reached.map_err(|error| self.unreachable(ROOT_GROUP, &error))?;
-        if node.reader.shard_head().is_ok_and(|head| head <= Some(after)) {
+        let system = TenantId::system();
+        let is_ahead = match node.group.delayed().filter(|_| supports_early_removals(node)) {
+            Some(index) => node.group.try_overtake(&system, index).await,
+            None => false,
+        };
+        let ahead = node.group.reader_of(&system);
+        if ahead.shard_head().is_ok_and(|head| head <= Some(after)) {
             return Ok(None);
         }
         self.require_reconciled(shard, incarnation)?;
         let reader = node.reader.clone();
         read(node, move || {
             let rows = reader.present()?;
-            let Some(mut supply) = rows.supply(shard, after)? else { return Ok(None) };
-            supply.rows.extend(rows.history_row(supply.position)?);
-            Ok(Some(supply))
+            let mut supply = rows.supply(shard, after)?;
+            if let Some(supply) = &mut supply {
+                supply.rows.extend(rows.history_row(supply.position)?);
+            }
+            let position = supply.as_ref().map_or(after, |supply| supply.position);
+            if !is_ahead || supply.as_ref().is_some_and(|supply| supply.is_dump) {
+                return Ok(supply);
+            }
+            // S8. They follow every batch, which could otherwise restore a right that an earlier one has removed.
+            let removals = ahead.present()?.removals(shard, position)?;
+            if removals.is_empty() {
+                return Ok(supply);
+            }
+            let all: Rows = supply.into_iter().flat_map(|supply| supply.rows).chain(removals).collect();
+            Ok(Some(Supply { position, is_dump: false, reduces_rights: true, rows: all.into_vec() }))
         })
         .await
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use portcullis_consensus::{NodeRole, NodeStatus, decode_members};
+use portcullis_consensus::{NodeRole, NodeStatus, Part, decode_members};
 use portcullis_model::{NodeId, Revision};
 use portcullis_storage::ROOT_GROUP;
 use tokio::task::JoinHandle;
@@ -121,7 +121,7 @@ impl<'n> Shards<'n> {
         async move {
             let root = self.root()?;
             if !root.is_outside() {
-                let fresh = root.reads().prove_system_fresh(deadline).await;
+                let fresh = root.reads().prove_applied(Part::Directory, deadline).await;
                 fresh.map_err(|error| root.shards().unreachable(ROOT_GROUP, &error))?;
                 return root.shards().read_directory().await;
             }
@@ -155,6 +155,14 @@ impl<'n> Shards<'n> {
         let members = decode_members(membership.as_deref()).map_err(|error| ShardError::failed(&error))?;
         let source = Some((head, membership));
         if *read_at() == source || present.revision() < node.process.directory().revision {
+            return Ok(());
+        }
+        // Most changes of `system` concern only its callers. A new revision would make the root send all tenants to every node.
+        let last = read_at().clone().filter(|(_, last)| source.as_ref().is_some_and(|(_, now)| last == now));
+        if let Some((since, _)) = last
+            && present.has_same_listing(since).map_err(|error| ShardError::failed(&error))?
+        {
+            *read_at() = source;
             return Ok(());
         }
         let listing = present.listing().map_err(|error| ShardError::failed(&error))?;

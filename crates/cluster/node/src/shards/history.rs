@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use portcullis_machine::shard::CopiedHistory;
 use portcullis_machine::since;
-use portcullis_model::{GroupId, Revision};
+use portcullis_model::{GroupId, Revision, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl<'n> Shards<'n> {
     }
 
     pub(super) fn copied_history(self) -> Result<Option<CopiedHistory>, ShardError> {
-        let copied = self.node.reader.present().and_then(|rows| rows.copied_history());
+        let copied = self.node.group.reader_of(&TenantId::system()).present().and_then(|rows| rows.copied_history());
         copied.map_err(|error| ShardError::Failed(error.to_string()))
     }
 

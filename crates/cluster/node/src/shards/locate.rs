@@ -185,7 +185,9 @@ impl Shards<'_> {
     /// Makes a node that knows of no shard find out whether there is one, before it denies that a tenant or a shard exists. A
     /// replica that is not fresh gives its own answer.
     pub async fn look_for_shards(self, deadline: Instant) -> Result<(), ShardError> {
-        if self.node.cluster().is_none() || self.node.prove_fresh(deadline).await.is_err() {
+        if self.node.cluster().is_none()
+            || self.node.reads().prove_applied(crate::Part::Directory, deadline).await.is_err()
+        {
             return Ok(());
         }
         self.read_directory().await

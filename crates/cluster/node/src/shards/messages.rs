@@ -240,7 +240,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::Write(request, in_force) => return shards.write_for_shard(*request, in_force, deadline).await,
         Request::Head => {
             node.reads()
-                .prove_system_fresh(deadline)
+                .prove_applied(portcullis_consensus::Part::Tenant(&portcullis_model::TenantId::system()), deadline)
                 .await
                 .map_err(|error| shards.unreachable(node.group_id, &error))?;
             let head = node.reader.shard_head().map_err(|error| ShardError::failed(&error))?;
@@ -271,7 +271,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::Health => return Ok(Reply::Health(shards.own_health().await)),
         Request::AwaitAll => {
             node.reads()
-                .prove_system_fresh(deadline)
+                .prove_applied(portcullis_consensus::Part::Tenant(&portcullis_model::TenantId::system()), deadline)
                 .await
                 .map_err(|error| shards.unreachable(node.group_id, &error))?;
             let lost = shards.lost()?;

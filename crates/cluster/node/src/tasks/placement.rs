@@ -52,7 +52,8 @@ pub(crate) enum PromotionError {
 impl Admin<'_> {
     /// Returns the regions in which the leader should be, best first.
     pub fn leader_preference(self, source: &Source) -> Result<Listed<Vec<Region>>, ViewError> {
-        Ok(source.listed(self.node.reader.leader_preference().map_err(|error| ViewError::failed(&error))?))
+        let regions = self.node.group.reader_of(&portcullis_model::TenantId::system()).leader_preference();
+        Ok(source.listed(regions.map_err(|error| ViewError::failed(&error))?))
     }
 
     /// Gives a new wide-area cluster its recommended lease settings. Does nothing at other timings, or once leases were configured.

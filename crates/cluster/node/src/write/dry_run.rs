@@ -23,12 +23,19 @@ impl Writes<'_> {
         freshness: Freshness,
         deadline: Instant,
     ) -> Result<Result<Outcome, Refusal>, ViewError> {
-        let next = Revision(self.node.reads().source(freshness, deadline).await?.revision().0 + 1);
+        let tenant = &request.tenant;
+        let is_of_one_tenant = *tenant != TenantId::system()
+            && request.preconditions.iter().filter_map(Precondition::tenant).all(|named| named == tenant);
+        let (revision, reader) = if freshness == Freshness::Linearizable && is_of_one_tenant {
+            (self.node.reads().tenant_rows(tenant, deadline).await?.revision(), self.node.group.reader_of(tenant))
+        } else {
+            (self.node.reads().source(freshness, deadline).await?.revision(), self.node.reader.clone())
+        };
+        let next = Revision(revision.0 + 1);
         let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
         if let Err(refusal) = request.check_containers(version) {
             return Ok(Err(refusal));
         }
-        let reader = self.node.reader.clone();
         let envelope = request.stamp(version, self.node.wall(), [0; 16], [0; 16]);
         let decided = blocking(move || Ok(reader.dry_run(next, &envelope))).await?;
         decided.map_err(|error| ViewError::failed(&error))
@@ -36,7 +43,7 @@ impl Writes<'_> {
 
     /// Returns what each update may do to access, in this replica's latest state.
     pub async fn classify(self, tenant: TenantId, updates: Vec<Update>) -> Result<Vec<Impact>, ViewError> {
-        let reader = self.node.reader.clone();
+        let reader = self.node.group.reader_of(&tenant);
         let impacts = blocking(move || Ok(reader.classify(&tenant, &updates))).await?;
         impacts.map_err(|error| ViewError::failed(&error))
     }

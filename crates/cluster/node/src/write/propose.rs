@@ -1,6 +1,5 @@
 //! The write path: forwarding to the leader, admission and proposal.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -19,14 +18,14 @@ use tokio::time::Instant;
 
 use crate::facets::Writes;
 use crate::internal::Answer;
-use crate::node::Node;
 use crate::quotas::quota::OverQuota;
 use crate::read::view::ViewError;
 use crate::shards::{ShardError, Unconfirmed};
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
-use crate::write::fair_queue::{self, Cost, Overloaded, Priority, SlotLimits};
-use crate::write::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
+use crate::write::fair_queue::{Cost, Overloaded, Priority, SlotLimits};
+use crate::write::permits::{Permits, Proposing};
+use crate::write::write_budget::SMALL_WRITE_BYTES_MAX;
 use crate::write::write_request::WriteRequest;
 
 /// How long a write waits before it looks for a leader again.
@@ -46,9 +45,6 @@ pub(crate) const PROBES: SlotLimits = SlotLimits { all: 4, alone: 1, beside_idle
 
 /// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait at the leader.
 const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// How long an acknowledged write may hold its permits while it is not yet visible.
-const VISIBLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Limits on writes in flight (proposed and not yet visible). A new write waits behind all of them, so a tenant gets
 /// few slots while others are writing too.
@@ -266,7 +262,8 @@ impl<'n> Writes<'n> {
                             return Err(WriteError::Unknown(why));
                         }
                         // The call is routed again by this replica's state.
-                        self.node.group.wait_published(revision.0, deadline).await.map_err(|_| WriteError::NoLeader)?;
+                        let applied = self.node.reads().wait_applied(&write_request.tenant, revision, deadline);
+                        applied.await.map_err(|_| WriteError::NoLeader)?;
                     }
                     let outcome = result.map_err(|refusal| WriteError::Refused { revision, refusal })?;
                     return lost
@@ -404,7 +401,7 @@ impl<'n> Writes<'n> {
         {
             return Answer::LowDisk(low);
         }
-        let (queue_permit, permit) = match self.admit_write(&write_request).await {
+        let permits = match self.admit_write(&write_request).await {
             Ok(admitted) => admitted,
             Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
         };
@@ -443,25 +440,18 @@ impl<'n> Writes<'n> {
         let envelope =
             write_request.stamp(version, clock, self.node.process.entropy.bytes(), self.node.process.entropy.bytes());
         self.node.process.points.wait(Point::WriteBeforePropose).await;
-        let term = self.node.group.term();
-        let mut proposing = Proposing { node: self.node, term, permit: Some(permit) };
-        let proposed = self.replicate(&envelope, ack, taken_by).await;
-        let permit = proposing.permit.take().expect("INVARIANT: it was set above");
+        let proposing = Proposing::new(self.node, permits);
+        let proposed = self.replicate(&envelope, ack, taken_by, &|index| proposing.hold_until_visible(index)).await;
+        // The write delays later ones until it is visible, even though it is acknowledged earlier.
+        if let Ok(Proposed { reply, acked: Acked::Quorum }) = &proposed {
+            proposing.hold_until_visible(reply.revision.0);
+        }
+        let permits = proposing.take();
         self.node.process.points.wait(Point::WriteBeforeAnswer).await;
         match proposed {
             Ok(proposed) => {
-                match proposed.acked {
-                    Acked::Everywhere { .. } => {
-                        permit.visible();
-                        // A write that has overtaken others still has to be applied, so it keeps its place in the queue.
-                        if queue_permit.is_some() && self.node.visible() < proposed.reply.revision {
-                            hold_until_applied(self.node, term, proposed.reply.revision.0, queue_permit, None);
-                        }
-                    }
-                    // The write delays later ones until it is visible, even though it is acknowledged earlier.
-                    Acked::Quorum => {
-                        hold_until_applied(self.node, term, proposed.reply.revision.0, queue_permit, Some(permit));
-                    }
+                if let Some(permits) = permits {
+                    permits.budget.visible();
                 }
                 Answer::Wrote(proposed)
             }
@@ -483,14 +473,12 @@ impl<'n> Writes<'n> {
     }
 
     /// Waits until a write may be proposed. Only writes that add can be refused.
-    async fn admit_write(
-        self,
-        write_request: &WriteRequest,
-    ) -> Result<(Option<fair_queue::Permit>, Permit), Overloaded> {
+    async fn admit_write(self, write_request: &WriteRequest) -> Result<Permits, Overloaded> {
         let _span = Span::child("write.queue", Kind::Internal);
         let tenant = &write_request.tenant;
         let cost = write_request.cost();
         let bytes = codec::encode(write_request).len();
+        let permits = |slot, budget| Permits { tenant: tenant.clone(), bytes, slot, budget };
         if cost.priority != Priority::Urgent {
             let deadline = Instant::now() + QUEUE_TIMEOUT;
             let is_large = bytes > SMALL_WRITE_BYTES_MAX;
@@ -504,10 +492,15 @@ impl<'n> Writes<'n> {
                 let turn = self.node.probes.acquire(tenant, Cost { slots: 1, priority }, deadline).await;
                 (turn.is_ok() && *narrows().await).then_some(raised)
             };
-            if let Ok(queue_permit) = self.node.writers.acquire_or_overtake(tenant, cost, deadline, overtakes).await
+            let backlogs = &self.node.backlogs;
+            let has_room = backlogs.wait_for_room(tenant, bytes, Instant::now()).await
+                || *narrows().await
+                || backlogs.wait_for_room(tenant, bytes, deadline).await;
+            if has_room
+                && let Ok(queue_permit) = self.node.writers.acquire_or_overtake(tenant, cost, deadline, overtakes).await
                 && let Some(permit) = self.node.write_budget.acquire(tenant, bytes, deadline).await
             {
-                return Ok((Some(queue_permit), permit));
+                return Ok(permits(Some(queue_permit), permit));
             }
             // A single ban proceeds like a single deletion. Lists are refused, or a block list could fill the log ahead of it.
             if !(is_single && *narrows().await) {
@@ -521,57 +514,8 @@ impl<'n> Writes<'n> {
             self.node.writers.note_neighbour(tenant);
             None
         };
-        Ok((queue_permit, self.node.write_budget.take(bytes)))
+        Ok(permits(queue_permit, self.node.write_budget.take(bytes)))
     }
-}
-
-/// Holds the permit of a proposal in progress. If the caller stops waiting, the entry still occupies the links, and its retries must
-/// not pile up behind it.
-struct Proposing<'a> {
-    node: &'a Node,
-    term: u64,
-    permit: Option<Permit>,
-}
-
-impl Drop for Proposing<'_> {
-    fn drop(&mut self) {
-        if let Some(permit) = self.permit.take()
-            && tokio::runtime::Handle::try_current().is_ok()
-        {
-            hold_until_applied(
-                self.node,
-                self.term,
-                self.node.group.status().last_log.unwrap_or(0),
-                None,
-                Some(permit),
-            );
-        }
-    }
-}
-
-/// Holds permits until an entry is visible, or until the term of its proposal is over. Another leader may drop the entry, and an idle log would then
-/// never reach its index.
-fn hold_until_applied(
-    node: &Node,
-    term: u64,
-    index: u64,
-    queue_permit: Option<fair_queue::Permit>,
-    permit: Option<Permit>,
-) {
-    let group = Arc::clone(&node.group);
-    let deposed = group.until_term_after(term);
-    tokio::spawn(async move {
-        let is_visible = tokio::select! {
-            biased;
-            () = deposed => false,
-            // An error means a timeout, or that the node is stopping.
-            published = group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT) => published.is_ok(),
-        };
-        if is_visible && let Some(permit) = permit {
-            permit.visible();
-        }
-        drop(queue_permit);
-    });
 }
 
 fn attempt_elsewhere(called: Result<Vec<u8>, CallError>) -> Attempt {

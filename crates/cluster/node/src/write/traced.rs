@@ -43,9 +43,10 @@ impl Writes<'_> {
         envelope: &Envelope,
         ack: Ack,
         taken_by: Option<(NodeId, Ticket)>,
+        when_delayed: &(dyn Fn(u64) + Sync),
     ) -> Result<Proposed, ProposeError> {
         let mut span = Span::child("write.replicate", Kind::Internal);
-        let proposed = self.node.group.propose(envelope, ack, taken_by).await;
+        let proposed = self.node.group.propose_watched(envelope, ack, taken_by, when_delayed).await;
         match &proposed {
             Ok(Proposed { reply, acked }) => {
                 span.set("portcullis.revision", Value::Number(reply.revision.0));

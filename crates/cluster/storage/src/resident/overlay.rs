@@ -30,7 +30,7 @@ mod overlaid;
 pub use overlaid::{IndexedSnapshot, Overlaid};
 
 /// The effect that pending entries after a version may have on one tenant.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct PendingOverlay {
     tenant: Option<TenantOverlay>,
     /// Whether a pending write may affect any row.
@@ -149,25 +149,35 @@ impl PendingOverlay {
         write_sets: impl Iterator<Item = Option<&'a WriteSet>>,
     ) -> Self {
         let mut overlay = Self::default();
+        overlay.extend(resident, tenant, write_sets);
+        overlay
+    }
+
+    /// Adds further entries, for the same version and tenant.
+    pub fn extend<'a>(
+        &mut self,
+        resident: &Resident,
+        tenant: &TenantId,
+        write_sets: impl Iterator<Item = Option<&'a WriteSet>>,
+    ) {
         let index = resident.tenant(tenant).map(AsRef::as_ref);
         // A later entry never cancels an earlier one: any prefix of them may be visible on another node, and any of
         // them may be refused when it is applied.
         for write_set in write_sets {
             let Some(write_set) = write_set else {
-                overlay.everything = true;
+                self.everything = true;
                 continue;
             };
             for touch in write_set.may_remove.iter().filter(|touch| touch.tenant() == tenant) {
-                overlay.tenant.get_or_insert_default().may_remove(resident, index, touch);
+                self.tenant.get_or_insert_default().may_remove(resident, index, touch);
             }
             for touch in write_set.may_add.iter().filter(|touch| touch.tenant() == tenant) {
-                overlay.tenant.get_or_insert_default().may_add(index, touch);
+                self.tenant.get_or_insert_default().may_add(index, touch);
             }
         }
-        if let Some(tenant) = &mut overlay.tenant {
+        if let Some(tenant) = &mut self.tenant {
             tenant.is_pending = true;
         }
-        overlay
     }
 
     /// Whether a pending write may affect any row of any tenant.

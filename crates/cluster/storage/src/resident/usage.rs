@@ -22,6 +22,15 @@ impl Usage {
         }
     }
 
+    /// For an estimate, whose start may be older than the rows that were removed.
+    pub(crate) fn saturating_minus(self, other: Self) -> Self {
+        Self {
+            grants: self.grants.saturating_sub(other.grants),
+            relationships: self.relationships.saturating_sub(other.relationships),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
+
     pub(crate) fn minus(self, other: Self) -> Self {
         let less = |ours: u64, theirs| ours.checked_sub(theirs).expect("INVARIANT: subtracted usage was added earlier");
         Self {

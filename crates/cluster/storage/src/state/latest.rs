@@ -15,7 +15,7 @@ use super::id_list::first_of_union;
 use super::keys::{Key, Keys, texts};
 use super::pending::{Known, Pending, merged};
 use super::reader::Reader;
-use super::reads::{StoreError, decode};
+use super::reads::{Reads, StoreError, decode};
 use super::source::{Page, Source, TableReader, first_page};
 use super::table::Global;
 use super::tables::cluster::APPLIED;
@@ -26,11 +26,10 @@ const BATCH_KEYS_MIN: usize = 100;
 
 pub type LatestReader = TableReader<Latest>;
 
-#[derive(Debug)]
 pub struct Latest {
     snapshot: DbSnapshot,
     /// The rows of entries that were applied [speculatively](super::SpeculativeState), up to `revision`.
-    ahead: Option<Box<Pending>>,
+    ahead: Option<Arc<Reads>>,
     revision: Revision,
 }
 
@@ -40,22 +39,14 @@ impl Reader {
         let reads = self.reads();
         let snapshot = DbSnapshot::now(Arc::clone(&reads.db), reads.keys);
         let applied: Option<(u64, u64)> = snapshot.read(&APPLIED.key(reads.keys, Global, ()))?;
-        Ok(TableReader {
-            rows: Latest { snapshot, ahead: None, revision: Revision(applied.map_or(0, |(_, index)| index)) },
-        })
+        let stored = Revision(applied.map_or(0, |(_, index)| index));
+        let ahead = self.ahead.as_ref().filter(|(revision, _)| stored < *revision);
+        let revision = ahead.map_or(stored, |(revision, _)| *revision);
+        Ok(TableReader { rows: Latest { snapshot, ahead: ahead.map(|(_, reads)| Arc::clone(reads)), revision } })
     }
 }
 
 impl LatestReader {
-    /// Adds the rows that the entries up to `revision` change, unless the snapshot includes them.
-    pub(super) fn ahead_to(mut self, revision: Revision, rows: &Pending) -> Self {
-        if self.rows.revision < revision {
-            self.rows.revision = revision;
-            self.rows.ahead = Some(Box::new(rows.clone()));
-        }
-        self
-    }
-
     /// The last entry that the rows include.
     pub fn revision(&self) -> Revision {
         self.rows.revision
@@ -97,10 +88,20 @@ impl LatestReader {
     }
 }
 
+impl std::fmt::Debug for Latest {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Latest").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}
+
 impl Latest {
+    fn pending(&self) -> Option<&Pending> {
+        Some(&self.ahead.as_ref()?.ahead.as_ref()?.pending)
+    }
+
     /// Returns a row as it is stored.
     pub(super) fn raw(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.ahead.as_ref().map(|ahead| ahead.get(key)) {
+        match self.pending().map(|ahead| ahead.get(key)) {
             Some(Known::Row(row)) => Ok(Some(row.to_vec())),
             Some(Known::Absent) => Ok(None),
             Some(Known::Unknown) | None => Ok(self.snapshot.get(key)?.map(|row| row.to_vec())),
@@ -135,7 +136,7 @@ impl Source for Latest {
     ) -> Result<Page<T>, StoreError> {
         let first = prefix.first_after(after);
         let stored = self.snapshot.rows_from(prefix, &first);
-        first_page(merged(self.ahead.as_deref(), stored, &first, &prefix.end_of_prefix()), prefix, max, item)
+        first_page(merged(self.pending(), stored, &first, &prefix.end_of_prefix()), prefix, max, item)
     }
 }
 
@@ -146,7 +147,7 @@ impl Seekable for Latest {
 
     fn cursor(&self, prefix: &Key, end: Option<&[u8]>) -> Cursor<'_> {
         let stored = self.snapshot.range(prefix.clone(), end);
-        match &self.ahead {
+        match self.pending() {
             Some(ahead) => Cursor::with_pending(stored, ahead, end),
             None => Cursor::stored(stored),
         }

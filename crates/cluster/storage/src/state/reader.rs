@@ -132,12 +132,18 @@ pub struct Due {
 #[derive(Clone)]
 pub struct Reader {
     pub(super) shared: Arc<Shared>,
+    /// The rows after [speculative](super::SpeculativeState) entries, and the last of those. Views and history do not include them.
+    pub(super) ahead: Option<(Revision, Arc<Reads>)>,
 }
 
 impl Reader {
     /// Returns the rows of the current database generation.
     pub(super) fn reads(&self) -> Guard<Arc<Reads>> {
-        self.shared.reads.load()
+        match &self.ahead {
+            // From then on, the speculative rows would hide newer ones.
+            Some((revision, reads)) if self.view().revision < *revision => Guard::from_inner(Arc::clone(reads)),
+            Some(_) | None => self.shared.reads.load(),
+        }
     }
 
     /// Returns RocksDB's statistics for the current database generation.

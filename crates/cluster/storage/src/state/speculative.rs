@@ -12,7 +12,6 @@ use portcullis_machine::{Applied, Envelope, Refusal, State};
 use portcullis_model::{Revision, TenantId, Timestamp, limit};
 
 use super::batch::Batch;
-use super::latest::LatestReader;
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
 use super::source::Source;
@@ -20,6 +19,7 @@ use super::store::ApplyError;
 use super::sum::Sum;
 use super::table::Global;
 use super::tables::cluster::{APPLIED, STAMP};
+use crate::resident::Usage;
 
 /// The speculative state after some entries.
 pub struct SpeculativeState {
@@ -95,10 +95,19 @@ impl SpeculativeState {
         Ok(())
     }
 
-    /// Returns a snapshot that includes the entries up to [`Self::at`].
-    pub fn rows(&self) -> Result<LatestReader, StoreError> {
-        let ahead = self.reads.ahead.as_ref().expect("INVARIANT: the speculation owns its rows");
-        Ok(self.reader.present()?.ahead_to(Revision(self.at), &ahead.pending))
+    /// Returns a reader whose rows include the entries up to [`Self::at`].
+    pub fn reader(&self) -> Reader {
+        let mut reads = self.reads.owned(None);
+        if let (Some(copy), Some(own)) = (&mut reads.ahead, &self.reads.ahead) {
+            copy.pending = own.pending.clone();
+        }
+        Reader { ahead: Some((Revision(self.at), Arc::new(reads))), ..self.reader.clone() }
+    }
+
+    /// Returns a tenant's usage, given what it was before the speculative entries.
+    pub fn usage(&self, tenant: &TenantId, before: Usage) -> Usage {
+        let change = self.reads.ahead.as_ref().and_then(|ahead| ahead.turnovers.get(tenant));
+        change.map_or(before, |change| before.plus(change.gained).saturating_minus(change.lost))
     }
 
     fn record(&mut self, index: u64, applied: Applied) -> Result<Option<Applied>, ApplyError> {

@@ -143,7 +143,7 @@ impl Store {
 
     /// A handle for readers, cheap to clone and usable on any thread.
     pub fn reader(&self) -> Reader {
-        Reader { shared: Arc::clone(&self.shared) }
+        Reader { shared: Arc::clone(&self.shared), ahead: None }
     }
 
     /// Applies the command at `id`. Its effects are not visible until [`Store::publish`].

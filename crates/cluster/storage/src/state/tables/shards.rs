@@ -305,6 +305,42 @@ impl LatestReader {
         Ok(Some(Supply { position, is_dump: false, reduces_rights, rows: self.rows_for(shard, &effects)? }))
     }
 
+    /// Returns the removals among the changes after a position (S8).
+    pub fn removals(&self, shard: GroupId, after: Revision) -> Result<Vec<Row>, StoreError> {
+        let effects = self.followed_since(after)?.unwrap_or_default();
+        Ok(self.rows_for(shard, &effects)?.into_iter().filter(Row::only_removes).collect())
+    }
+
+    /// Returns whether the changes after a position have certainly left the [`Listing`] as it was.
+    pub fn has_same_listing(&self, since: Revision) -> Result<bool, StoreError> {
+        let is_of_callers = |effect: &Effect| {
+            matches!(
+                effect,
+                Effect::Shard(Put::Head { .. })
+                    | Effect::PutRole { .. }
+                    | Effect::DeleteRole { .. }
+                    | Effect::PutGrant { .. }
+                    | Effect::PutRelationship { .. }
+                    | Effect::DeleteRelationship { .. }
+                    | Effect::PutLock { .. }
+                    | Effect::DeleteLock { .. }
+                    | Effect::PutDeactivation { .. }
+                    | Effect::DeleteDeactivation { .. }
+                    | Effect::PutNotBefore { .. }
+                    | Effect::Elevation { .. }
+                    | Effect::Alert { .. }
+                    | Effect::RightsReduced(_)
+                    | Effect::Remember { .. }
+                    | Effect::Forget { .. }
+            )
+        };
+        Ok(self.followed_since(since)?.is_some_and(|effects| effects.iter().all(is_of_callers)))
+    }
+
+    fn followed_since(&self, after: Revision) -> Result<Option<Vec<Effect>>, StoreError> {
+        self.followed_effects(after, self.rows.get(&HEAD, Global, ())?.unwrap_or_default())
+    }
+
     /// Returns the row that identifies the root's history up to a position, once every node can read it (S7).
     pub fn history_row(&self, position: Revision) -> Result<Option<Row>, StoreError> {
         let is_active = self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= since::HISTORY_HASH);

@@ -1,6 +1,6 @@
 //! Tests that speculative apply matches the real apply.
 
-use portcullis_machine::{Applied, EntryFilter, Extent, Precondition, Selected, VERSION_SUPPORTED};
+use portcullis_machine::{Applied, EntryFilter, Extent, Precondition, Selected, VERSION_SUPPORTED, WriteSet};
 use portcullis_model::{GrantFilter, TupleFilter};
 
 use super::commands::*;
@@ -81,7 +81,8 @@ fn a_tenant_gets_the_same_outcomes_and_rows_without_the_entries_of_others() {
                 let mut envelope = Envelope { version: VERSION_SUPPORTED, ..commands.next(&due) };
                 if commands.rng.below(10) == 0 {
                     let other = tenant(commands.rng.one_of(&TENANTS));
-                    envelope.preconditions.push(Precondition::HoldingsSince(other, Revision(next)));
+                    let since = Revision(next + commands.rng.below(entries.len() + 1) as u64 - 1);
+                    envelope.preconditions.push(Precondition::HoldingsSince(other, since));
                 }
                 if Extent::of(&envelope).is_none() {
                     break envelope;
@@ -104,6 +105,11 @@ fn a_tenant_gets_the_same_outcomes_and_rows_without_the_entries_of_others() {
                         (early.revision, &early.result, early.change.at),
                         (real.revision, &real.result, real.change.at)
                     );
+                    let exact = WriteSet::of_effects(real.change.revision, &real.change.effects);
+                    assert!(
+                        exact.is_none_or(|exact| exact.first_not_covered(&real.change.effects).is_none()),
+                        "{real:?}"
+                    );
                     compared += 1;
                 }
             }
@@ -124,13 +130,13 @@ fn overtake(store: &Store, tenant: &TenantId, entries: &[Envelope]) -> (Vec<Opti
         let mut outcomes = Vec::new();
         for (index, entry) in (state.at() + 1..).zip(entries) {
             let extent = Extent::of(entry).unwrap();
-            outcomes.push(match filter.select(&extent) {
+            outcomes.push(match filter.select(Revision(index), &extent) {
                 Selected::Restart => continue 'again,
                 Selected::Skip => state.skip_stamped(index, extent.stamp).map(|()| None).unwrap(),
                 Selected::Apply => Some(state.decide_within(index, entry.clone(), usize::MAX).unwrap().unwrap()),
             });
         }
-        return (outcomes, state.rows().unwrap());
+        return (outcomes, state.reader().present().unwrap());
     }
 }
 
