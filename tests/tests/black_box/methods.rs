@@ -1,5 +1,7 @@
 //! Lists the methods of both APIs, and calls them without knowing their message types.
 
+use std::time::Duration;
+
 use bytes::{Buf, BufMut};
 use portcullis_client::Client;
 use prost::Message;
@@ -17,6 +19,8 @@ pub(crate) struct Method {
     pub(crate) input: Option<MessageDescriptor>,
     /// The response type, likewise.
     pub(crate) output: Option<MessageDescriptor>,
+    /// The deadline of each call, if not the node's default.
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl Method {
@@ -42,6 +46,7 @@ impl Method {
                 path: format!("/{}/{}", service.full_name(), method.name()),
                 input: Some(method.input()),
                 output: Some(method.output()),
+                timeout: None,
             }));
         }
         all
@@ -51,7 +56,7 @@ impl Method {
     pub(crate) fn all() -> Vec<Self> {
         let mut all = Self::native();
         let authzed = portcullis_wire::authzed::METHODS.lines();
-        all.extend(authzed.map(|path| Self { path: path.to_owned(), input: None, output: None }));
+        all.extend(authzed.map(|path| Self { path: path.to_owned(), input: None, output: None, timeout: None }));
         all.retain(|method| !NOT_BY_RIGHTS.contains(&method.name()));
         all
     }
@@ -74,6 +79,9 @@ impl Method {
             Request::new(futures::stream::iter([message.map(Message::encode_to_vec).unwrap_or_default()]));
         request.metadata_mut().insert("authorization", format!("Bearer {key}").parse()?);
         request.metadata_mut().insert("portcullis-tenant", tenant.parse()?);
+        if let Some(timeout) = self.timeout {
+            request.set_timeout(timeout);
+        }
         let mut grpc = Grpc::new(client.channel());
         grpc.ready().await?;
         let response = match grpc.streaming(request, self.path.parse()?, Bytes).await {

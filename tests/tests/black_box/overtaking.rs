@@ -19,6 +19,8 @@ use crate::shared_signals::{ISSUER, key_set, signed};
 use crate::shell::run_in;
 
 mod bans;
+mod every_method;
+mod isolation;
 mod prerequisites;
 
 const NODES: [u64; 3] = [1, 2, 3];
@@ -39,6 +41,7 @@ const REMOVALS: [&str; 6] = [
 
 struct Fixture {
     cluster: Cluster,
+    layout: Layout,
     /// An administrator's key that expires.
     key: String,
     /// The tenant that is called.
@@ -80,7 +83,7 @@ impl Fixture {
             cluster.until_ready(node).await?;
         }
         let key = key_of(cluster.client(1), "user:root").await?.key;
-        let mut fixture = Self { cluster, key, tenant, provisioned: String::new(), folder };
+        let mut fixture = Self { cluster, layout, key, tenant, provisioned: String::new(), folder };
         fixture.place(layout).await?;
         fixture.furnish().await?;
         Ok(Some(fixture))
@@ -204,6 +207,11 @@ impl Fixture {
     }
 
     async fn hold(&self) -> Result<()> {
+        self.hold_at(NODES.len()).await
+    }
+
+    /// Starts a long command, and waits until the first nodes hold it.
+    async fn hold_at(&self, nodes: usize) -> Result<()> {
         self.until_applied().await?;
         for path in self.tripwires() {
             fs::write(path, "hold")?;
@@ -211,8 +219,10 @@ impl Fixture {
         let client = self.cluster.client(1).for_tenant(SLOW);
         tokio::spawn(async move { client.create_lock(requests::lock("long", "user:nobody")).await.is_ok() });
         let is_held = |path: &PathBuf| fs::read_to_string(path).is_ok_and(|text| text == "held");
-        wait::until_true("the command to be held", WAIT_TIMEOUT, async || Ok(self.tripwires().iter().all(is_held)))
-            .await
+        wait::until_true("the command to be held", WAIT_TIMEOUT, async || {
+            Ok(self.tripwires().iter().take(nodes).all(is_held))
+        })
+        .await
     }
 
     async fn release(&self) -> Result<()> {

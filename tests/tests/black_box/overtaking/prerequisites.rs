@@ -14,10 +14,23 @@ use crate::shared_signals::ISSUER;
 
 impl Fixture {
     /// Runs a call until the log has grown, and abandons it.
-    async fn until_logged(&self, call: impl Future) -> Result<()> {
+    pub(super) async fn until_logged(&self, call: impl Future) -> Result<()> {
         let last = async || {
-            let nodes = self.cluster.client(1).status(v1::StatusRequest {}).await?.nodes;
-            anyhow::Ok(nodes.iter().map(|node| node.last_log).max())
+            let client = self.cluster.client(1);
+            let mut last = client
+                .status(v1::StatusRequest {})
+                .await?
+                .nodes
+                .iter()
+                .map(|node| node.last_log)
+                .max()
+                .unwrap_or_default();
+            if self.layout == Layout::Shard {
+                let shard = client.get_shard_status(v1::GetShardStatusRequest { name: "wide".to_owned() }).await?;
+                last +=
+                    shard.status.unwrap_or_default().nodes.iter().map(|node| node.last_log).max().unwrap_or_default();
+            }
+            anyhow::Ok(last)
         };
         let before = last().await?;
         tokio::select! {
