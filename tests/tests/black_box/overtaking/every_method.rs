@@ -1,7 +1,6 @@
 //! Every method of the gRPC APIs beside a long command. `tests/long-commands.txt` lists those that may wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
@@ -101,10 +100,6 @@ impl Listed {
     }
 }
 
-fn patience() -> Duration {
-    std::env::var("PATIENCE_S").map_or(WAIT_TIMEOUT, |it| Duration::from_secs(it.parse().unwrap()))
-}
-
 fn methods(api: Vec<Method>) -> BTreeMap<String, Method> {
     // A call that is answered only at its deadline has waited too.
     let patient = |mut method: Method| {
@@ -180,7 +175,7 @@ impl Fixture {
     /// Returns what is wrong with the answer to a call, if anything. A refusal is an answer too.
     async fn fault(&self, node: u64, tenant: &str, call: &Call) -> Result<Option<String>> {
         let name = call.method.name();
-        let Ok(answer) = tokio::time::timeout(patience(), self.call(node, tenant, call)).await else {
+        let Ok(answer) = tokio::time::timeout(WAIT_TIMEOUT, self.call(node, tenant, call)).await else {
             return Ok(Some(format!("{name} waits in `{tenant}`")));
         };
         let is_failure = |status: &Status| {
@@ -193,7 +188,7 @@ impl Fixture {
     async fn unlogged(&self, tenant: &str, removals: Vec<&Call>) -> Result<Vec<String>> {
         let mut faults = Vec::new();
         for call in removals {
-            let logged = tokio::time::timeout(patience(), self.until_logged(self.call(1, tenant, call))).await;
+            let logged = tokio::time::timeout(WAIT_TIMEOUT, self.until_logged(self.call(1, tenant, call))).await;
             if !matches!(logged, Ok(Ok(()))) {
                 faults.push(format!("{} does not reach the log in `{tenant}`", call.method.name()));
             }
