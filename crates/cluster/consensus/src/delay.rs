@@ -39,7 +39,7 @@ pub enum Reached {
 /// What a read needs from the published state.
 #[derive(Clone, Copy, Debug)]
 pub enum Part<'a> {
-    /// The cluster's nodes, trust, shards and placements, which only barriers change.
+    /// The cluster's nodes, trust, shards and placements.
     Directory,
     Tenant(&'a TenantId),
     /// A tenant's schema and models.
@@ -110,7 +110,7 @@ impl Group {
         let view = self.newest();
         let is_schema = |touch: &Touch| matches!(touch, Touch::Tenant(_) | Touch::Schema(_) | Touch::Model(..));
         let leaves = |entry: &Pending, extent: &Extent| match part {
-            Part::Directory => true,
+            Part::Directory => !extent.changes_placements,
             Part::Tenant(tenant) => !extent.concerns(tenant),
             Part::Schema(tenant) => entry.write_set_in(tenant).is_some_and(|WriteSet { may_add, may_remove }| {
                 !may_add.iter().chain(may_remove).any(|touch| is_schema(touch) && touch.tenant() == tenant)
@@ -122,11 +122,16 @@ impl Group {
         (base + 1..=index).rev().find(|index| !view.entry(*index).is_some_and(is_beside)).unwrap_or(base.min(index))
     }
 
-    /// Returns the last entry that is delayed by a slow one now, if any.
+    /// Returns the last entry before any barrier that is delayed by a slow one now.
     pub fn delayed(&self) -> Option<u64> {
+        if !self.leases.applying.until_slow().is_zero() {
+            return None;
+        }
         let view = self.newest();
-        let last = view.mark().visible.min(self.leases.committed_index());
-        (self.leases.applying.until_slow().is_zero() && last > view.mark().base).then_some(last)
+        let is_barrier = |entry: &Pending| entry.command().is_some() && entry.extent().is_none();
+        (view.mark().base + 1..=view.mark().visible.min(self.leases.committed_index()))
+            .take_while(|index| view.entry(*index).is_some_and(|entry| !is_barrier(entry)))
+            .last()
     }
 
     /// Waits until an entry is delayed. It must run beside a wait for the entry's publication.

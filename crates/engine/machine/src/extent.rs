@@ -25,6 +25,8 @@ pub struct Extent {
     /// The tenants of which it tests only that they have not changed in some way after a revision, at which it was authorized.
     dated: BTreeMap<TenantId, Revision>,
     changes_system: bool,
+    /// Whether it may change which shard has a tenant.
+    pub changes_placements: bool,
     /// The time to which it advances the log, even if it is refused.
     pub stamp: Timestamp,
 }
@@ -69,7 +71,9 @@ impl Extent {
         if *tenant != TenantId::system() || idempotency.is_some() {
             changed.insert(tenant.clone());
         }
-        Self::new(*version, changed, preconditions, *stamp)
+        let changes_placements = matches!(command, Command::Shard(step)
+            if matches!(**step, ShardCommand::PlaceTenant(_) | ShardCommand::ReleaseTenant(_)));
+        Some(Self { changes_placements, ..Self::new(*version, changed, preconditions, *stamp)? })
     }
 
     /// Like [`Self::of`], for an entry outside `system`. Returns `None` for any other.
@@ -100,7 +104,7 @@ impl Extent {
             }
         }
         tenants.remove(&TenantId::system());
-        Some(Self { tenants, dated, changes_system, stamp: Timestamp(stamp.reading_ms) })
+        Some(Self { tenants, dated, changes_system, changes_placements: false, stamp: Timestamp(stamp.reading_ms) })
     }
 
     /// Returns whether the entry may change a tenant.
@@ -133,6 +137,8 @@ fn changed_from_system(command: &Command) -> Option<BTreeSet<TenantId>> {
         Command::DeleteTenant(it) => [system, it.id.clone()].into(),
         Command::Shard(step) => match &**step {
             ShardCommand::StampTime(_) => BTreeSet::new(),
+            ShardCommand::PlaceTenant(it) => [system, it.id.clone()].into(),
+            ShardCommand::ReleaseTenant(it) => [system, it.id.clone()].into(),
             ShardCommand::BlockCaller(_) => [system].into(),
             ShardCommand::CopySystem(_) => {
                 command.write_set(&system).may_remove.iter().map(Touch::tenant).chain([&system]).cloned().collect()

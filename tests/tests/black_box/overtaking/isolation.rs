@@ -18,6 +18,11 @@ impl Fixture {
         Ok(())
     }
 
+    async fn move_slow_tenant_to_root(&self) -> Result<()> {
+        self.run_in("default", 1, &format!("tenant delete {SLOW}")).await?;
+        self.run_in("default", 1, &format!("tenant create {SLOW} --shard root")).await.map(drop)
+    }
+
     /// Revokes a key, whose answer waits, and waits until the shard refuses it.
     async fn assert_key_ends(&self, key: &v1::CreateApiKeyResponse) -> Result<()> {
         let client = self.cluster.node(2).client_of(&key.key)?.for_tenant(self.tenant);
@@ -87,8 +92,7 @@ async fn a_revoked_key_stops_working_whichever_shard_is_slow() -> Result<()> {
     let Some(fixture) = Fixture::start(Layout::Shard, "acme").await? else { return Ok(()) };
     for is_in_root in [false, true] {
         if is_in_root {
-            fixture.run_in("default", 1, &format!("tenant delete {SLOW}")).await?;
-            fixture.run_in("default", 1, &format!("tenant create {SLOW} --shard root")).await?;
+            fixture.move_slow_tenant_to_root().await?;
         }
         let client = fixture.cluster.client(1);
         let keys = [key_of(client, "user:root").await?, key_of(client, "user:root").await?];
@@ -100,4 +104,47 @@ async fn a_revoked_key_stops_working_whichever_shard_is_slow() -> Result<()> {
         fixture.release().await?;
     }
     fixture.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_revoked_behind_a_new_tenant_or_a_barrier_in_a_slow_root() -> Result<()> {
+    let Some(fixture) = Fixture::start(Layout::Shard, "acme").await? else { return Ok(()) };
+    fixture.move_slow_tenant_to_root().await?;
+    let client = fixture.cluster.client(1);
+    let keys = [key_of(client, "user:root").await?, key_of(client, "user:root").await?];
+    fixture.hold_at(1).await?;
+    fixture.until_logged(fixture.run(1, "tenant create newer --shard wide")).await?;
+    fixture.assert_key_ends(&keys[0]).await?;
+    fixture.until_logged(fixture.run(1, "tenant quota slow --grants 99")).await?;
+    let id = keys[1].api_key.clone().unwrap_or_default().id;
+    fixture.until_logged(fixture.run(1, &format!("key revoke {id}"))).await?;
+    fixture.release().await?;
+    let revoked = fixture.cluster.node(1).client_of(&keys[1].key)?;
+    assert!(revoked.who_am_i(v1::WhoAmIRequest::default()).await.is_err());
+    fixture.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_does_not_let_a_caller_leave_a_locked_group_early() -> Result<()> {
+    let Some(fixture) = Fixture::start(Layout::Shard, "acme").await? else { return Ok(()) };
+    fixture.move_slow_tenant_to_root().await?;
+    let eve = fixture.run(1, "key create user:eve").await?;
+    for line in [
+        "grant user:eve checker tenant:acme",
+        "relationship create group:a#member@user:eve",
+        "lock add group:a#member --reason test",
+        "lock add group:b#member --reason test",
+    ] {
+        fixture.run_in("system", 1, line).await?;
+    }
+    let later = key_of(fixture.cluster.client(1), "user:root").await?;
+    fixture.hold_at(1).await?;
+    for line in ["relationship create group:b#member@user:eve", "relationship delete group:a#member@user:eve"] {
+        fixture.until_logged(fixture.run_in("system", 1, line)).await?;
+    }
+    // The shard has then copied whatever it copies of those two.
+    fixture.assert_key_ends(&later).await?;
+    let eve = fixture.cluster.node(2).client_of(&eve)?.for_tenant("acme");
+    assert!(eve.check(views("stays", "plan")).await.is_err());
+    fixture.finish(&[]).await
 }

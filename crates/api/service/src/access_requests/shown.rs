@@ -36,7 +36,8 @@ impl Service {
         let earlier = if is_pending && !call.node.reads().is_original(&tenant, &request)? {
             None
         } else if is_pending && modified > request.created {
-            let source = call.whole_source(Freshness::Exactly(call.token(request.created))).await.ok();
+            let then = Freshness::Exactly(call.token(request.created));
+            let source = call.for_warnings(&tenant, request.created).await.whole_source(then).await.ok();
             source.and_then(|source| role_permissions(&call, &source, &tenant, &request).ok()).map(|found| found.0)
         } else {
             Some(present.clone())

@@ -90,7 +90,8 @@ pub(super) mod tests {
             if Instant::now() >= self.visible_at {
                 return None;
             }
-            Some(Box::pin(tokio::time::sleep_until(deadline.min(self.visible_at))))
+            let visible = tokio::time::timeout_at(deadline.min(self.visible_at), std::future::pending::<()>());
+            Some(Box::pin(async move { drop(visible.await) }))
         }
     }
 

@@ -169,7 +169,7 @@ impl Admin<'_> {
         if self.node.is_outside() {
             self.node.shards().refresh(deadline).await.map_err(|_| ReadError::NoLeader)?;
         } else {
-            self.node.reads().prove_applied(portcullis_consensus::Part::Directory, deadline).await?;
+            self.node.prove_fresh(deadline).await?;
         }
         self.trust_here()
     }

@@ -51,6 +51,17 @@ impl<'n> Reads<'n> {
         .boxed()
     }
 
+    /// Like [`Self::tenant_rows`], for a write that only removes. If the rows are held up, returns older ones, so that it reaches the log.
+    pub(crate) async fn rows_for_removal(
+        self,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Result<LatestReader, ViewError> {
+        let reached = self.node.reach_fresh(deadline).await?;
+        let rows = self.rows_at(reached, tenant, Instant::now() + REMOVAL_PATIENCE).await;
+        rows.or_else(|_| self.node.group.reader_of(tenant).present().map_err(|error| ViewError::failed(&error)))
+    }
+
     /// Waits until every change to a part of the state that was acknowledged before the call is published on this node, so that the
     /// history and the in-memory index have it too.
     pub fn prove_applied(self, part: Part<'n>, deadline: Instant) -> BoxFuture<'n, Result<(), ViewError>> {

@@ -285,10 +285,10 @@ impl<'n> Shards<'n> {
         let reached = node.group.wait_published(at_least.0, deadline.min(Instant::now() + ASK_EVERY)).await;
         reached.map_err(|error| self.unreachable(ROOT_GROUP, &error))?;
         let system = TenantId::system();
-        let is_ahead = match node.group.delayed().filter(|_| supports_early_removals(node)) {
-            Some(index) => node.group.try_overtake(&system, index).await,
-            None => false,
-        };
+        let supplies_early = supports_early_removals(node);
+        if supplies_early && let Some(index) = node.group.delayed() {
+            node.group.try_overtake(&system, index).await;
+        }
         let ahead = node.group.reader_of(&system);
         if ahead.shard_head().is_ok_and(|head| head <= Some(after)) {
             return Ok(None);
@@ -302,11 +302,13 @@ impl<'n> Shards<'n> {
                 supply.rows.extend(rows.history_row(supply.position)?);
             }
             let position = supply.as_ref().map_or(after, |supply| supply.position);
+            let ahead = ahead.present()?;
+            let is_ahead = supplies_early && ahead.revision() > rows.revision();
             if !is_ahead || supply.as_ref().is_some_and(|supply| supply.is_dump) {
                 return Ok(supply);
             }
             // S8. They follow every batch, which could otherwise restore a right that an earlier one has removed.
-            let removals = ahead.present()?.removals(shard, position)?;
+            let removals = ahead.removals(shard, position, &rows)?;
             if removals.is_empty() {
                 return Ok(supply);
             }

@@ -71,7 +71,7 @@ impl<'n> Shards<'n> {
 
     /// Returns where a tenant was placed. In a shard other than the root, it knows only that shard's tenants.
     pub fn placement(self, tenant: &TenantId) -> Result<Option<Placement>, ViewError> {
-        self.node.reader.placement(tenant).map_err(|error| ViewError::failed(&error))
+        self.node.group.reader_of(tenant).placement(tenant).map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns the number of tenants that this replica stores.

@@ -57,7 +57,7 @@ impl WriteSet {
                 }
             }
             Effect::PutRelationship { tenant, relationship } => {
-                self.may_add.push(Touch::Relationship(tenant, relationship))
+                self.may_add.push(Touch::Relationship(tenant, relationship));
             }
             Effect::PutTuple { tenant, tuple } => self.either(Touch::Relationship(tenant, tuple.relationship)),
             Effect::DeleteRelationship { tenant, relationship } => {

@@ -66,7 +66,7 @@ impl<'n> Auth<'n> {
                             .await
                             .is_ok());
                 if !is_exempt {
-                    let source = self.node.reads().tenant_rows(&system, deadline).await?.into();
+                    let source = self.system_rows(command, deadline).await?;
                     let shards = self.affected_shards(&source, &over, command)?;
                     let asked = shards
                         .into_iter()
@@ -107,8 +107,18 @@ impl<'n> Auth<'n> {
             _ => None,
         };
         let Some(id) = changed else { return Ok(None) };
-        let source = self.node.reads().tenant_rows(&system, deadline).await?.into();
+        let source = self.system_rows(command, deadline).await?;
         Ok(self.node.reads().grant(&source, &system, id)?.found.and_then(|it| of_another(&it.subject, &it.scope)))
+    }
+
+    async fn system_rows(self, command: &Command, deadline: Instant) -> Result<Source, ViewError> {
+        let (reads, system) = (self.node.reads(), TenantId::system());
+        let rows = if only_ends(command) {
+            reads.rows_for_removal(&system, deadline).await
+        } else {
+            reads.tenant_rows(&system, deadline).await
+        };
+        rows.map(Source::from)
     }
 
     /// Returns the shards whose tenants a write may affect, each with one of those. `over` is the scope that authorized it.
@@ -169,9 +179,7 @@ impl<'n> Auth<'n> {
         tenant: TenantId,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A command that adds no rows can still give access, as the lifting of a lock does.
-        let only_ends =
-            write.adds() == Adds::Not && write.proposal.command().write_set(&write.tenant).may_add.is_empty();
+        let only_ends = only_ends(write.proposal.command());
         let now = Instant::now();
         let soon = now + REVOCATION_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
         // Without rights to suspend, only a block makes the answer positive.
@@ -194,4 +202,9 @@ impl<'n> Auth<'n> {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// A command that adds no rows can still give access, as the lifting of a lock does.
+fn only_ends(command: &Command) -> bool {
+    command.declaration().adds == Adds::Not && command.write_set(&TenantId::system()).may_add.is_empty()
 }

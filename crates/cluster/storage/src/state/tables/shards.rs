@@ -10,7 +10,7 @@ use portcullis_machine::shard::{
     HistoryHash, Phase, Placement, Progress, Put, Records, Registration, Shard, ShardCommand, relayed_tenant,
 };
 use portcullis_machine::{Change, Command, Effect, Read, elevation, since};
-use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
+use portcullis_model::{ClusterId, GroupId, LockId, NodeId, Revision, Subject, Tenant, TenantId, Trust, TupleFilter};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{
@@ -305,10 +305,19 @@ impl LatestReader {
         Ok(Some(Supply { position, is_dump: false, reduces_rights, rows: self.rows_for(shard, &effects)? }))
     }
 
-    /// Returns the removals among the changes after a position (S8).
-    pub fn removals(&self, shard: GroupId, after: Revision) -> Result<Vec<Row>, StoreError> {
-        let effects = self.followed_since(after)?.unwrap_or_default();
-        Ok(self.rows_for(shard, &effects)?.into_iter().filter(Row::only_removes).collect())
+    /// Returns the removals among the changes after a position, whose rows are `applied` (S8).
+    pub fn removals(&self, shard: GroupId, after: Revision, applied: &Self) -> Result<Vec<Row>, StoreError> {
+        let system = TenantId::system();
+        let mut locks = applied.locks(&system, None, usize::MAX)?.items;
+        let replaces = |id: &LockId| locks.iter().any(|lock| lock.id == *id);
+        let mut rows = self.rows_for(shard, &self.followed_since(after)?.unwrap_or_default())?;
+        // A lock that takes the id of another lifts that one, and so does leaving a locked group.
+        rows.retain(|row| row.only_removes() && !matches!(row, Row::Lock(id, _) if replaces(id)));
+        locks.extend(self.locks(&system, None, usize::MAX)?.items);
+        if locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Userset { .. })) {
+            rows.retain(|row| !matches!(row, Row::Relationship(..)));
+        }
+        Ok(rows)
     }
 
     /// Returns whether the changes after a position have certainly left the [`Listing`] as it was.
