@@ -133,6 +133,10 @@ fn marks(archive: &[(GroupId, ArchivedChange)]) -> BTreeSet<String> {
         } else {
             elsewhere.push_str(&reason);
         }
+        // An edited export may give the subject's grant, with its reason, to somebody else.
+        if let portcullis_machine::Command::ImportRecords(import) = &change.command {
+            elsewhere.extend(import.records.iter().map(|it| format!("{it:?}")).filter(|it| !it.contains(&name)));
+        }
         // The manual lists the reason of another subject's request, while its grant is live.
         let is_kept = |effect: &Effect| matches!(effect, Effect::Elevation { put: Put::Request(request), .. } if request.beneficiary.key.as_str() != ID);
         let rows = effects().map(|effect| (is_kept(effect), format!("{effect:?}")));
