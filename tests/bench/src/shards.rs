@@ -151,15 +151,15 @@ async fn slowest_during_deletion(revoker: &Client, deleter: &Client) -> Result<[
     let deleter = deleter.clone();
     let request = v1::DeleteRelationshipsRequest { filter, ..<_>::default() };
     let deletion = tokio::spawn(async move { deleter.delete_relationships(request).await });
-    let [mut granted, mut revoked] = [Duration::ZERO; 2];
+    let [mut granted, mut ended] = [Duration::ZERO; 2];
     while !deletion.is_finished() {
         let begun = Instant::now();
         let id = grant(revoker).await?;
         granted = granted.max(begun.elapsed());
-        revoked = revoked.max(revoke_grant(revoker, id).await?);
+        ended = ended.max(revoke_grant(revoker, id).await?);
     }
     ensure!(deletion.await??.deleted == DELETED_ROWS as u64, "the deletion left rows");
-    Ok([granted, revoked])
+    Ok([granted, ended])
 }
 
 /// Returns the share of a core that a process uses during some work, and the KiB that it writes.

@@ -162,7 +162,9 @@ impl Fixture {
             let method = methods(Method::openfga()).remove(&format!("OpenFGAService/{name}")).context(name)?;
             // Both responses begin with the id.
             let id = String::decode(&self.call(1, "", &call(method, &values)).await??[..])?;
-            fields.into_iter().for_each(|field| values[field] = json!(id));
+            for field in fields {
+                values[field] = json!(id);
+            }
         }
         let mut calls: Vec<Call> =
             methods(Method::openfga()).into_values().map(|method| call(method, &values)).collect();
@@ -264,7 +266,7 @@ async fn the_slow_tenant_removes_access_and_holds_up_no_other(layout: Layout) ->
     assert_eq!(fixture.decisions("stays").await?, [portcullis_client::v1::Decision::Allow; 3]);
     let waiting = async {
         futures::future::join_all(others.iter().map(|call| fixture.call(2, SLOW, call))).await;
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let revoked = async {
         for user in ["ann", "leaver"] {

@@ -130,7 +130,7 @@ async fn a_shard_does_not_let_a_caller_leave_a_locked_group_early() -> Result<()
     fixture.move_slow_tenant_to_root().await?;
     let eve = fixture.run(1, "key create user:eve").await?;
     for line in [
-        "grant user:eve checker tenant:acme",
+        "grant user:eve reader tenant:acme",
         "relationship create group:a#member@user:eve",
         "lock add group:a#member --reason test",
         "lock add group:b#member --reason test",

@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::elevation::{
-    Memberships, Preview, RequestAccess, RequestTerms, ReviewOf, StrictRequest, approved_renewals, current_reviewers,
+    Memberships, Preview, Put, RequestAccess, RequestTerms, ReviewOf, StrictRequest, approved_renewals,
+    current_reviewers,
 };
 use portcullis_machine::membership::{Bound, Graph};
-use portcullis_machine::{Command, IdempotencyRecord, IdempotencyRecordKey, Outcome, since};
+use portcullis_machine::{Command, Effect, IdempotencyRecord, IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
     AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
     RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
@@ -371,9 +372,10 @@ impl Reads<'_> {
             let change = self.node.group.reader_of(tenant).change(request.modified);
             let effects = change.map_err(|error| ViewError::failed(&error))?.map(|change| change.effects);
             let id = &request.entitlement;
-            return Ok(effects.into_iter().flatten().any(|effect| match effect {
-                portcullis_machine::Effect::Elevation { put: portcullis_machine::elevation::Put::Entitlement(entitlement), .. } => entitlement.id == *id,
-                effect => matches!(effect, portcullis_machine::Effect::Elevation { put: portcullis_machine::elevation::Put::NoEntitlement(deleted), .. } if deleted == *id),
+            return Ok(effects.into_iter().flatten().any(|effect| {
+                let Effect::Elevation { put, .. } = effect else { return false };
+                matches!(&put, Put::Entitlement(entitlement) if entitlement.id == *id)
+                    || matches!(&put, Put::NoEntitlement(deleted) if deleted == id)
             }));
         }
         let was_current = |revision| {

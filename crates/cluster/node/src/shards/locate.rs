@@ -70,7 +70,7 @@ impl Shards<'_> {
         if tenant.as_str() == "system" {
             return Ok(Location { epoch: Revision::default(), shard: ROOT_GROUP });
         }
-        let mut refreshes = 0;
+        let mut attempts = 0;
         let mut refreshed = Ok(());
         loop {
             let location = self.latest_location(tenant, known);
@@ -95,14 +95,14 @@ impl Shards<'_> {
                     published.map_err(|_| ViewError::Moving(tenant.clone()))?;
                 }
                 // Either of these may find the tenant although the other fails.
-                _ if refreshes == 0 => drop((refreshes += 1, replica.prove_fresh(soon).await)),
-                _ if refreshes == 1 => (refreshes, refreshed) = (2, self.refresh(soon).await),
+                _ if attempts == 0 => drop((attempts += 1, replica.prove_fresh(soon).await)),
+                _ if attempts == 1 => (attempts, refreshed) = (2, self.refresh(soon).await),
                 Some(transit) if transit.stage.is_held() => return Err(ViewError::Moving(tenant.clone())),
                 // Only a fresh directory can rule out that a tenant which has moved before is in another shard.
                 Some(_) if refreshed.is_err() => return Err(ViewError::Moving(tenant.clone())),
                 // The replica may have yet to see the arrival that the directory reports.
-                _ if refreshes == 2 && self.node.process.directory().last_move > Revision::default() => {
-                    refreshes += 1;
+                _ if attempts == 2 && self.node.process.directory().last_move > Revision::default() => {
+                    attempts += 1;
                     replica.prove_fresh(deadline).await?;
                 }
                 Some(_) | None => return Ok(location),
