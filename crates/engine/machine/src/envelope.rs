@@ -219,6 +219,8 @@ pub mod since {
     pub const INDEXED_LOCKS: u32 = 12;
     /// A shard copies removals ahead of its position.
     pub const EARLY_REMOVALS: u32 = 13;
+    /// A grant's duration counts from its start, even if that has passed.
+    pub const PAST_STARTS: u32 = 13;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

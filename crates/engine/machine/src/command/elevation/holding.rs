@@ -39,7 +39,10 @@ pub(super) fn grant<S: State>(
         role: request.role.clone(),
         scope: request.scope.clone(),
         start: request.start,
-        end: End::After(NonZeroU64::new(request.duration_ms).unwrap_or(NonZeroU64::MIN)),
+        // A request that is approved after its start keeps its whole duration.
+        end: End::At(
+            request.start.unwrap_or_default().max(context.clock.earliest()).plus_ms(request.duration_ms.max(1)),
+        ),
     };
     let mut grant = create.grant(&Context { reason: request.reason.as_ref(), ..*context })?;
     let agreed = allowance.ends.min(grant.window.end.unwrap_or(Timestamp::MAX));

@@ -62,7 +62,7 @@ impl CreateGrant {
         if state.grant(tenant, &self.id)?.is_some() {
             return Err(Refusal::GrantExists(self.id.clone()).into());
         }
-        let window = elevation::within_contract(context, &self.subject, self.window(*clock)?)?;
+        let window = elevation::within_contract(context, &self.subject, self.window(*clock, context.version)?)?;
         let waits = window.start.is_some_and(|start| clock.earliest() < start);
         let grant = Box::new(Grant {
             id: self.id.clone(),
@@ -83,10 +83,11 @@ impl CreateGrant {
         Ok(grant)
     }
 
-    /// Returns the window in absolute time. A duration runs from the start if that is in the future, otherwise from the
-    /// earliest possible current time, so that the grant never lasts longer than requested.
-    fn window(&self, clock: Clock) -> Result<Window, Refusal> {
-        let begins = self.start.unwrap_or(clock.earliest()).max(clock.earliest());
+    /// Returns the window in absolute time. A duration runs from the start, or else from the earliest possible current time, so that
+    /// the grant never lasts longer than requested.
+    fn window(&self, clock: Clock, version: u32) -> Result<Window, Refusal> {
+        let start = self.start.filter(|start| version >= since::PAST_STARTS || *start > clock.earliest());
+        let begins = start.unwrap_or(clock.earliest());
         let end = match self.end {
             End::Never => None,
             End::At(end) => Some(end),
