@@ -1,7 +1,7 @@
-//! The privilege-escalation check: a caller without `escalate` may grant only what it holds itself.
+//! The privilege-escalation check: a caller without `escalate` may grant only what it holds itself, or the roles that its rights name.
 
 use portcullis_machine::{Precondition, Refusal};
-use portcullis_model::{Object, RoleId, Subject, TenantId, Timestamp};
+use portcullis_model::{Object, PermissionName, RoleId, Subject, TenantId, Timestamp};
 use portcullis_node::{Credential, DecideError, Holding, Right, WriteError};
 
 use crate::call::CallContext;
@@ -25,6 +25,14 @@ impl CallContext {
         let RequestedGrant { tenant, role, scope, end } = requested;
         let who = self.admission.actor.person();
         let over = self.admission.tenant().unwrap_or(tenant);
+        let named = assigns(tenant, role);
+        // Losing that right fails the precondition of the call's admission.
+        if let Some(name) = named.clone()
+            && self.node.auth().holds_named(&self.admission, name, tenant, self.deadline).await?
+        {
+            return Ok(None);
+        }
+        let or_named = named.map(|name| format!(" or `{name}`")).unwrap_or_default();
         let keeps_right = match who {
             Subject::Object(who) => {
                 let holder = (who, self.admission.groups());
@@ -47,7 +55,7 @@ impl CallContext {
             ),
             Holding::Less | Holding::NoRole(_) => format!(
                 "`{who}` cannot grant role `{role}` on `{scope}` because it, or its API key, does not hold \
-                 all of the role's permissions there without a limit on their use: grant it `escalate` on `tenant:{over}` in tenant \
+                 all of the role's permissions there without a limit on their use: grant it `escalate`{or_named} on `tenant:{over}` in tenant \
                  `system`, or have another caller create the grant"
             ),
         }))
@@ -81,6 +89,12 @@ impl CallContext {
         let holding = self.node.auth().holds_role(&key, &TenantId::system(), (role, of), None, self.deadline).await?;
         Ok(matches!(holding, Holding::All(_)))
     }
+}
+
+/// Returns the right to grant one role, such as `assign_doctor`. The roles of `system` have none.
+fn assigns(tenant: &TenantId, role: &RoleId) -> Option<PermissionName> {
+    let name = format!("assign_{}", portcullis_openfga::name::escape(role.as_str()));
+    name.parse().ok().filter(|_| *tenant != TenantId::system())
 }
 
 fn is_tenant(scope: &Object) -> bool {

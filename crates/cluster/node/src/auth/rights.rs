@@ -20,8 +20,8 @@ use portcullis_eval::{self as eval, Bounds, Budget, KeyBinding, Query, Scratch, 
 use portcullis_lease::{Fault, Faults};
 use portcullis_machine::{Precondition, key_object, since};
 use portcullis_model::{
-    Actor, Clock, Context, GrantId, KeyId, Object, Permission, RelationName, Revision, RoleId, Subject, TenantId,
-    Timestamp, Verified,
+    Actor, Clock, Context, GrantId, KeyId, Object, Permission, PermissionName, RelationName, Revision, RoleId, Subject,
+    TenantId, Timestamp, Verified,
 };
 use tokio::time::Instant;
 
@@ -344,6 +344,43 @@ impl<'n> Auth<'n> {
         .boxed()
     }
 
+    /// Returns whether a caller, and its API key, have a permission over a tenant that is none of the fixed rights.
+    pub fn holds_named(
+        self,
+        caller: &'n Admission,
+        name: PermissionName,
+        tenant: &'n TenantId,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<bool, DecideError>> {
+        let purpose = Permission { object_type: Right::object_type(), name };
+        let evaluate = move |read_context: &ReadContext<'_>| {
+            let Subject::Object(who) = caller.actor.person() else {
+                return Ok(Evaluated { value: false, allows: false });
+            };
+            let groups = if caller.actor.on_behalf_of.is_none() { caller.groups() } else { &[] };
+            let system = TenantId::system();
+            let (stored, overlay) = read_context.tenant(&system)?;
+            let is_late = || Instant::now() >= deadline;
+            let (budget, until, clock) = (&Budget::new(&is_late), &Cell::new(NEVER), read_context.now(self.node));
+            let holds = over!(stored, overlay, |snapshot| {
+                let serves = match caller.claim() {
+                    Some(Credential::Key(_, key)) => {
+                        eval::key_binding(snapshot, key, &purpose, clock).map_or(Bounds::NO, |binding| binding.serves)
+                    }
+                    Some(Credential::Proven { .. }) | None => Bounds::YES,
+                };
+                let authorizer = Authorizer { snapshot, clock, budget, until };
+                authorizer.holds_named(who, groups, &purpose.name, tenant).map(|holds| holds.and(serves))
+            })?;
+            let value = holds.decided().ok_or(CheckError::Undecided)?;
+            Ok(Evaluated { value, allows: value })
+        };
+        async move {
+            Ok(self.node.checks().decide(Freshness::Linearizable, &TenantId::system(), deadline, evaluate).await?.0)
+        }
+        .boxed()
+    }
+
     /// Returns whether a subject holds, by grants, all that a role gives on a scope, and keeps it up to `until` if that is given.
     /// A grant with a limit on its uses does not count, because any use may end it.
     pub fn holds_role(
@@ -541,12 +578,21 @@ impl<S: Snapshot> Authorizer<'_, S> {
     }
 
     fn holds(&self, who: &Object, groups: &[Object], right: Right, tenant: &TenantId) -> Result<Bounds, eval::Error> {
-        let permission = right.permission();
+        self.holds_named(who, groups, &right.permission(), tenant)
+    }
+
+    fn holds_named(
+        &self,
+        who: &Object,
+        groups: &[Object],
+        permission: &PermissionName,
+        tenant: &TenantId,
+    ) -> Result<Bounds, eval::Error> {
         let nothing = Context::default();
         let mut coverage = Bounds::NO;
         for subject in subjects(who, groups) {
             for scope in [Right::scope(tenant), Right::scope(&TenantId::system())] {
-                let query = Query { subject: &subject, permission: &permission, resource: &scope };
+                let query = Query { subject: &subject, permission, resource: &scope };
                 let now = eval_context(self.clock, &nothing);
                 let outcome = SCRATCH
                     .with_borrow_mut(|scratch| eval::check_with(scratch, self.snapshot, query, now, self.budget))?;
