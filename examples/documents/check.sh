@@ -12,5 +12,5 @@ if [ "$part" != test ]; then
     mypy --strict --cache-dir "$cache/mypy" documents
 fi
 if [ "$part" != lint ]; then
-    "$PORTCULLIS_BIN" validate tests/model.yaml
+    "$PORTCULLIS_BIN" validate tests/model.yaml --fail-on-warn
 fi

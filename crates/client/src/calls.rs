@@ -821,6 +821,14 @@ impl Client {
         get_configuration_digest: Tenants, GetConfigurationDigestRequest => GetConfigurationDigestResponse, call, tenant
     );
     method!(
+        /// Streams who would gain or lose access through a call of [`Client::apply_configuration`], and changes nothing.
+        ///
+        /// # Errors
+        ///
+        /// Those with which that call would be refused, and the [common errors](Error#common-errors).
+        list_access_changes: Tenants, ListAccessChangesRequest => stream ListAccessChangesResponse, tenant
+    );
+    method!(
         /// Lists route rules.
         ///
         /// # Errors

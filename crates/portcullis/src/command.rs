@@ -236,6 +236,8 @@ pub(crate) enum Command {
         /// Validation files in SpiceDB's format, schema files, configuration files, or folders to search; `-` is standard input.
         #[arg(required = true)]
         files: Vec<PathBuf>,
+        #[command(flatten)]
+        strictness: warnings::Strictness,
     },
     /// Benchmark a running cluster against a baseline measured in the same run.
     Bench(portcullis_benchmark::Flags),
@@ -300,7 +302,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Backup(command) => return backup::run(global, command).await,
         Command::Node(command) => return node::run(output, &command).await.map(|()| ExitCode::SUCCESS),
         Command::Id(command) => return id::run(output, command).map(|()| ExitCode::SUCCESS),
-        Command::Validate { files } => return validate::run(output, &files, now()).await,
+        Command::Validate { files, strictness } => return validate::run(output, &files, strictness, now()).await,
         command => command,
     };
     let is_slow = matches!(&command, Command::Shard(command) if command.is_slow())

@@ -73,6 +73,7 @@ pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
         Some(("aws-credentials", given)) => ("aws-credentials", given, UNUSED_BY_AWS_CREDENTIALS),
         Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
         Some(("bench", given)) => return check_bench(given),
+        Some(("apply", given)) if given.contains_id("tenants_from") => ("--tenants-from", given, ["tenant"].as_slice()),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ if let Some(given) = with_shard(matches) => ("--shard", given, ["tenant"].as_slice()),
         _ => return Ok(Vec::new()),

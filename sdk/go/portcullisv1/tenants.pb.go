@@ -9,6 +9,7 @@ package portcullisv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -1532,11 +1533,248 @@ func (x *GetConfigurationDigestResponse) GetCanApply() bool {
 	return false
 }
 
+// The request for `Tenants.ListAccessChanges`.
+type ListAccessChangesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant, other than `system`. Defaults to `default`.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The change, without its own `tenant` and `options`.
+	Change *ApplyConfigurationRequest `protobuf:"bytes,2,opt,name=change,proto3" json:"change,omitempty"`
+	// How long a tenant of more than 200,000 relationships and grants is compared: 40 s by default, and at most 4 minutes.
+	TimeLimit     *durationpb.Duration `protobuf:"bytes,3,opt,name=time_limit,json=timeLimit,proto3" json:"time_limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListAccessChangesRequest) Reset() {
+	*x = ListAccessChangesRequest{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccessChangesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccessChangesRequest) ProtoMessage() {}
+
+func (x *ListAccessChangesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccessChangesRequest.ProtoReflect.Descriptor instead.
+func (*ListAccessChangesRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ListAccessChangesRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ListAccessChangesRequest) GetChange() *ApplyConfigurationRequest {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *ListAccessChangesRequest) GetTimeLimit() *durationpb.Duration {
+	if x != nil {
+		return x.TimeLimit
+	}
+	return nil
+}
+
+// A message of `Tenants.ListAccessChanges`.
+type ListAccessChangesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Further results that differ, in no particular order.
+	Changes []*AccessChange `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	// The number of further results that depend on a caveat's context both before and after, and so may differ unnoticed.
+	Conditional uint64 `protobuf:"varint,2,opt,name=conditional,proto3" json:"conditional,omitempty"`
+	// The number of resources that have been compared so far. The comparison is a sample if this stays below `resources`.
+	ComparedResources uint64 `protobuf:"varint,3,opt,name=compared_resources,json=comparedResources,proto3" json:"compared_resources,omitempty"`
+	// The number of resources that the change may affect.
+	Resources uint64 `protobuf:"varint,4,opt,name=resources,proto3" json:"resources,omitempty"`
+	// Why some access on those resources could not be compared, if so.
+	Incomplete string `protobuf:"bytes,5,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// Whether the tenant is an OpenFGA store with older models, which are not compared.
+	HasOlderModels bool `protobuf:"varint,6,opt,name=has_older_models,json=hasOlderModels,proto3" json:"has_older_models,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ListAccessChangesResponse) Reset() {
+	*x = ListAccessChangesResponse{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListAccessChangesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListAccessChangesResponse) ProtoMessage() {}
+
+func (x *ListAccessChangesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListAccessChangesResponse.ProtoReflect.Descriptor instead.
+func (*ListAccessChangesResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListAccessChangesResponse) GetChanges() []*AccessChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *ListAccessChangesResponse) GetConditional() uint64 {
+	if x != nil {
+		return x.Conditional
+	}
+	return 0
+}
+
+func (x *ListAccessChangesResponse) GetComparedResources() uint64 {
+	if x != nil {
+		return x.ComparedResources
+	}
+	return 0
+}
+
+func (x *ListAccessChangesResponse) GetResources() uint64 {
+	if x != nil {
+		return x.Resources
+	}
+	return 0
+}
+
+func (x *ListAccessChangesResponse) GetIncomplete() string {
+	if x != nil {
+		return x.Incomplete
+	}
+	return ""
+}
+
+func (x *ListAccessChangesResponse) GetHasOlderModels() bool {
+	if x != nil {
+		return x.HasOlderModels
+	}
+	return false
+}
+
+// A check whose result would change.
+type AccessChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subject, or `self` for each object of a type on itself.
+	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The permission, or `*` for any that only a role's wildcard gives.
+	Permission string `protobuf:"bytes,2,opt,name=permission,proto3" json:"permission,omitempty"`
+	// The resource.
+	Resource string `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The present result. Unspecified if the check fails.
+	Before Decision `protobuf:"varint,4,opt,name=before,proto3,enum=portcullis.v1.Decision" json:"before,omitempty"`
+	// The result after the change. Unspecified if the check would fail.
+	After         Decision `protobuf:"varint,5,opt,name=after,proto3,enum=portcullis.v1.Decision" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessChange) Reset() {
+	*x = AccessChange{}
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessChange) ProtoMessage() {}
+
+func (x *AccessChange) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_tenants_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessChange.ProtoReflect.Descriptor instead.
+func (*AccessChange) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_tenants_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *AccessChange) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *AccessChange) GetPermission() string {
+	if x != nil {
+		return x.Permission
+	}
+	return ""
+}
+
+func (x *AccessChange) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *AccessChange) GetBefore() Decision {
+	if x != nil {
+		return x.Before
+	}
+	return Decision_DECISION_UNSPECIFIED
+}
+
+func (x *AccessChange) GetAfter() Decision {
+	if x != nil {
+		return x.After
+	}
+	return Decision_DECISION_UNSPECIFIED
+}
+
 var File_portcullis_v1_tenants_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/tenants.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\x1a portcullis/v1/entitlements.proto\x1a\x1aportcullis/v1/routes.proto\x1a\x1fportcullis/v1/separations.proto\"\xa4\x01\n" +
+	"\x1bportcullis/v1/tenants.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a portcullis/v1/entitlements.proto\x1a\x1aportcullis/v1/routes.proto\x1a\x1fportcullis/v1/separations.proto\"\xa4\x01\n" +
 	"\x06Tenant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12)\n" +
 	"\x10created_revision\x18\x02 \x01(\x04R\x0fcreatedRevision\x12-\n" +
@@ -1642,7 +1880,29 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"U\n" +
 	"\x1eGetConfigurationDigestResponse\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x1b\n" +
-	"\tcan_apply\x18\x02 \x01(\bR\bcanApply2\xd9\x06\n" +
+	"\tcan_apply\x18\x02 \x01(\bR\bcanApply\"\xae\x01\n" +
+	"\x18ListAccessChangesRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12@\n" +
+	"\x06change\x18\x02 \x01(\v2(.portcullis.v1.ApplyConfigurationRequestR\x06change\x128\n" +
+	"\n" +
+	"time_limit\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\ttimeLimit\"\x8b\x02\n" +
+	"\x19ListAccessChangesResponse\x125\n" +
+	"\achanges\x18\x01 \x03(\v2\x1b.portcullis.v1.AccessChangeR\achanges\x12 \n" +
+	"\vconditional\x18\x02 \x01(\x04R\vconditional\x12-\n" +
+	"\x12compared_resources\x18\x03 \x01(\x04R\x11comparedResources\x12\x1c\n" +
+	"\tresources\x18\x04 \x01(\x04R\tresources\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x05 \x01(\tR\n" +
+	"incomplete\x12(\n" +
+	"\x10has_older_models\x18\x06 \x01(\bR\x0ehasOlderModels\"\xc4\x01\n" +
+	"\fAccessChange\x12\x18\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1e\n" +
+	"\n" +
+	"permission\x18\x02 \x01(\tR\n" +
+	"permission\x12\x1a\n" +
+	"\bresource\x18\x03 \x01(\tR\bresource\x12/\n" +
+	"\x06before\x18\x04 \x01(\x0e2\x17.portcullis.v1.DecisionR\x06before\x12-\n" +
+	"\x05after\x18\x05 \x01(\x0e2\x17.portcullis.v1.DecisionR\x05after2\xc3\a\n" +
 	"\aTenants\x12W\n" +
 	"\fCreateTenant\x12\".portcullis.v1.CreateTenantRequest\x1a#.portcullis.v1.CreateTenantResponse\x12T\n" +
 	"\vListTenants\x12!.portcullis.v1.ListTenantsRequest\x1a\".portcullis.v1.ListTenantsResponse\x12N\n" +
@@ -1652,7 +1912,8 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\fExportTenant\x12\".portcullis.v1.ExportTenantRequest\x1a#.portcullis.v1.ExportTenantResponse0\x01\x12W\n" +
 	"\fImportTenant\x12\".portcullis.v1.ImportTenantRequest\x1a#.portcullis.v1.ImportTenantResponse\x12i\n" +
 	"\x12ApplyConfiguration\x12(.portcullis.v1.ApplyConfigurationRequest\x1a).portcullis.v1.ApplyConfigurationResponse\x12u\n" +
-	"\x16GetConfigurationDigest\x12,.portcullis.v1.GetConfigurationDigestRequest\x1a-.portcullis.v1.GetConfigurationDigestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x16GetConfigurationDigest\x12,.portcullis.v1.GetConfigurationDigestRequest\x1a-.portcullis.v1.GetConfigurationDigestResponse\x12h\n" +
+	"\x11ListAccessChanges\x12'.portcullis.v1.ListAccessChangesRequest\x1a(.portcullis.v1.ListAccessChangesResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_tenants_proto_rawDescOnce sync.Once
@@ -1666,7 +1927,7 @@ func file_portcullis_v1_tenants_proto_rawDescGZIP() []byte {
 	return file_portcullis_v1_tenants_proto_rawDescData
 }
 
-var file_portcullis_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_portcullis_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_portcullis_v1_tenants_proto_goTypes = []any{
 	(*Tenant)(nil),                         // 0: portcullis.v1.Tenant
 	(*Quotas)(nil),                         // 1: portcullis.v1.Quotas
@@ -1691,62 +1952,74 @@ var file_portcullis_v1_tenants_proto_goTypes = []any{
 	(*ApplyConfigurationResponse)(nil),     // 20: portcullis.v1.ApplyConfigurationResponse
 	(*GetConfigurationDigestRequest)(nil),  // 21: portcullis.v1.GetConfigurationDigestRequest
 	(*GetConfigurationDigestResponse)(nil), // 22: portcullis.v1.GetConfigurationDigestResponse
-	(*Consistency)(nil),                    // 23: portcullis.v1.Consistency
-	(*Position)(nil),                       // 24: portcullis.v1.Position
-	(*WriteOptions)(nil),                   // 25: portcullis.v1.WriteOptions
-	(*Entitlement)(nil),                    // 26: portcullis.v1.Entitlement
-	(*Separation)(nil),                     // 27: portcullis.v1.Separation
-	(*Route)(nil),                          // 28: portcullis.v1.Route
+	(*ListAccessChangesRequest)(nil),       // 23: portcullis.v1.ListAccessChangesRequest
+	(*ListAccessChangesResponse)(nil),      // 24: portcullis.v1.ListAccessChangesResponse
+	(*AccessChange)(nil),                   // 25: portcullis.v1.AccessChange
+	(*Consistency)(nil),                    // 26: portcullis.v1.Consistency
+	(*Position)(nil),                       // 27: portcullis.v1.Position
+	(*WriteOptions)(nil),                   // 28: portcullis.v1.WriteOptions
+	(*Entitlement)(nil),                    // 29: portcullis.v1.Entitlement
+	(*Separation)(nil),                     // 30: portcullis.v1.Separation
+	(*Route)(nil),                          // 31: portcullis.v1.Route
+	(*durationpb.Duration)(nil),            // 32: google.protobuf.Duration
+	(Decision)(0),                          // 33: portcullis.v1.Decision
 }
 var file_portcullis_v1_tenants_proto_depIdxs = []int32{
 	1,  // 0: portcullis.v1.Tenant.quotas:type_name -> portcullis.v1.Quotas
 	2,  // 1: portcullis.v1.Tenant.usage:type_name -> portcullis.v1.TenantUsage
-	23, // 2: portcullis.v1.GetTenantRequest.consistency:type_name -> portcullis.v1.Consistency
+	26, // 2: portcullis.v1.GetTenantRequest.consistency:type_name -> portcullis.v1.Consistency
 	0,  // 3: portcullis.v1.GetTenantResponse.tenant:type_name -> portcullis.v1.Tenant
-	24, // 4: portcullis.v1.GetTenantResponse.position:type_name -> portcullis.v1.Position
+	27, // 4: portcullis.v1.GetTenantResponse.position:type_name -> portcullis.v1.Position
 	1,  // 5: portcullis.v1.ConfigureTenantRequest.quotas:type_name -> portcullis.v1.Quotas
-	25, // 6: portcullis.v1.ConfigureTenantRequest.options:type_name -> portcullis.v1.WriteOptions
-	24, // 7: portcullis.v1.ConfigureTenantResponse.position:type_name -> portcullis.v1.Position
-	25, // 8: portcullis.v1.CreateTenantRequest.options:type_name -> portcullis.v1.WriteOptions
+	28, // 6: portcullis.v1.ConfigureTenantRequest.options:type_name -> portcullis.v1.WriteOptions
+	27, // 7: portcullis.v1.ConfigureTenantResponse.position:type_name -> portcullis.v1.Position
+	28, // 8: portcullis.v1.CreateTenantRequest.options:type_name -> portcullis.v1.WriteOptions
 	0,  // 9: portcullis.v1.CreateTenantResponse.tenant:type_name -> portcullis.v1.Tenant
-	24, // 10: portcullis.v1.CreateTenantResponse.position:type_name -> portcullis.v1.Position
-	23, // 11: portcullis.v1.ListTenantsRequest.consistency:type_name -> portcullis.v1.Consistency
+	27, // 10: portcullis.v1.CreateTenantResponse.position:type_name -> portcullis.v1.Position
+	26, // 11: portcullis.v1.ListTenantsRequest.consistency:type_name -> portcullis.v1.Consistency
 	0,  // 12: portcullis.v1.ListTenantsResponse.tenants:type_name -> portcullis.v1.Tenant
-	24, // 13: portcullis.v1.ListTenantsResponse.position:type_name -> portcullis.v1.Position
-	25, // 14: portcullis.v1.DeleteTenantRequest.options:type_name -> portcullis.v1.WriteOptions
-	24, // 15: portcullis.v1.DeleteTenantResponse.position:type_name -> portcullis.v1.Position
-	24, // 16: portcullis.v1.ExportTenantResponse.position:type_name -> portcullis.v1.Position
+	27, // 13: portcullis.v1.ListTenantsResponse.position:type_name -> portcullis.v1.Position
+	28, // 14: portcullis.v1.DeleteTenantRequest.options:type_name -> portcullis.v1.WriteOptions
+	27, // 15: portcullis.v1.DeleteTenantResponse.position:type_name -> portcullis.v1.Position
+	27, // 16: portcullis.v1.ExportTenantResponse.position:type_name -> portcullis.v1.Position
 	17, // 17: portcullis.v1.ImportTenantResponse.webhook_secrets:type_name -> portcullis.v1.WebhookSecret
-	24, // 18: portcullis.v1.ImportTenantResponse.position:type_name -> portcullis.v1.Position
+	27, // 18: portcullis.v1.ImportTenantResponse.position:type_name -> portcullis.v1.Position
 	19, // 19: portcullis.v1.ApplyConfigurationRequest.roles:type_name -> portcullis.v1.ConfiguredRole
-	26, // 20: portcullis.v1.ApplyConfigurationRequest.entitlements:type_name -> portcullis.v1.Entitlement
-	27, // 21: portcullis.v1.ApplyConfigurationRequest.separations:type_name -> portcullis.v1.Separation
-	28, // 22: portcullis.v1.ApplyConfigurationRequest.routes:type_name -> portcullis.v1.Route
-	25, // 23: portcullis.v1.ApplyConfigurationRequest.options:type_name -> portcullis.v1.WriteOptions
-	24, // 24: portcullis.v1.ApplyConfigurationResponse.position:type_name -> portcullis.v1.Position
-	7,  // 25: portcullis.v1.Tenants.CreateTenant:input_type -> portcullis.v1.CreateTenantRequest
-	9,  // 26: portcullis.v1.Tenants.ListTenants:input_type -> portcullis.v1.ListTenantsRequest
-	3,  // 27: portcullis.v1.Tenants.GetTenant:input_type -> portcullis.v1.GetTenantRequest
-	5,  // 28: portcullis.v1.Tenants.ConfigureTenant:input_type -> portcullis.v1.ConfigureTenantRequest
-	11, // 29: portcullis.v1.Tenants.DeleteTenant:input_type -> portcullis.v1.DeleteTenantRequest
-	13, // 30: portcullis.v1.Tenants.ExportTenant:input_type -> portcullis.v1.ExportTenantRequest
-	15, // 31: portcullis.v1.Tenants.ImportTenant:input_type -> portcullis.v1.ImportTenantRequest
-	18, // 32: portcullis.v1.Tenants.ApplyConfiguration:input_type -> portcullis.v1.ApplyConfigurationRequest
-	21, // 33: portcullis.v1.Tenants.GetConfigurationDigest:input_type -> portcullis.v1.GetConfigurationDigestRequest
-	8,  // 34: portcullis.v1.Tenants.CreateTenant:output_type -> portcullis.v1.CreateTenantResponse
-	10, // 35: portcullis.v1.Tenants.ListTenants:output_type -> portcullis.v1.ListTenantsResponse
-	4,  // 36: portcullis.v1.Tenants.GetTenant:output_type -> portcullis.v1.GetTenantResponse
-	6,  // 37: portcullis.v1.Tenants.ConfigureTenant:output_type -> portcullis.v1.ConfigureTenantResponse
-	12, // 38: portcullis.v1.Tenants.DeleteTenant:output_type -> portcullis.v1.DeleteTenantResponse
-	14, // 39: portcullis.v1.Tenants.ExportTenant:output_type -> portcullis.v1.ExportTenantResponse
-	16, // 40: portcullis.v1.Tenants.ImportTenant:output_type -> portcullis.v1.ImportTenantResponse
-	20, // 41: portcullis.v1.Tenants.ApplyConfiguration:output_type -> portcullis.v1.ApplyConfigurationResponse
-	22, // 42: portcullis.v1.Tenants.GetConfigurationDigest:output_type -> portcullis.v1.GetConfigurationDigestResponse
-	34, // [34:43] is the sub-list for method output_type
-	25, // [25:34] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	29, // 20: portcullis.v1.ApplyConfigurationRequest.entitlements:type_name -> portcullis.v1.Entitlement
+	30, // 21: portcullis.v1.ApplyConfigurationRequest.separations:type_name -> portcullis.v1.Separation
+	31, // 22: portcullis.v1.ApplyConfigurationRequest.routes:type_name -> portcullis.v1.Route
+	28, // 23: portcullis.v1.ApplyConfigurationRequest.options:type_name -> portcullis.v1.WriteOptions
+	27, // 24: portcullis.v1.ApplyConfigurationResponse.position:type_name -> portcullis.v1.Position
+	18, // 25: portcullis.v1.ListAccessChangesRequest.change:type_name -> portcullis.v1.ApplyConfigurationRequest
+	32, // 26: portcullis.v1.ListAccessChangesRequest.time_limit:type_name -> google.protobuf.Duration
+	25, // 27: portcullis.v1.ListAccessChangesResponse.changes:type_name -> portcullis.v1.AccessChange
+	33, // 28: portcullis.v1.AccessChange.before:type_name -> portcullis.v1.Decision
+	33, // 29: portcullis.v1.AccessChange.after:type_name -> portcullis.v1.Decision
+	7,  // 30: portcullis.v1.Tenants.CreateTenant:input_type -> portcullis.v1.CreateTenantRequest
+	9,  // 31: portcullis.v1.Tenants.ListTenants:input_type -> portcullis.v1.ListTenantsRequest
+	3,  // 32: portcullis.v1.Tenants.GetTenant:input_type -> portcullis.v1.GetTenantRequest
+	5,  // 33: portcullis.v1.Tenants.ConfigureTenant:input_type -> portcullis.v1.ConfigureTenantRequest
+	11, // 34: portcullis.v1.Tenants.DeleteTenant:input_type -> portcullis.v1.DeleteTenantRequest
+	13, // 35: portcullis.v1.Tenants.ExportTenant:input_type -> portcullis.v1.ExportTenantRequest
+	15, // 36: portcullis.v1.Tenants.ImportTenant:input_type -> portcullis.v1.ImportTenantRequest
+	18, // 37: portcullis.v1.Tenants.ApplyConfiguration:input_type -> portcullis.v1.ApplyConfigurationRequest
+	21, // 38: portcullis.v1.Tenants.GetConfigurationDigest:input_type -> portcullis.v1.GetConfigurationDigestRequest
+	23, // 39: portcullis.v1.Tenants.ListAccessChanges:input_type -> portcullis.v1.ListAccessChangesRequest
+	8,  // 40: portcullis.v1.Tenants.CreateTenant:output_type -> portcullis.v1.CreateTenantResponse
+	10, // 41: portcullis.v1.Tenants.ListTenants:output_type -> portcullis.v1.ListTenantsResponse
+	4,  // 42: portcullis.v1.Tenants.GetTenant:output_type -> portcullis.v1.GetTenantResponse
+	6,  // 43: portcullis.v1.Tenants.ConfigureTenant:output_type -> portcullis.v1.ConfigureTenantResponse
+	12, // 44: portcullis.v1.Tenants.DeleteTenant:output_type -> portcullis.v1.DeleteTenantResponse
+	14, // 45: portcullis.v1.Tenants.ExportTenant:output_type -> portcullis.v1.ExportTenantResponse
+	16, // 46: portcullis.v1.Tenants.ImportTenant:output_type -> portcullis.v1.ImportTenantResponse
+	20, // 47: portcullis.v1.Tenants.ApplyConfiguration:output_type -> portcullis.v1.ApplyConfigurationResponse
+	22, // 48: portcullis.v1.Tenants.GetConfigurationDigest:output_type -> portcullis.v1.GetConfigurationDigestResponse
+	24, // 49: portcullis.v1.Tenants.ListAccessChanges:output_type -> portcullis.v1.ListAccessChangesResponse
+	40, // [40:50] is the sub-list for method output_type
+	30, // [30:40] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_tenants_proto_init() }
@@ -1754,6 +2027,7 @@ func file_portcullis_v1_tenants_proto_init() {
 	if File_portcullis_v1_tenants_proto != nil {
 		return
 	}
+	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_entitlements_proto_init()
 	file_portcullis_v1_routes_proto_init()
@@ -1766,7 +2040,7 @@ func file_portcullis_v1_tenants_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_tenants_proto_rawDesc), len(file_portcullis_v1_tenants_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

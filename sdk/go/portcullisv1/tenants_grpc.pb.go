@@ -28,6 +28,7 @@ const (
 	Tenants_ImportTenant_FullMethodName           = "/portcullis.v1.Tenants/ImportTenant"
 	Tenants_ApplyConfiguration_FullMethodName     = "/portcullis.v1.Tenants/ApplyConfiguration"
 	Tenants_GetConfigurationDigest_FullMethodName = "/portcullis.v1.Tenants/GetConfigurationDigest"
+	Tenants_ListAccessChanges_FullMethodName      = "/portcullis.v1.Tenants/ListAccessChanges"
 )
 
 // TenantsClient is the client API for Tenants service.
@@ -56,6 +57,9 @@ type TenantsClient interface {
 	ApplyConfiguration(ctx context.Context, in *ApplyConfigurationRequest, opts ...grpc.CallOption) (*ApplyConfigurationResponse, error)
 	// Returns a digest of a tenant's configuration. If it is the same before and after a series of reads, they saw that configuration.
 	GetConfigurationDigest(ctx context.Context, in *GetConfigurationDigestRequest, opts ...grpc.CallOption) (*GetConfigurationDigestResponse, error)
+	// Streams who would gain or lose access through a call of `ApplyConfiguration`, or fails as that call would. Changes nothing, and
+	// needs only `read`. Of a large tenant, it compares a sample of the resources.
+	ListAccessChanges(ctx context.Context, in *ListAccessChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListAccessChangesResponse], error)
 }
 
 type tenantsClient struct {
@@ -165,6 +169,25 @@ func (c *tenantsClient) GetConfigurationDigest(ctx context.Context, in *GetConfi
 	return out, nil
 }
 
+func (c *tenantsClient) ListAccessChanges(ctx context.Context, in *ListAccessChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListAccessChangesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Tenants_ServiceDesc.Streams[1], Tenants_ListAccessChanges_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListAccessChangesRequest, ListAccessChangesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Tenants_ListAccessChangesClient = grpc.ServerStreamingClient[ListAccessChangesResponse]
+
 // TenantsServer is the server API for Tenants service.
 // All implementations must embed UnimplementedTenantsServer
 // for forward compatibility.
@@ -191,6 +214,9 @@ type TenantsServer interface {
 	ApplyConfiguration(context.Context, *ApplyConfigurationRequest) (*ApplyConfigurationResponse, error)
 	// Returns a digest of a tenant's configuration. If it is the same before and after a series of reads, they saw that configuration.
 	GetConfigurationDigest(context.Context, *GetConfigurationDigestRequest) (*GetConfigurationDigestResponse, error)
+	// Streams who would gain or lose access through a call of `ApplyConfiguration`, or fails as that call would. Changes nothing, and
+	// needs only `read`. Of a large tenant, it compares a sample of the resources.
+	ListAccessChanges(*ListAccessChangesRequest, grpc.ServerStreamingServer[ListAccessChangesResponse]) error
 	mustEmbedUnimplementedTenantsServer()
 }
 
@@ -227,6 +253,9 @@ func (UnimplementedTenantsServer) ApplyConfiguration(context.Context, *ApplyConf
 }
 func (UnimplementedTenantsServer) GetConfigurationDigest(context.Context, *GetConfigurationDigestRequest) (*GetConfigurationDigestResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetConfigurationDigest not implemented")
+}
+func (UnimplementedTenantsServer) ListAccessChanges(*ListAccessChangesRequest, grpc.ServerStreamingServer[ListAccessChangesResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListAccessChanges not implemented")
 }
 func (UnimplementedTenantsServer) mustEmbedUnimplementedTenantsServer() {}
 func (UnimplementedTenantsServer) testEmbeddedByValue()                 {}
@@ -404,6 +433,17 @@ func _Tenants_GetConfigurationDigest_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Tenants_ListAccessChanges_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListAccessChangesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(TenantsServer).ListAccessChanges(m, &grpc.GenericServerStream[ListAccessChangesRequest, ListAccessChangesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Tenants_ListAccessChangesServer = grpc.ServerStreamingServer[ListAccessChangesResponse]
+
 // Tenants_ServiceDesc is the grpc.ServiceDesc for Tenants service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -448,6 +488,11 @@ var Tenants_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ExportTenant",
 			Handler:       _Tenants_ExportTenant_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListAccessChanges",
+			Handler:       _Tenants_ListAccessChanges_Handler,
 			ServerStreams: true,
 		},
 	},

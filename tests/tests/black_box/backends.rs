@@ -217,7 +217,8 @@ routes: {custom/r: {path: /a, permission: '@public'}}",
     )?;
     assert_eq!(folder.run("apply -f run-time.yaml").await?.status, Some(0));
     folder.write("config/a.yaml", "unmanaged: [custom/]")?;
-    folder.run("apply -f config --prune").await?.assert_refused(&["`viewer`", "`custom/a`"]);
+    let orphaned = folder.run("apply -f config --prune --dry-run").await?;
+    assert!(orphaned.stdout.starts_with("update role custom/a\n  -inherits:\n  -- viewer\n"), "{orphaned:?}");
     folder.write("config/b.yaml", "roles: {viewer: {}}")?;
     let kept = folder.run("apply -f config").await?;
     assert!(kept.stderr.contains("`--prune`: role `customer`\n"), "{kept:?}");

@@ -21,6 +21,7 @@ mod broker;
 mod caller_rules;
 mod callers;
 mod certificates;
+mod changing;
 mod check_streams;
 mod checks;
 mod churn;

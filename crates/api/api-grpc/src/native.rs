@@ -267,6 +267,7 @@ services! {
         apply_configuration;
         get_configuration_digest;
         export_tenant;
+        list_access_changes;
         import_tenant;
         create_tenant;
         list_tenants => tenants;

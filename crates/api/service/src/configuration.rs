@@ -1,5 +1,7 @@
 //! The methods of `portcullis.v1.Tenants` that treat a tenant's configuration as a whole.
 
+mod dry_run;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;

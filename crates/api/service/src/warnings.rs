@@ -1,4 +1,4 @@
-//! Warnings about roles, grants and locks that do not follow a tenant's schema, for the CLI and the console.
+//! Warnings about bans, roles, grants and locks that do not follow a tenant's schema, for the CLI and the console.
 //!
 //! They are computed from ordinary reads, so they work with nodes of any release, and show a caller nothing that it cannot read.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use portcullis_model::{LockTarget, Object, PermissionPattern, TypeName};
+use portcullis_model::{LockTarget, Object, Permission, PermissionPattern, Subject, TypeName};
 use portcullis_schema::{Hierarchy, Link, Schema};
 use portcullis_wire::v1;
 
@@ -18,6 +18,9 @@ const WARNINGS_MAX: usize = 20;
 const ROLES_LISTED_MAX: usize = 20;
 /// The time that the reads for one change may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How the warning about a failed read begins.
+pub const SEARCH_FAILED: &str = "cannot tell whether grants and locks follow the schema";
 
 /// The result of a read, or why it failed.
 pub type Read<'a, T> = BoxFuture<'a, Result<T, String>>;
@@ -41,13 +44,41 @@ pub trait Tenant: Relationships {
 #[derive(Clone, Copy)]
 pub enum Change<'a> {
     Role(&'a v1::Role),
-    /// Grants or entitlements, each as its role and its scope.
-    Grants(&'a [(String, String)]),
+    Grants(&'a [Granted]),
     /// A lock, by its target.
     Lock(&'a str),
-    Schema,
-    /// A schema whose roles and entitlements have already been added.
+    /// A schema, with the one that it replaces.
+    Schema(Option<&'a Schema>),
+    /// A schema that has already been added, with its roles and entitlements.
     Configuration,
+}
+
+/// A grant or an entitlement.
+pub struct Granted {
+    pub role: String,
+    pub scope: String,
+    /// Those who hold it, or may request it.
+    pub subjects: Vec<String>,
+}
+
+impl From<v1::Grant> for Granted {
+    fn from(grant: v1::Grant) -> Self {
+        Self { role: grant.role, scope: grant.scope, subjects: vec![grant.subject] }
+    }
+}
+
+impl From<v1::Entitlement> for Granted {
+    fn from(entitlement: v1::Entitlement) -> Self {
+        Self { role: entitlement.role, scope: entitlement.scope, subjects: entitlement.who }
+    }
+}
+
+/// A deleted permission that restricted grants.
+struct Dropped {
+    permission: Permission,
+    restriction: String,
+    /// The roles that still give it.
+    roles: Vec<String>,
 }
 
 /// Collects the warnings under one schema.
@@ -58,7 +89,11 @@ pub struct Warnings<'a> {
     /// The remedy is in the schema, so one role is enough as an example for each permission.
     seen_patterns: BTreeSet<PermissionPattern>,
     seen_scopes: BTreeSet<(String, TypeName)>,
+    of_bans: Vec<String>,
+    dropped: Vec<Dropped>,
     of_roles: Vec<String>,
+    /// By the missing name.
+    of_names: BTreeMap<String, String>,
     /// By their remedies, for the same reason.
     of_scopes: BTreeMap<String, String>,
     others: Vec<String>,
@@ -72,7 +107,10 @@ impl<'a> Warnings<'a> {
             roles: BTreeMap::new(),
             seen_patterns: BTreeSet::new(),
             seen_scopes: BTreeSet::new(),
+            of_bans: Vec::new(),
+            dropped: Vec::new(),
             of_roles: Vec::new(),
+            of_names: BTreeMap::new(),
             of_scopes: BTreeMap::new(),
             others: Vec::new(),
         }
@@ -82,15 +120,49 @@ impl<'a> Warnings<'a> {
     pub async fn about(mut self, tenant: &dyn Tenant, change: Change<'_>) -> Vec<String> {
         let read = tokio::time::timeout(TIMEOUT, Box::pin(self.read(tenant, change))).await;
         if let Err(why) = read.unwrap_or_else(|_| Err("the search took too long".to_owned())) {
-            self.others.push(format!("cannot tell whether grants and locks follow the schema: {why}"));
+            self.others.push(format!("{SEARCH_FAILED}: {why}"));
         }
         self.finish()
+    }
+
+    /// Examines the schema itself, and what it lacks of the one that it replaces. This comes before any role is added.
+    pub fn add_schema(&mut self, old: Option<&Schema>) {
+        self.of_bans = self.schema.ineffective_bans(old);
+        let dropped = old.into_iter().flat_map(|old| old.dropped_restrictions(self.schema));
+        self.dropped =
+            dropped.map(|(permission, restriction)| Dropped { permission, restriction, roles: Vec::new() }).collect();
+    }
+
+    /// Examines a subject or a scope. `place` says what names it, such as "a grant".
+    pub fn add_name(&mut self, place: &str, name: &str) {
+        let (object_type, relation) = match name.parse() {
+            Ok(Subject::Object(object)) => (object.object_type, None),
+            Ok(Subject::Userset { object, relation }) => (object.object_type, Some(relation)),
+            Ok(Subject::Wildcard(object_type)) => (object_type, None),
+            Err(_) => return,
+        };
+        let missing = match (self.schema.definition(&object_type), relation) {
+            // A lock may name the key of a caller, which is no part of any model.
+            (None, _) if object_type.as_str() != "api_key" => format!("type `{object_type}`"),
+            (Some(definition), Some(relation)) if definition.member(relation.as_str()).is_none() => {
+                format!("`{object_type}#{relation}`")
+            }
+            _ => return,
+        };
+        let warning =
+            format!("{place} names `{name}`, but the schema has no {missing}: correct the name, or define it");
+        self.of_names.entry(missing).or_insert(warning);
     }
 
     /// Examines a role's own permissions.
     pub fn add_role(&mut self, role: v1::Role) {
         for pattern in patterns(&role) {
-            if self.seen_patterns.insert(pattern.clone()) {
+            let mut is_dropped = false;
+            for dropped in self.dropped.iter_mut().filter(|dropped| gives(&pattern, &dropped.permission)) {
+                is_dropped |= matches!(pattern, PermissionPattern::One(_));
+                dropped.roles.push(role.id.clone());
+            }
+            if !is_dropped && self.seen_patterns.insert(pattern.clone()) {
                 let bypassed = self.schema.bypassed_by(&pattern).map(|bypass| bypass.to_string());
                 let texts = bypassed.chain(unknown(self.schema, &pattern)).take(WARNINGS_MAX + 1 - self.of_roles.len());
                 self.of_roles.extend(texts.map(|text| format!("role `{}`: {text}", role.id)));
@@ -125,13 +197,17 @@ impl<'a> Warnings<'a> {
 
     /// Searches for an object that inherits from a lock's target, and that the lock does not cover.
     pub async fn add_lock(&mut self, stored: &dyn Relationships, target: &LockTarget) -> Result<(), String> {
-        self.others.extend(lock::warning(self.schema, &self.hierarchy, stored, target).await?);
+        self.add_name("a lock", &target.to_string());
+        if self.hierarchy.links().iter().any(|link| link.is_gap) {
+            self.others.extend(lock::warning(self.schema, &self.hierarchy, stored, target).await?);
+        }
         Ok(())
     }
 
     pub fn finish(self) -> Vec<String> {
         let of_scopes = self.of_scopes.into_iter().map(|(remedy, problem)| format!("{problem}: {remedy}")).collect();
-        let mut lists = [self.of_roles, of_scopes, self.others];
+        let of_bans = self.dropped.into_iter().filter_map(Dropped::warning).chain(self.of_bans).collect();
+        let mut lists = [of_bans, self.of_roles, of_scopes, self.of_names.into_values().collect(), self.others];
         for list in lists.iter_mut().filter(|list| list.len() > WARNINGS_MAX) {
             list.truncate(WARNINGS_MAX);
             list.push("further warnings of this kind are left out".to_owned());
@@ -148,21 +224,19 @@ impl<'a> Warnings<'a> {
                     self.read_uses(tenant, role).await?;
                 }
             }
-            Change::Schema => {
+            Change::Schema(old) => {
+                self.add_schema(old);
                 for role in all_roles(tenant).await? {
                     self.add_role(role);
                 }
-                if has_gaps {
-                    for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
-                        self.read_grant(tenant, &entitlement.role, &entitlement.scope).await?;
-                    }
-                    self.read_locks_and_grants(tenant).await?;
+                for entitlement in tenant.entitlements(v1::ListEntitlementsRequest::default()).await?.entitlements {
+                    self.read_grant(tenant, &entitlement.into()).await?;
                 }
+                self.read_locks_and_grants(tenant).await?;
             }
-            Change::Grants(_) | Change::Lock(_) | Change::Configuration if !has_gaps => {}
             Change::Grants(grants) => {
-                for (role, scope) in grants {
-                    self.read_grant(tenant, role, scope).await?;
+                for granted in grants {
+                    self.read_grant(tenant, granted).await?;
                 }
             }
             Change::Lock(target) => self.add_lock(tenant, &parse(target)?).await?,
@@ -222,14 +296,23 @@ impl<'a> Warnings<'a> {
             }
         }
         for grant in tenant.grants(v1::ListGrantsRequest { active_only: true, ..Default::default() }).await?.grants {
-            self.read_grant(tenant, &grant.role, &grant.scope).await?;
+            self.read_grant(tenant, &grant.into()).await?;
         }
         Ok(())
     }
 
-    async fn read_grant(&mut self, tenant: &dyn Tenant, role: &str, scope: &str) -> Result<(), String> {
-        self.read_roles(tenant, vec![role.to_owned()]).await?;
-        self.add_grant(role, &parse(scope)?);
+    async fn read_grant(
+        &mut self,
+        tenant: &dyn Tenant,
+        Granted { role, scope, subjects }: &Granted,
+    ) -> Result<(), String> {
+        for name in subjects.iter().chain([scope]) {
+            self.add_name(&format!("a grant or an entitlement of role `{role}`"), name);
+        }
+        if self.hierarchy.links().iter().any(|link| link.is_gap) {
+            self.read_roles(tenant, vec![role.clone()]).await?;
+            self.add_grant(role, &parse(scope)?);
+        }
         Ok(())
     }
 
@@ -244,6 +327,27 @@ impl<'a> Warnings<'a> {
             self.roles.insert(id, role);
         }
         Ok(())
+    }
+}
+
+impl Dropped {
+    fn warning(self) -> Option<String> {
+        let Self { permission, restriction, mut roles } = self;
+        roles.dedup();
+        let more = if roles.len() > ROLES_LISTED_MAX { " and others" } else { "" };
+        let names = roles.chunks(ROLES_LISTED_MAX).next()?.join("`, `");
+        let name = &permission.name;
+        Some(format!(
+            "`{permission}` is deleted, and with it the restriction `{restriction}`, but these roles still give it to every holder: \
+             `{names}`{more}. First remove it from them, or keep it as `permission {name} = granted & nil`"
+        ))
+    }
+}
+
+fn gives(pattern: &PermissionPattern, permission: &Permission) -> bool {
+    match pattern {
+        PermissionPattern::One(one) => one == permission,
+        PermissionPattern::All(object_type) => *object_type == permission.object_type,
     }
 }
 

@@ -55,6 +55,7 @@ pub use quotas::quota::{Measured, OverQuota};
 pub use read::audit_log::{AuditLog, AuditLogError, Since};
 pub use read::audit_records::{RecordFilter, SelectedRecord};
 pub use read::check::{Answer, CheckError, CheckQuery, Decision, ExplainedDecision, Pair, Permissions};
+pub use read::comparison::{AccessChanges, ComparedPage};
 pub use read::decide::DecideError;
 pub use read::delegated::{Alternatives, Contact, Reach};
 pub use read::elevation::{Concern, Origin, Reviewer};

@@ -4,6 +4,7 @@ pub(crate) mod access_reviews;
 pub(crate) mod audit_log;
 pub(crate) mod audit_records;
 pub(crate) mod check;
+pub(crate) mod comparison;
 pub(crate) mod contextual;
 pub(crate) mod deactivations;
 pub(crate) mod decide;

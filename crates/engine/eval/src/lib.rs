@@ -24,6 +24,7 @@ mod bounds;
 mod budget;
 mod check;
 mod climb;
+pub mod compare;
 mod conditions;
 mod containers;
 mod covers;

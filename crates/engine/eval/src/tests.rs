@@ -3,6 +3,7 @@
 mod basis;
 mod depth;
 mod fixtures;
+mod gains;
 mod growth;
 mod interval;
 mod limits;

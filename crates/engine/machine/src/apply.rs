@@ -136,6 +136,12 @@ pub fn dry_run<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> 
     answer(&context(state, revision, envelope, clamped(state, envelope.stamp.into())?), envelope)
 }
 
+/// Like [`dry_run`], and returns the command's effects.
+pub fn rehearse<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Result<Vec<Effect>, Refusal>> {
+    let decided = decided(&context(state, revision, envelope, clamped(state, envelope.stamp.into())?), envelope)?;
+    Ok(decided.map(|(_, effects)| effects))
+}
+
 /// Returns a refusal if [admission] or a later rule must stop a command, which `apply` might accept under an older cluster version.
 pub fn admit<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Option<Refusal>> {
     let old = context(state, revision, envelope, clamped(state, envelope.stamp.into())?);
@@ -192,8 +198,12 @@ pub(crate) fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Env
 
 /// Some refusals depend on the effects, so they are computed in full and then discarded.
 fn answer<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Read<Result<Outcome, Refusal>> {
+    Ok(decided(context, envelope)?.map(|(outcome, _)| outcome))
+}
+
+fn decided<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Read<Result<(Outcome, Vec<Effect>), Refusal>> {
     match decide(context, envelope) {
-        Ok((outcome, _)) => Ok(Ok(outcome)),
+        Ok(decided) => Ok(Ok(decided)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
         Err(Stop::Unreadable(unreadable)) => Err(unreadable),
     }

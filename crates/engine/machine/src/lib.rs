@@ -40,7 +40,7 @@ pub mod script;
 mod state;
 mod write_set;
 
-pub use apply::{Applied, Fatal, admit, apply, dry_run};
+pub use apply::{Applied, Fatal, admit, apply, dry_run, rehearse};
 pub use change::Change;
 pub use command::webhooks::event;
 pub use command::{Command, configuration, elevation, idp, import, openfga, shard, witnessed};

@@ -144,7 +144,7 @@ impl Schema {
 }
 
 /// Returns the exclusions, intersections and `.all` arrows of an expression, except those on the right of a `-`.
-fn restrictions(expression: &Expression) -> Vec<&Expression> {
+pub(crate) fn restrictions(expression: &Expression) -> Vec<&Expression> {
     let (is_one, operands) = match expression {
         Expression::Nil | Expression::SelfObject | Expression::Granted | Expression::Computed(_) => (false, &[][..]),
         Expression::Arrow(arrow) => (arrow.steps.iter().any(|step| step.mode == Mode::All), &[][..]),
@@ -163,15 +163,7 @@ impl Bypass<'_> {
                 from == self.object_type && name.as_str() == self.permission.name.as_str()
             }
             (Expression::Arrow(arrow), false) if arrow.target.as_str() == self.permission.name.as_str() => {
-                let mut types = BTreeSet::from([from]);
-                for step in &arrow.steps {
-                    types = types
-                        .into_iter()
-                        .flat_map(|it| self.schema.related(it, &step.relation))
-                        .map(Definition::name)
-                        .collect();
-                }
-                types.contains(self.object_type)
+                self.schema.reached_by(from, arrow).contains(self.object_type)
             }
             _ => false,
         };

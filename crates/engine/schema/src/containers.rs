@@ -150,7 +150,10 @@ mod tests {
         let after = compile(&text("permission portcullis_parent = parent + org")).unwrap();
         for before in ["", "permission portcullis_parent = parent"] {
             let changes = diff(&compile(&text(before)).unwrap(), &after);
-            assert!(changes[0].takes_access && changes[0].to_string().contains("may give access"), "{changes:?}");
+            assert!(
+                changes[0].takes_access && changes[0].to_string().contains("how far grants and locks reach"),
+                "{changes:?}"
+            );
         }
     }
 }

@@ -216,6 +216,13 @@ fn caveats(before: &Caveat, after: &Caveat, changes: &mut Vec<Change>) {
     changes.extend(added.map(|parameter| taking(ChangeKind::ParameterAdded(name(), parameter.name.clone()))));
 }
 
+impl Change {
+    /// Returns whether this change from `old` to `new` may give somebody access.
+    pub fn gives_access(&self, old: &Schema, new: &Schema) -> bool {
+        crate::gains::gives_access(&self.kind, old, new)
+    }
+}
+
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.kind)?;
@@ -245,7 +252,7 @@ impl fmt::Display for ChangeKind {
             | Self::PermissionExpressionChanged(on, name)
                 if name.as_str() == CONTAINERS =>
             {
-                write!(f, "`{on}#{name}` changed how far grants and locks reach, which may give access")
+                write!(f, "`{on}#{name}` changed how far grants and locks reach")
             }
             Self::PermissionAdded(on, name) => write!(f, "permission `{on}#{name}` added"),
             Self::PermissionRemoved(on, name) => write!(f, "permission `{on}#{name}` removed"),

@@ -14,6 +14,7 @@
 
 pub mod limit;
 
+mod bans;
 mod bypass;
 mod caveat;
 mod check;
@@ -23,6 +24,7 @@ mod dependency;
 mod diff;
 mod excerpt;
 mod expression;
+mod gains;
 mod gap;
 mod granted;
 mod graph;

@@ -19,6 +19,7 @@ use super::all_shards;
 pub(super) const SYSTEM: &str = "system";
 /// How long the other tenants wait for the write in one. That in `system` waits for every shard.
 const HEAD_START: Duration = Duration::from_secs(1);
+const AT_ONCE_MAX: usize = 32;
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where a write failed.
@@ -92,7 +93,9 @@ pub(super) async fn remove(
         removed => removed.map(|()| rows.borrow_mut().push(vec![tenant.to_owned(), name.to_owned()])),
     };
     let failed = write(client, |_| false, remove).await?;
-    Ok((rows.into_inner(), failed))
+    let mut rows = rows.into_inner();
+    sort(&mut rows);
+    Ok((rows, failed))
 }
 
 impl Failed {
@@ -114,7 +117,7 @@ impl Failed {
 }
 
 /// Lists the tenants other than `system`.
-async fn list(client: &Client, mode: Option<v1::consistency::Mode>) -> Result<Vec<String>, Error> {
+pub(super) async fn list(client: &Client, mode: Option<v1::consistency::Mode>) -> Result<Vec<String>, Error> {
     let consistency = mode.map(|mode| v1::Consistency { mode: Some(mode) });
     let mut request = v1::ListTenantsRequest { consistency, ..Default::default() };
     let mut tenants = Vec::new();
@@ -138,6 +141,16 @@ async fn group_by_shard(client: &Client, tenants: &[String]) -> Result<BTreeMap<
         by_shard.entry(shards.remove(tenant)).or_default().push(tenant.clone());
     }
     Ok(by_shard)
+}
+
+/// Returns how many tenants may be in progress once `begun` have begun. It grows slowly, so that an early failure costs few calls.
+pub(super) fn at_once(begun: usize) -> usize {
+    (1 + begun / 8).min(AT_ONCE_MAX)
+}
+
+/// Sorts rows by the tenant in their first cell, with `system` first.
+pub(super) fn sort(rows: &mut [Vec<String>]) {
+    rows.sort_by_cached_key(|row| Some(row[0].clone()).filter(|tenant| tenant != SYSTEM));
 }
 
 /// Returns the tenants of one shard in which the write failed or was not tried.
@@ -165,13 +178,15 @@ async fn write_in_turn(
     };
     let mut failed = Vec::new();
     let mut running = FuturesUnordered::new();
-    for tenant in tenants {
+    for (number, tenant) in tenants.iter().enumerate() {
         if is_down.get() {
             failed.push(tenant.clone());
             continue;
         }
         running.push(attempt(tenant));
-        if let Ok(Some(Some(tenant))) = tokio::time::timeout(HEAD_START, running.next()).await {
+        if running.len() >= at_once(number)
+            && let Ok(Some(Some(tenant))) = tokio::time::timeout(HEAD_START, running.next()).await
+        {
             failed.push(tenant);
         }
     }

@@ -3,11 +3,13 @@
 pub(super) mod access;
 pub(crate) mod apply;
 pub(super) mod change;
+mod dry_run;
 pub(crate) mod export;
 pub(super) mod format;
 pub(super) mod load;
 mod preview;
 mod report;
+mod rollout;
 pub(super) mod sandbox;
 mod stepwise;
 mod unmanaged;
@@ -26,7 +28,7 @@ use portcullis_wire as wire;
 
 use super::pages::all_pages;
 use super::warnings::Warnings;
-pub(super) use access::Comparison;
+pub(super) use portcullis_eval::compare::Comparison;
 pub(super) use preview::Preview;
 pub(super) use report::access_lines;
 
@@ -51,18 +53,26 @@ struct Stored {
 }
 
 impl Configuration {
-    /// Examines the roles and entitlements under a schema.
-    pub(super) fn warnings<'a>(&self, schema: &'a Schema) -> Warnings<'a> {
+    /// Examines a schema, which replaces `old`, and the roles and entitlements under it.
+    pub(super) fn warnings<'a>(&self, schema: &'a Schema, old: Option<&Schema>) -> Warnings<'a> {
         let mut warnings = Warnings::new(schema);
+        warnings.add_schema(old);
         for (id, role) in &self.roles {
             let permissions = change::texts(&role.permissions);
             let inherits = change::texts(&role.inherits);
             warnings.add_role(v1::Role { id: id.to_string(), permissions, inherits, ..v1::Role::default() });
         }
-        for Entitlement { policy, .. } in self.entitlements.values() {
+        for (id, Entitlement { policy, .. }) in &self.entitlements {
+            for name in policy.who.iter().map(ToString::to_string).chain([policy.scope.to_string()]) {
+                warnings.add_name(&format!("entitlement `{id}`"), &name);
+            }
             warnings.add_grant(policy.role.as_str(), &policy.scope);
         }
         warnings
+    }
+
+    fn compiled_schema(&self) -> Option<Schema> {
+        portcullis_schema::compile(self.schema.as_ref()?).ok()
     }
 
     /// Returns the roles as the evaluator takes them.

@@ -251,7 +251,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 async fn print_written(client: &Client, output: Output, entitlement: v1::Entitlement) {
     print(output, &entitlement);
-    warnings::print(client, Change::Grants(&[(entitlement.role, entitlement.scope)])).await;
+    warnings::print(client, Change::Grants(&[entitlement.into()])).await;
 }
 
 fn entitlement(id: &EntitlementId, policy: Policy) -> anyhow::Result<v1::Entitlement> {

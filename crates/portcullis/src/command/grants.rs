@@ -165,7 +165,7 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
         None => eprintln!("the grant ends only when it is revoked"),
     }
     report_usable(answer.usable_for);
-    warnings::print(client, Change::Grants(&[(grant.role, grant.scope)])).await;
+    warnings::print(client, Change::Grants(&[grant.into()])).await;
     Ok(())
 }
 

@@ -154,7 +154,8 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
         Ok(())
     };
     let failed = all_tenants::write(client, |error| error.reason() == "LAST_ADMINISTRATOR", add).await?;
-    let rows = rows.into_inner();
+    let mut rows = rows.into_inner();
+    all_tenants::sort(&mut rows);
     if !(rows.is_empty() && (failed.is_refused() || has_conflict.get())) {
         output::rows(output, &["tenant", "id"], &rows);
     }

@@ -54,7 +54,10 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     } else {
         from_tenant(client, &global.tenant, request, &ended).await.map_err(anyhow::Error::new)
     };
-    let ended = ended.into_inner();
+    let mut ended = ended.into_inner();
+    if all_tenants {
+        all_tenants::sort(&mut ended.rows);
+    }
     if ended.rows.is_empty() {
         let is_of_shard =
             |error: &anyhow::Error| error.downcast_ref().is_some_and(|it: &Error| it.reason().starts_with("SHARD_"));

@@ -11,7 +11,7 @@ use portcullis_schema::{Header, Schema, compile, diff, headers, lint, print};
 use serde_json::json;
 
 use super::schema_file::Source;
-use super::warnings::{self, Change};
+use super::warnings::{self, Strictness};
 use super::{revision, validation_file, write_options};
 use crate::args::{AsOf, Write};
 
@@ -22,6 +22,8 @@ pub(crate) enum Command {
     Write {
         /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
+        #[command(flatten)]
+        strictness: Strictness,
         #[command(flatten)]
         write: Write,
     },
@@ -39,6 +41,8 @@ pub(crate) enum Command {
     Check {
         /// Schema file or validation file, or `-` for standard input.
         file: PathBuf,
+        #[command(flatten)]
+        strictness: Strictness,
     },
     /// Print a schema in canonical form, without a server.
     Fmt {
@@ -68,18 +72,14 @@ impl Command {
 /// Runs a command that needs a server.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Write { file, write } => {
+        Command::Write { file, strictness, write } => {
             let schema = sendable(&file)?;
-            let parsed = compile(&schema).ok();
-            if parsed.as_ref().is_some_and(|schema| schema.definitions().next().is_none()) {
-                eprintln!("warning: `{}` defines no type, and replaces the whole schema", file.display());
-            }
+            examine(client, &file, &schema, strictness).await?;
             let request = v1::WriteSchemaRequest { tenant: String::new(), schema, options: Some(write_options(write)) };
             let answer = client.write_schema(request).await?;
             output::one(output, &answer, |answer| {
                 format!("written at revision {}", revision(answer.position.as_ref()))
             });
-            warnings::print(client, Change::Schema).await;
         }
         Command::Read { as_of } => {
             let request =
@@ -100,14 +100,17 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let changes = diff(&old, &new);
             for change in &changes {
                 let kind = change.kind.to_string();
+                let gives_access = change.gives_access(&old, &new);
                 match output {
                     Output::Json => output::line(json!({
-                        "change": kind, "takesAccess": change.takes_access, "orphans": change.orphans,
+                        "change": kind, "givesAccess": gives_access, "takesAccess": change.takes_access,
+                        "orphans": change.orphans,
                     })),
                     Output::Table | Output::Csv => {
                         let takes = if change.takes_access { "  (may take access away)" } else { "" };
                         let orphans = if change.orphans { "  (refused while relationships need it)" } else { "" };
-                        output::line(format!("{kind}{takes}{orphans}"));
+                        let gives = if gives_access { "  (may give access)" } else { "" };
+                        output::line(format!("{kind}{gives}{takes}{orphans}"));
                     }
                 }
             }
@@ -115,13 +118,25 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 output::line("nothing would change");
             }
         }
-        Command::Check { file } => {
-            let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: sendable(&file)?, item: None };
-            output::one(output, &client.validate_schema(request).await?, |_| "the schema can be written".to_owned());
+        Command::Check { file, strictness } => {
+            let schema = sendable(&file)?;
+            let request = v1::ValidateSchemaRequest { tenant: String::new(), schema: schema.clone(), item: None };
+            let answer = client.validate_schema(request).await?;
+            examine(client, &file, &schema, strictness).await?;
+            output::one(output, &answer, |_| "the schema can be written".to_owned());
         }
         Command::Fmt { .. } | Command::Lint { .. } => unreachable!("INVARIANT: these need no client"),
     }
     Ok(())
+}
+
+/// Prints the warnings about a schema. The server names the problems of one that does not compile.
+async fn examine(client: &Client, file: &Path, text: &str, strictness: Strictness) -> anyhow::Result<()> {
+    let Ok(schema) = compile(text) else { return Ok(()) };
+    if schema.definitions().next().is_none() {
+        output::warnings(&[format!("`{}` defines no type, and replaces the whole schema", file.display())]);
+    }
+    warnings::examine_schema(client, &schema, strictness).await
 }
 
 /// Returns the text of the tenant's schema, if it has one.

@@ -26,10 +26,16 @@ use super::configuration::Configuration;
 use super::configuration::load::Loader;
 use super::schema_file::Source;
 use super::validation_file::{self, ValidationFile};
+use super::warnings::Strictness;
 use expansion::Expander;
 
 /// Validates files, and prints each difference from their expectations. An invalid file does not stop the others.
-pub(crate) async fn run(output: Output, arguments: &[PathBuf], now: Timestamp) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(
+    output: Output,
+    arguments: &[PathBuf],
+    strictness: Strictness,
+    now: Timestamp,
+) -> anyhow::Result<ExitCode> {
     let mut failed = false;
     // Files that share a configuration would repeat its warnings.
     let mut warned = BTreeSet::new();
@@ -50,6 +56,7 @@ pub(crate) async fn run(output: Output, arguments: &[PathBuf], now: Timestamp) -
             }
         }
     }
+    strictness.check()?;
     Ok(if failed { ExitCode::from(output::FAILED) } else { ExitCode::SUCCESS })
 }
 
@@ -294,7 +301,7 @@ impl Dataset {
 
     async fn warnings(&self, configuration: &Configuration, file: &ValidationFile) -> anyhow::Result<Vec<String>> {
         let Some(schema) = &self.schema else { return Ok(Vec::new()) };
-        let mut warnings = configuration.warnings(schema);
+        let mut warnings = configuration.warnings(schema, None);
         for grant in &file.grants {
             warnings.add_grant(grant.value.role.0.as_str(), &grant.value.scope.0);
         }

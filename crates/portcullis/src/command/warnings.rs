@@ -1,36 +1,90 @@
 //! Prints the warnings about roles, grants and locks that do not follow the tenant's schema.
 //!
-//! Nothing here fails a command. A caller without the right `read` gets no warning.
+//! They fail a command only with `--fail-on-warn`. A caller without the right `read` gets none about stored data.
 
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::TryFutureExt;
 use portcullis_cli::output;
 use portcullis_client::{Client, Kind, v1};
-use portcullis_schema::compile;
-pub(super) use portcullis_service::warnings::{Change, Warnings};
+use portcullis_schema::{Schema, compile};
+pub(super) use portcullis_service::warnings::{Change, Granted, SEARCH_FAILED, Warnings};
 use portcullis_service::warnings::{Read, Relationships, Tenant};
 
-/// How long a command that has made its write waits for the schema.
+/// How long a command waits for the stored schema, which it needs only for warnings.
 const SCHEMA_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A tenant in a cluster.
 pub(super) struct Remote<'a>(pub(super) &'a Client);
 
 pub(super) async fn print(client: &Client, change: Change<'_>) {
-    output::warnings(&find(client, change).await);
+    print_once(&find(client, change).await);
+}
+
+/// Prints warnings that fail no command. With many tenants, each would repeat them.
+pub(super) fn print_once(warnings: &[String]) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    for warning in warnings.iter().filter(|warning| printed.insert((*warning).clone())) {
+        // The command goes on if nobody reads its warnings.
+        writeln!(io::stderr(), "warning: {}", output::block(warning)).ok();
+    }
+}
+
+/// The option of the commands that change or test a model.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct Strictness {
+    /// Write nothing, and fail, if there is a warning about the model.
+    #[arg(long)]
+    fail_on_warn: bool,
+}
+
+impl Strictness {
+    pub(super) fn is_strict(self) -> bool {
+        self.fail_on_warn
+    }
+
+    /// Fails if the option is given and a warning has been printed.
+    pub(super) fn check(self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            !self.fail_on_warn || output::warned() == 0,
+            "nothing was written, because of the warnings and `--fail-on-warn`: correct their causes"
+        );
+        Ok(())
+    }
 }
 
 /// Returns the warnings about a change under the stored schema.
 pub(super) async fn find(client: &Client, change: Change<'_>) -> Vec<String> {
+    let Ok(Some(schema)) = readable_schema(client).await else { return Vec::new() };
+    Warnings::new(&schema).about(&Remote(client), change).await
+}
+
+/// Prints the warnings about a schema that is to replace the stored one, and fails if they must stop the write.
+pub(super) async fn examine_schema(client: &Client, new: &Schema, strictness: Strictness) -> anyhow::Result<()> {
+    let mut warnings = Warnings::new(new);
+    match readable_schema(client).await {
+        Ok(old) => output::warnings(&warnings.about(&Remote(client), Change::Schema(old.as_ref())).await),
+        Err(why) => {
+            warnings.add_schema(None);
+            let unknown = strictness.fail_on_warn.then(|| format!("cannot compare the schema with the tenant: {why}"));
+            output::warnings(&warnings.finish().into_iter().chain(unknown).collect::<Vec<_>>());
+        }
+    }
+    strictness.check()
+}
+
+async fn readable_schema(client: &Client) -> anyhow::Result<Option<Schema>> {
     let stored = async {
         // A refused call would be recorded against the caller.
-        let caller = client.who_am_i(v1::WhoAmIRequest::default()).await.ok()?;
-        caller.rights.iter().find(|right| *right == "read")?;
-        compile(&super::schema::stored(client).await.ok()??).ok()
+        let caller = client.who_am_i(v1::WhoAmIRequest::default()).await?;
+        anyhow::ensure!(caller.rights.iter().any(|right| right == "read"), "that needs the right `read`");
+        Ok(super::schema::stored(client).await?.and_then(|text| compile(&text).ok()))
     };
-    let Ok(Some(schema)) = tokio::time::timeout(SCHEMA_TIMEOUT, Box::pin(stored)).await else { return Vec::new() };
-    Warnings::new(&schema).about(&Remote(client), change).await
+    tokio::time::timeout(SCHEMA_TIMEOUT, Box::pin(stored)).await?
 }
 
 /// Returns the result of a read that only serves a warning. If the cluster failed, says so, because silence would suggest that there

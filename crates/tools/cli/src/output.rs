@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::ValueEnum;
 use comfy_table::Table;
@@ -88,10 +89,18 @@ fn write(text: &str) {
 
 /// Prints the server's warnings to standard error.
 pub fn warnings(warnings: &[String]) {
+    WARNED.fetch_add(warnings.len(), Ordering::Relaxed);
     for warning in warnings {
         eprintln!("warning: {}", block(warning));
     }
 }
+
+/// Returns how many [`warnings`] this process has printed.
+pub fn warned() -> usize {
+    WARNED.load(Ordering::Relaxed)
+}
+
+static WARNED: AtomicUsize = AtomicUsize::new(0);
 
 /// Prints a message as JSON, or exits if it cannot be encoded.
 fn json<M: Document>(message: &M) {

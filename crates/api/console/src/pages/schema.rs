@@ -125,7 +125,8 @@ async fn summary(
     let old = compile(&stored.schema)
         .await?
         .map_err(|problems| Error::without_reason(Code::Internal, problems.to_string()))?;
-    let warnings = warnings::notices(&warnings::under(cx, new, Change::Schema).await);
+    let found = warnings::under(cx, new, Change::Schema(Some(&old))).await;
+    let warnings = warnings::notices(&found);
     if stored.version > 0 && old == *new {
         let unchanged = ui::notice(Tone::Info, &html! { "Nothing would change." });
         return Ok(refused.map_or(html! { (unchanged) (warnings) }, |error| refusal(cx, error)));
@@ -134,7 +135,11 @@ async fn summary(
     let changes = html! {
         ul.changes {
             @for change in &changes {
-                li { (ui::prose(&change.kind.to_string())) @if change.takes_access { " " (ui::badge(Tone::Warn, "May remove access")) } }
+                li {
+                    (ui::prose(&change.kind.to_string()))
+                    @if change.takes_access { " " (ui::badge(Tone::Warn, "May remove access")) }
+                    @if change.gives_access(&old, new) { " " (ui::badge(Tone::Warn, "May give access")) }
+                }
             }
         }
         (line_diff::draw(&stored.schema, text))
@@ -143,6 +148,7 @@ async fn summary(
         (ui::hidden("schema", text))
         (ui::hidden("version", &stored.version.to_string()))
         (reason_field())
+        @if !found.is_empty() { label.row { input type="checkbox" required; "I have read the warnings about access" } }
         div.row { (ui::submit("Write schema", Tone::Info)) }
     };
     Ok(html! {

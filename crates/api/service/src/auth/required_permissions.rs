@@ -142,6 +142,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     // The handler requires what the single methods would for its parts.
     v1::ApplyConfigurationRequest: [];
     v1::GetConfigurationDigestRequest: [Read];
+    v1::ListAccessChangesRequest: [Read];
 
     // The required rights depend on the grants, so `grants/delegation.rs` checks them.
     v1::GetGrantRequest: [] as read;

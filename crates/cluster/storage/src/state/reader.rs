@@ -83,6 +83,11 @@ impl View {
         self.supposing(tenant, |resident| resident.put_schema(tenant, schema))
     }
 
+    /// Returns this version as it would be after a change of a tenant's configuration, which changes no relationship.
+    pub fn with_configuration(&self, tenant: &TenantId, effects: &[Effect]) -> Self {
+        self.supposing(tenant, |resident| update_all(resident, effects))
+    }
+
     /// Returns this version as it would be without the tenant's locks and deactivations.
     pub fn without_locks(&self, tenant: &TenantId) -> Self {
         self.supposing(tenant, |resident| resident.change(tenant, TenantIndex::clear_locks))
@@ -396,6 +401,15 @@ impl Reader {
         envelope: &portcullis_machine::Envelope,
     ) -> Read<Result<portcullis_machine::Outcome, portcullis_machine::Refusal>> {
         portcullis_machine::dry_run(&**self.reads(), revision, envelope)
+    }
+
+    /// See [`portcullis_machine::rehearse`]. Blocks on disk I/O.
+    pub fn rehearse(
+        &self,
+        revision: Revision,
+        envelope: &portcullis_machine::Envelope,
+    ) -> Read<Result<Vec<Effect>, portcullis_machine::Refusal>> {
+        portcullis_machine::rehearse(&**self.reads(), revision, envelope)
     }
 
     /// See [`portcullis_machine::configuration::digest`]. Blocks on disk I/O.

@@ -1,37 +1,33 @@
 //! `portcullis apply`: makes a tenant match configuration files.
 //!
-//! The change is one write, which carries the digest of the configuration that it was planned against. A dry run makes it on a local
-//! copy of the tenant.
+//! The change is one write, which carries the digest of the configuration that it was planned against.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use portcullis_cli::{Global, output, values};
 use portcullis_client::{Client, Kind, v1};
-use portcullis_machine::Command;
-use portcullis_machine::import::Record;
 use portcullis_model::limit;
 use portcullis_wire as wire;
 use sha2::{Digest, Sha256};
 
-use super::access::{Comparison, Universe};
 use super::load::Loader;
-use super::report::{Report, differences};
+use super::report::{Difference, Report, differences};
 use super::sandbox::Sandbox;
-use super::{Configuration, Stored, change, stepwise};
+use super::{Comparison, Configuration, Stored, change, dry_run, rollout, stepwise};
 use crate::args::Annotations;
 use crate::command::request::may_be_unknown_method;
 use crate::command::route;
-use crate::command::tenant_copy::{TenantCopy, check_quotas};
-use crate::command::warnings::{Change, Remote};
+use crate::command::warnings::{self, Change, Remote, SEARCH_FAILED, Strictness};
 
 /// How often the configuration is read while others change it.
 const READS_MAX: usize = 10;
 /// How often a change is planned while others change the configuration.
 const ATTEMPTS_MAX: usize = 10;
 const DIGEST_BYTES: usize = 16;
-const UNCHANGED: &str = "nothing was written";
+pub(super) const UNCHANGED: &str = "nothing was written";
 
 /// `portcullis apply`.
 #[derive(Debug, clap::Args)]
@@ -48,6 +44,14 @@ pub(crate) struct Flags {
     /// Write only if the tenant and the files are as they were in the dry run that printed this digest.
     #[arg(long, value_name = "DIGEST", value_parser = parse_digest)]
     expect: Option<String>,
+    /// Apply the files to every tenant, except `system` and OpenFGA stores. Stops at the first failure; repeat it to resume.
+    #[arg(long)]
+    all_tenants: bool,
+    /// Like `--all-tenants`, for the tenants in this file, one on each line.
+    #[arg(long, value_name = "FILE", conflicts_with = "all_tenants")]
+    tenants_from: Option<PathBuf>,
+    #[command(flatten)]
+    strictness: Strictness,
     #[command(flatten)]
     annotations: Annotations,
 }
@@ -56,88 +60,195 @@ pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     let mut loader = Loader::default();
     flags.files.iter().try_for_each(|path| loader.add_path(path)).context(UNCHANGED)?;
     let declared = loader.finish();
-    let Flags { dry_run, prune, expect, annotations, .. } = flags;
-    let wanted = Wanted { declared, dry_run, prune, expect, options: annotations.into() };
-    let mut attempts = 1;
-    loop {
-        match Box::pin(attempt(client, global, &wanted, attempts == 1)).await {
-            // Without `--expect`, nobody has reviewed the plan that became stale.
-            Err(error) if wanted.expect.is_none() && attempts < ATTEMPTS_MAX && is_stale(&error) => attempts += 1,
-            outcome => return outcome,
-        }
+    let Flags { dry_run, prune, expect, all_tenants, tenants_from, strictness, annotations, .. } = flags;
+    let wanted = Wanted { declared, dry_run, prune, expect, strictness, options: annotations.into() };
+    if all_tenants || tenants_from.is_some() {
+        return Box::pin(rollout::run(client, global, &wanted, tenants_from.as_deref())).await;
     }
+    let mut plan = Box::pin(Plan::read(client, global, &wanted)).await?;
+    plan.warnings(client, &wanted).await.print();
+    plan.print_notes(&wanted)?;
+    strictness.check()?;
+    let mut access = None;
+    if !plan.changes.is_empty() {
+        wanted.check_expected(plan.digest()?.as_deref())?;
+        let (replanned, compared) = Box::pin(plan.run(client, global, &wanted, None)).await?;
+        (plan, access) = (replanned.unwrap_or(plan), compared);
+    }
+    let digest = plan.digest()?;
+    let differs = dry_run && !plan.changes.is_empty();
+    Report { tenant: plan.stored.tenant.to_string(), dry_run, changes: plan.changes, digest, access }
+        .print(global.output)?;
+    Ok(if differs { ExitCode::from(output::DIFFERS) } else { ExitCode::SUCCESS })
 }
 
 /// What the files and the flags ask for.
-struct Wanted {
+pub(super) struct Wanted {
     declared: Configuration,
-    dry_run: bool,
+    pub(super) dry_run: bool,
     prune: bool,
     expect: Option<String>,
+    pub(super) strictness: Strictness,
     options: v1::WriteOptions,
+}
+
+/// The change that makes one stored configuration match the files.
+pub(super) struct Plan {
+    pub(super) stored: Stored,
+    pub(super) new: Configuration,
+    pub(super) changes: Vec<Difference>,
+    /// It has the digest of the stored configuration if the cluster can make the change in one write.
+    pub(super) request: v1::ApplyConfigurationRequest,
+}
+
+/// The warnings about a plan.
+#[derive(Default)]
+pub(super) struct Mistakes {
+    pub(super) stopping: Vec<String>,
+    /// Those that the tenant had before, about things that the files do not declare. If they failed `--fail-on-warn`, a customer's
+    /// mistyped role would veto every change.
+    pub(super) tolerated: Vec<String>,
+}
+
+impl Mistakes {
+    fn print(&self) {
+        output::warnings(&self.stopping);
+        warnings::print_once(&self.tolerated);
+    }
+}
+
+impl Wanted {
+    /// Fails unless `--expect`, if given, is the digest of what would be written.
+    pub(super) fn check_expected(&self, digest: Option<&str>) -> anyhow::Result<()> {
+        match (&self.expect, digest) {
+            (Some(_), None) => bail!("{UNCHANGED}: `--expect` needs cluster version 11: upgrade every node"),
+            (Some(given), Some(digest)) if given != digest => bail!(
+                "{UNCHANGED}: the tenant, the files or `--prune` differ from the dry run that printed `{given}`: review a new dry run"
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn is_reviewed(&self) -> bool {
+        self.expect.is_some()
+    }
+}
+
+impl Plan {
+    pub(super) async fn read(client: &Client, global: &Global, wanted: &Wanted) -> anyhow::Result<Self> {
+        let (stored, expected_digest) = read(client, global).await?;
+        let old = &stored.configuration;
+        let new = change::target(old, wanted.declared.clone(), wanted.prune);
+        let changes = differences(old, &new)?;
+        let request = v1::ApplyConfigurationRequest { expected_digest, ..change::request(old, &new) };
+        let plan = Self { stored, new, changes, request };
+        let (bytes, max) = (portcullis_service::size::of_item(&plan.request), limit::MESSAGE_BYTES_MAX);
+        ensure!(
+            bytes < max || !plan.is_atomic(),
+            "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts"
+        );
+        Ok(plan)
+    }
+
+    pub(super) fn is_atomic(&self) -> bool {
+        self.request.expected_digest.is_some()
+    }
+
+    /// Returns the digest that a dry run prints. It stands for the stored configuration and for the changes.
+    fn digest(&self) -> anyhow::Result<Option<String>> {
+        let stored = self.request.expected_digest.as_ref().filter(|_| !self.changes.is_empty());
+        stored.map(|stored| digest_of(&(self.stored.tenant.as_str(), stored, &self.changes))).transpose()
+    }
+
+    /// Returns the likely mistakes in the new configuration.
+    pub(super) async fn warnings(&self, client: &Client, wanted: &Wanted) -> Mistakes {
+        let [old, new] = [&self.stored.configuration, &self.new].map(Configuration::compiled_schema);
+        let Some(schema) = &new else { return Mistakes::default() };
+        let all = self.new.warnings(schema, old.as_ref()).about(&Remote(client), Change::Configuration).await;
+        let Some(old) = old.as_ref().filter(|_| wanted.strictness.is_strict() && !all.is_empty()) else {
+            return Mistakes { stopping: all, tolerated: Vec::new() };
+        };
+        let before = self.stored.configuration.warnings(old, None).about(&Remote(client), Change::Configuration).await;
+        let mut stopping = wanted.declared.warnings(schema, Some(old)).finish();
+        let (tolerated, added): (Vec<_>, Vec<_>) = (all.into_iter().filter(|warning| !stopping.contains(warning)))
+            .partition(|warning| before.contains(warning) && !warning.starts_with(SEARCH_FAILED));
+        stopping.splice(..0, added);
+        Mistakes { stopping, tolerated }
+    }
+
+    /// Warns about route rules and an old cluster, and names the items that only `--prune` would delete.
+    pub(super) fn print_notes(&self, wanted: &Wanted) -> anyhow::Result<()> {
+        let new = &self.new;
+        route::warn_about_all(&new.routes.values().cloned().collect::<Vec<_>>(), new.compiled_schema().as_ref());
+        let pruned = differences(new, &change::target(new, wanted.declared.clone(), true))?;
+        let kept: Vec<String> = pruned.iter().map(|one| format!("{} `{}`", one.kind, one.id)).collect();
+        if !kept.is_empty() {
+            eprintln!("note: not in the files, and kept without `--prune`: {}", kept.join(", "));
+        }
+        if !self.is_atomic() && !self.changes.is_empty() {
+            eprintln!(
+                "warning: before cluster version 11, `apply` makes separate writes, other callers see the states between them, \
+                 and a dry run has no digest"
+            );
+        }
+        Ok(())
+    }
+
+    /// Makes the change, or compares access in a dry run. If the configuration has changed meanwhile, plans again, and returns the
+    /// plan that was used instead.
+    pub(super) async fn run(
+        &self,
+        client: &Client,
+        global: &Global,
+        wanted: &Wanted,
+        time_limit: Option<Duration>,
+    ) -> anyhow::Result<(Option<Self>, Option<Comparison>)> {
+        let mut replanned: Option<Self> = None;
+        let mut attempts = 1;
+        loop {
+            let plan = replanned.as_ref().unwrap_or(self);
+            let done = if wanted.dry_run {
+                Box::pin(dry_run::compare(client, global, plan, time_limit)).await.map(Some)
+            } else {
+                plan.write(client, wanted).await.map(|()| None)
+            };
+            match done {
+                // Without `--expect`, nobody has reviewed the plan that became stale.
+                Err(error) if !wanted.is_reviewed() && attempts < ATTEMPTS_MAX && is_stale(&error) => attempts += 1,
+                done => return done.map(|access| (replanned, access)),
+            }
+            let plan = Box::pin(Self::read(client, global, wanted)).await?;
+            // The other change may be the very role that a warning would have named.
+            if wanted.strictness.is_strict() {
+                plan.warnings(client, wanted).await.print();
+                wanted.strictness.check()?;
+            }
+            replanned = Some(plan);
+        }
+    }
+
+    async fn write(&self, client: &Client, wanted: &Wanted) -> anyhow::Result<()> {
+        let options = wanted.options.clone();
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+        if !self.is_atomic() {
+            let records = dry_run::copy(client, &self.stored.tenant, &self.stored).await?.records;
+            let sandbox = Sandbox::named(&self.stored.tenant, records, values::now())?;
+            return Box::pin(stepwise::apply(client, sandbox, &self.stored, &self.new, options)).await;
+        }
+        let request = v1::ApplyConfigurationRequest { options: Some(options), ..self.request.clone() };
+        let applied = client.apply_configuration(request).await.map_err(|error| {
+            let outcome = if is_refusal(&error) { UNCHANGED } else { "all of the change was written, or none of it" };
+            anyhow::Error::from(error).context(outcome)
+        });
+        warnings::print_once(&applied?.warnings);
+        Ok(())
+    }
 }
 
 fn is_stale(error: &anyhow::Error) -> bool {
     error.downcast_ref::<portcullis_client::Error>().is_some_and(|error| error.reason() == "CONFIGURATION_CHANGED")
-}
-
-async fn attempt(client: &Client, global: &Global, wanted: &Wanted, is_first: bool) -> anyhow::Result<ExitCode> {
-    let (stored, expected_digest) = read(client, global).await?;
-    let old = &stored.configuration;
-    let new = change::target(old, wanted.declared.clone(), wanted.prune);
-    if is_first {
-        warn(client, &new, &change::target(&new, wanted.declared.clone(), true)).await?;
-    }
-    let changes = differences(old, &new)?;
-    let tenant = stored.tenant.to_string();
-    let mut report = Report { tenant, dry_run: wanted.dry_run, changes, digest: None, access: None };
-    if report.changes.is_empty() {
-        report.print(global.output)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    report.digest = expected_digest.as_deref().map(|stored| reviewed(stored, &report)).transpose()?;
-    match (&wanted.expect, &report.digest) {
-        (Some(_), None) => bail!("{UNCHANGED}: `--expect` needs cluster version 11: upgrade every node"),
-        (Some(given), Some(digest)) if given != digest => bail!(
-            "{UNCHANGED}: the tenant, the files or `--prune` differ from the dry run that printed `{given}`: review a new dry run"
-        ),
-        _ => {}
-    }
-    let is_atomic = expected_digest.is_some();
-    let request = v1::ApplyConfigurationRequest { expected_digest, ..change::request(old, &new) };
-    if is_atomic {
-        let bytes = portcullis_service::size::of_item(&request);
-        let max = limit::MESSAGE_BYTES_MAX;
-        ensure!(bytes < max, "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts");
-    } else {
-        eprintln!(
-            "warning: before cluster version 11, `apply` makes separate writes, other callers see the states between them, \
-             and a dry run has no digest"
-        );
-    }
-
-    if wanted.dry_run {
-        report.access = Some(compare(client, &stored, &new, is_atomic).await?);
-        report.print(global.output)?;
-        let command = Command::ApplyConfiguration(Box::new(portcullis_service::configuration_command(&request)?));
-        check_quotas(client, global, 0, || Ok(command)).await?;
-        return Ok(ExitCode::from(output::DIFFERS));
-    }
-    let options = wanted.options.clone();
-    if is_atomic {
-        let applied =
-            client.apply_configuration(v1::ApplyConfigurationRequest { options: Some(options), ..request }).await;
-        let applied = applied.map_err(|error| {
-            let outcome = if is_refusal(&error) { UNCHANGED } else { "all of the change was written, or none of it" };
-            anyhow::Error::from(error).context(outcome)
-        });
-        output::warnings(&applied?.warnings);
-    } else {
-        let sandbox = Sandbox::named(&stored.tenant, copy(client, &stored).await?.records, values::now())?;
-        stepwise::apply(client, sandbox, &stored, &new, options).await?;
-    }
-    report.print(global.output)?;
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Returns whether the cluster has certainly not applied a write.
@@ -164,68 +275,11 @@ async fn read(client: &Client, global: &Global) -> anyhow::Result<(Stored, Optio
     bail!("{UNCHANGED}: the configuration kept changing while it was read: try again")
 }
 
-/// Returns the digest that a dry run prints. It stands for the stored configuration and for the changes.
-fn reviewed(stored: &str, report: &Report) -> anyhow::Result<String> {
-    let digest = Sha256::digest(serde_json::to_vec(&(&report.tenant, stored, &report.changes))?);
-    Ok(wire::page_token(Some(&digest[..DIGEST_BYTES])))
+pub(super) fn digest_of(reviewed: &impl serde::Serialize) -> anyhow::Result<String> {
+    Ok(wire::page_token(Some(&Sha256::digest(serde_json::to_vec(reviewed)?)[..DIGEST_BYTES])))
 }
 
 fn parse_digest(text: &str) -> Result<String, &'static str> {
     let is_digest = text.len() == 2 * DIGEST_BYTES && text.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_digest.then(|| text.to_ascii_lowercase()).ok_or("give the digest that `apply --dry-run` printed")
-}
-
-/// Makes the change on a copy of the tenant, and compares who has access. A dry run is often made by another caller than the one who
-/// will apply the files, so it has none.
-async fn compare(client: &Client, stored: &Stored, new: &Configuration, is_atomic: bool) -> anyhow::Result<Comparison> {
-    let old = &stored.configuration;
-    let copy = copy(client, stored).await?;
-    let has_older_models = copy.models().count() > 1;
-    let TenantCopy { records, is_whole } = copy;
-    let universe = Universe::new(&records, [old, new]);
-    let now = values::now();
-    let mut sandbox = Sandbox::named(&stored.tenant, records, now)?;
-    let before = sandbox.snapshot()?;
-    if is_atomic {
-        change::rehearse(&mut sandbox, old, new)
-    } else {
-        stepwise::rehearse(&mut sandbox, old, new).map(drop)
-    }
-    .context(UNCHANGED)?;
-    let mut comparison =
-        if is_whole { universe.compare([&before, &*sandbox.snapshot()?], now) } else { Comparison::too_large() };
-    for (is_left_out, what) in [
-        (old.entitlements != new.entitlements, "what can be requested under the changed entitlements"),
-        (old.routes != new.routes, "which requests the changed route rules let pass"),
-        (old.schema != new.schema, "access through contextual relationships, such as the groups in a token"),
-        (has_older_models, "checks that are pinned to an older model"),
-    ] {
-        if is_left_out {
-            comparison.not_compared.push(what);
-        }
-    }
-    Ok(comparison)
-}
-
-/// Warns of likely mistakes in `new`, and of its items that `pruned` lacks.
-async fn warn(client: &Client, new: &Configuration, pruned: &Configuration) -> anyhow::Result<()> {
-    let schema = new.schema.as_ref().and_then(|text| portcullis_schema::compile(text).ok());
-    if let Some(schema) = &schema {
-        output::warnings(&new.warnings(schema).about(&Remote(client), Change::Configuration).await);
-    }
-    route::warn_about_all(&new.routes.values().cloned().collect::<Vec<_>>(), schema.as_ref());
-    let kept: Vec<String> = differences(new, pruned)?.iter().map(|one| format!("{} `{}`", one.kind, one.id)).collect();
-    if !kept.is_empty() {
-        eprintln!("note: not in the files, and kept without `--prune`: {}", kept.join(", "));
-    }
-    Ok(())
-}
-
-/// Copies the tenant, with the route rules that the change was planned against.
-async fn copy(client: &Client, stored: &Stored) -> anyhow::Result<TenantCopy> {
-    let mut copy = TenantCopy::read(client, &stored.tenant).await?;
-    copy.records.retain(|record| !matches!(record, Record::Route(_)));
-    copy.records.extend(stored.configuration.routes.values().map(|route| Record::Route(Box::new(route.clone()))));
-    copy.records.sort_by_key(Record::kind);
-    Ok(copy)
 }

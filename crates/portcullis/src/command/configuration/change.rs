@@ -31,6 +31,7 @@ pub(super) fn target(stored: &Configuration, declared: Configuration, prune: boo
     target.entitlements.extend(declared.entitlements);
     target.separations.extend(declared.separations);
     target.routes.extend(declared.routes);
+    unmanaged::detach_heirs(&mut target.roles, &declared.unmanaged);
     target
 }
 

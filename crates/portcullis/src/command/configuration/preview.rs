@@ -43,7 +43,7 @@ impl Preview {
 
     pub(in crate::command) fn compare(&self) -> anyhow::Result<Comparison> {
         if !self.is_whole {
-            return Ok(Comparison::too_large());
+            return Ok(super::access::too_large());
         }
         let after = self.sandbox.snapshot()?;
         let mut comparison = self.universe.compare([&*self.before, &*after], values::now());

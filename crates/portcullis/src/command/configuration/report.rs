@@ -28,7 +28,7 @@ pub(super) struct Report {
 }
 
 /// One item that differs between two configurations.
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Difference {
     action: &'static str,
     pub(super) kind: &'static str,
@@ -78,19 +78,13 @@ impl Report {
     pub(super) fn print(&self, output: Output) -> anyhow::Result<()> {
         match output {
             Output::Json => output::line(serde_json::to_string(self)?),
-            Output::Table => output::line(output::joined(&self.lines())),
-            Output::Csv => self.lines().iter().for_each(|line| output::csv_row(&[line])),
+            Output::Table | Output::Csv => print_lines(output, &self.lines()),
         }
         Ok(())
     }
 
     fn lines(&self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for Difference { action, kind, id, diff } in &self.changes {
-            lines.push(format!("{action} {kind} {id}").trim_end().to_owned());
-            let shown = diff.lines().skip(1).map(|line| if line.starts_with("@@") { " ..." } else { line });
-            lines.extend(shown.map(|line| format!("  {}", line.replace('\t', "    "))));
-        }
+        let mut lines = difference_lines(&self.changes);
         lines.extend(self.access.iter().flat_map(access_lines));
         if self.dry_run {
             lines.extend(self.digest.iter().map(|digest| format!("digest: {digest}")));
@@ -108,11 +102,27 @@ impl Report {
     }
 }
 
+pub(super) fn difference_lines(changes: &[Difference]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for Difference { action, kind, id, diff } in changes {
+        lines.push(format!("{action} {kind} {id}").trim_end().to_owned());
+        let shown = diff.lines().skip(1).map(|line| if line.starts_with("@@") { " ..." } else { line });
+        lines.extend(shown.map(|line| format!("  {}", line.replace('\t', "    "))));
+    }
+    lines
+}
+
+pub(super) fn print_lines(output: Output, lines: &[String]) {
+    match output {
+        Output::Csv => lines.iter().for_each(|line| output::csv_row(&[line])),
+        Output::Table | Output::Json => output::line(output::joined(lines)),
+    }
+}
+
 pub(in crate::command) fn access_lines(
-    Comparison { changes, conditional, incomplete, not_compared }: &Comparison,
+    Comparison { changes, conditional, incomplete, not_compared, .. }: &Comparison,
 ) -> Vec<String> {
-    let is_gain = |change: &&Change| change.after > change.before.max(Access::Deny);
-    let (gains, losses): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(is_gain);
+    let (gains, losses): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(|change| change.is_gain());
     let at_least = if incomplete.is_some() { "at least " } else { "" };
     let mut lines = vec![format!("access: {at_least}{} gained, {at_least}{} lost", gains.len(), losses.len())];
     for (sign, changes) in [('+', gains), ('-', losses)] {

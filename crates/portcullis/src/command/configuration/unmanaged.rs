@@ -19,6 +19,17 @@ pub(super) fn retain<K: Display + Ord, V>(items: &mut BTreeMap<K, V>, prefixes: 
     items.retain(|id, _| prefixes.iter().any(|prefix| id.to_string().starts_with(&prefix.0)));
 }
 
+/// Makes the unmanaged roles stop inheriting a role that is deleted or becomes elevated-only. They would otherwise veto that change,
+/// and the files cannot declare them.
+pub(super) fn detach_heirs(roles: &mut BTreeMap<RoleId, Role>, prefixes: &BTreeSet<Prefix>) {
+    let mut heirs = roles.clone();
+    retain(&mut heirs, prefixes);
+    for heir in heirs.values_mut() {
+        heir.inherits.retain(|id| roles.get(id).is_some_and(|parent| heir.elevated_only || !parent.elevated_only));
+    }
+    roles.extend(heirs);
+}
+
 /// Returns whether a role only stores a fencing token, and so is no part of the configuration.
 pub(super) fn is_fencing_token(id: &RoleId, role: &Role) -> bool {
     fencing::is_reserved(id) && role.permissions.is_empty() && role.inherits.is_empty()

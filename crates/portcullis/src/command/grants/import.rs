@@ -101,7 +101,12 @@ pub(super) async fn run(client: &Client, global: &Global, import: Import) -> any
     output::rows(output, &["line", "id", "subject", "role", "scope", "end", "result"], &table);
     let verb = if import.dry_run { "would be created" } else { "created" };
     eprintln!("{} read, {created} {verb}", rows.len());
-    let granted: Vec<_> = rows.iter().map(|row| (row.role.to_string(), row.scope.to_string())).collect();
+    let granted = |row: &Row| warnings::Granted {
+        role: row.role.to_string(),
+        scope: row.scope.to_string(),
+        subjects: vec![row.subject.to_string()],
+    };
+    let granted: Vec<_> = rows.iter().map(granted).collect();
     warnings::print(client, Change::Grants(&granted)).await;
     Ok(())
 }
@@ -170,11 +175,7 @@ async fn look_up(client: &Client, row: &Row) -> anyhow::Result<Action> {
     if let Some(longer) = others.iter().find(|grant| outlasts(grant, row)) {
         eprintln!("warning: line {}: the grant `{}` gives the same access for longer: revoke it", row.line, longer.id);
     }
-    Ok(if matches!(row.end, Some(Deadline::At(end)) if end <= values::now()) {
-        Action::Expired
-    } else {
-        Action::Create
-    })
+    Ok(if fixed_end(row).is_some_and(|end| end <= values::now()) { Action::Expired } else { Action::Create })
 }
 
 async fn get(client: &Client, row: &Row) -> anyhow::Result<Option<v1::Grant>> {
@@ -203,7 +204,8 @@ async fn same_access(client: &Client, row: &Row) -> anyhow::Result<Vec<v1::Grant
 }
 
 async fn create(client: &Client, row: &Row, write: &Write) -> anyhow::Result<Action> {
-    let until = match row.end {
+    // Before cluster version 13, a duration would count from now if the start has passed.
+    let until = match fixed_end(row).map(Deadline::At).or(row.end) {
         Some(Deadline::At(end)) => Some(Until::End(wire_timestamp(end))),
         Some(Deadline::After(duration)) => Some(Until::Duration(wire_duration(duration)?)),
         None => None,
@@ -265,16 +267,24 @@ fn is_live(grant: &v1::Grant) -> bool {
 
 /// Returns whether a grant can still give access after the row's end.
 fn outlasts(grant: &v1::Grant, row: &Row) -> bool {
-    let end = match row.end {
+    let end = match fixed_end(row).map(Deadline::At).or(row.end) {
         Some(Deadline::At(end)) => end,
         Some(Deadline::After(duration)) => {
             // The grant's own times are by the leader's clock, which may be ahead of this machine's.
-            let begins = read(grant.granted_at.as_ref()).max(row.start).unwrap_or_default().max(values::now());
+            let begins = read(grant.granted_at.as_ref()).unwrap_or_default().max(values::now());
             begins.plus_ms(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
         }
         None => return false,
     };
     is_live(grant) && read(grant.end.as_ref()).is_none_or(|actual| actual > end)
+}
+
+/// Returns a row's end, unless it has none, or that depends on when the grant is created.
+fn fixed_end(row: &Row) -> Option<Timestamp> {
+    match row.end? {
+        Deadline::At(end) => Some(end),
+        Deadline::After(duration) => Some(row.start?.plus_ms(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))),
+    }
 }
 
 fn read(time: Option<&portcullis_wire::Timestamp>) -> Option<Timestamp> {

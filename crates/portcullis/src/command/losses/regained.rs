@@ -69,7 +69,7 @@ impl<'a> Regained<'a> {
                 let why = format!("the temporary lock {} may hide access that returns at its end", lock.id);
                 comparison.incomplete.get_or_insert(why);
             }
-            comparison.changes.retain(|change| change.after > change.before.max(Access::Deny));
+            comparison.changes.retain(access::Change::is_gain);
             if !comparison.changes.is_empty() || comparison.incomplete.is_some() {
                 let checks = comparison.changes.iter().filter_map(Check::of).collect();
                 tenants.insert(tenant.clone(), Gains { comparison, checks });

@@ -116,7 +116,7 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let options = Some(cx.options());
     let url = record_url(cx, "entitlement", &new.id);
-    let granted = [(new.role.clone(), new.scope.clone())];
+    let granted = [new.clone().into()];
     let (what, position, warnings) = if let Some(revision) = number(cx, "revision")? {
         return Box::pin(preview(cx, &new, revision)).await;
     } else if paths.is_empty() {

@@ -194,8 +194,9 @@ pub(super) async fn create(cx: &Context) -> Outcome {
         ..Default::default()
     };
     let created = cx.service.create_grant(cx.request(message)).await?;
-    let v1::Grant { id, role, scope, .. } = created.grant.unwrap_or_default();
-    let found = warnings::find(cx, Change::Grants(&[(role, scope)])).await;
+    let grant = created.grant.unwrap_or_default();
+    let id = grant.id.clone();
+    let found = warnings::find(cx, Change::Grants(&[grant.into()])).await;
     let next = if cx.may("read") { record_url(cx, "grant", &id) } else { cx.url("/ui/access/grant/new", &[]) };
     Ok(warnings::add_to(written(next, &format!("Created grant {id}."), created.position.as_ref()), &found))
 }

@@ -80,6 +80,23 @@ impl TenantIndex {
         interned.chain(others.map(|object| (object.object_type.as_str(), object.key.as_str())))
     }
 
+    /// Returns the keys of the objects in memory whose types are wanted.
+    pub fn objects_of(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ObjectKey> {
+        let is_named = |object: &u32| !matches!(self.ids.id(*object), "" | WILDCARD);
+        let objects = (0..self.links.end()).filter(is_named).map(ObjectKey);
+        objects.filter(|object| is_wanted(self.names.type_name(self.links.type_of(*object)))).collect()
+    }
+
+    /// Returns every type that the tenant has named.
+    pub fn type_names(&self) -> impl Iterator<Item = &str> {
+        (0..self.names.types_end()).map(|key| &**self.names.type_name(portcullis_eval::TypeKey(key)))
+    }
+
+    /// Returns every relation that the tenant has named.
+    pub fn relation_names(&self) -> impl Iterator<Item = &str> {
+        (0..self.names.relations_end()).map(|key| &**self.names.relation_name(portcullis_eval::RelationKey(key)))
+    }
+
     fn relationship(&self, userset: NodeKey, subject: NodeKey) -> Option<Relationship> {
         Some(Relationship {
             resource: self.name(NodeKey::object(userset.object)).parse().ok()?,
