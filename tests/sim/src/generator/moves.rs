@@ -106,6 +106,8 @@ fn is_compared(method: &Method) -> bool {
         && !method.is_write
         && method.service() != "Audit"
         && !method.name().contains("Watch")
+        // Its order follows the layout in memory.
+        && method.name() != "ListAccessChanges"
         && !OF_HISTORY.iter().any(|part| method.name().contains(part))
 }
 

@@ -146,6 +146,12 @@ impl Draw<'_> {
         if self.features.is_about_parties && self.chance(0.95) {
             self.suit_parties(&mut request);
         }
+        if self.method.name() == "ListAccessChanges" {
+            // A dry run needs a change, which has no tenant or options of its own.
+            let mut change = request["change"].as_object().cloned().unwrap_or_default();
+            change.retain(|field, _| field != "tenant" && field != "options");
+            request["change"] = change.into();
+        }
         // INVARIANT: every transmitter has its keys. Otherwise an event would make the node fetch them from a real network.
         if let Some(transmitter) = request.get_mut("transmitter").and_then(Value::as_object_mut) {
             transmitter.remove("jwks_url");

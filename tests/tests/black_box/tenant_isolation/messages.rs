@@ -49,6 +49,11 @@ fn message(descriptor: &MessageDescriptor, about: About<'_>, rng: &mut StdRng) -
         };
         message.set_field(&field, value);
     }
+    if let Some(Value::Message(change)) = message.get_field_by_name_mut("change") {
+        // A dry run names the tenant once, and writes nothing.
+        change.clear_field_by_name("tenant");
+        change.clear_field_by_name("options");
+    }
     if descriptor.get_field_by_name("update_mask").is_some() {
         set_mask(&mut message);
     }
@@ -79,6 +84,7 @@ fn set_mask(edit: &mut DynamicMessage) {
 fn value(field: &FieldDescriptor, about: About<'_>, rng: &mut StdRng) -> Option<Value> {
     let chance = match (field.name(), field.kind()) {
         (name, _) if NEEDED.contains(&name) => 1.0,
+        ("change", _) if field.parent_message().name() == "ListAccessChangesRequest" => 1.0,
         ("transmitter", _) => 0.9,
         ("routes", _) => 0.5,
         ("options" | "preconditions" | "validate_only", _) => 0.6,
