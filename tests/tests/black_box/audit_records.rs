@@ -289,7 +289,7 @@ async fn a_report_on_a_misspelt_type_is_an_error() -> anyhow::Result<()> {
     assert!(ada.json("who --could view doc:a --type user").await?.is_empty());
     // A grant may go to a type that the schema lacks.
     ada.run("role create viewer --permission doc#view").await?;
-    ada.run("grant usr:a viewer doc:a").await?;
+    assert!(ada.attempt("grant usr:a viewer doc:a").await?.stderr.contains("the schema has no type `usr`"));
     for line in ["who --could view doc:a --type usr", "report access --subject usr:a"] {
         assert_eq!(ada.json(line).await?.len(), 1, "{line}");
     }

@@ -58,7 +58,7 @@ fn append_newer(cluster: &Cluster) -> anyhow::Result<()> {
     let folder = cluster.node(1).data_dir.join("log");
     let log = log::Log::open(&folder, &log::Options::default(), log::Owner { group: 1, node: 1 })?;
     let last = log.bounds().last.context("the log is empty")?;
-    let mut command = codec::encode(&13_u32);
+    let mut command = codec::encode(&14_u32);
     command.extend([0xff; 40]);
     let payload = codec::encode(&Payload::Command(command)).into();
     let entry = log::Entry { id: log::LogId { index: last.index + 1, ..last }, payload };

@@ -14,6 +14,7 @@ use portcullis_wire::authzed::v1::{CheckPermissionRequest, Consistency};
 use portcullis_wire::v1::credentials_client::CredentialsClient;
 use serde_json::Value;
 use tonic::transport::Channel;
+use tonic_types::StatusExt;
 
 use crate::authzed::question;
 use crate::checks::views;
@@ -238,8 +239,12 @@ async fn a_node_without_a_state_answers_like_one_without_a_leader() -> anyhow::R
     .await?;
     cluster.client(2).who_am_i(v1::WhoAmIRequest::default()).await?;
     let streamed = v1::StreamCheckRequest { id: 1, item: views("ann", "plan").item, ..<_>::default() };
-    let answer = checks.stream_check(stream::iter([streamed])).await?.into_inner().message().await?;
-    assert_eq!(answer.unwrap_or_default().error_reason, "NOT_FRESH");
+    let reason = match checks.stream_check(stream::iter([streamed])).await?.into_inner().message().await {
+        Ok(answer) => answer.unwrap_or_default().error_reason,
+        // A node that has been unready for a while ends the stream instead.
+        Err(status) => status.get_details_error_info().map(|info| info.reason).unwrap_or_default(),
+    };
+    assert_eq!(reason, "NOT_FRESH");
 
     // This client does not retry, so the node must keep the write until it has joined.
     let mut request = tonic::Request::new(requests::role("viewer", ["doc#reader"]));
