@@ -205,16 +205,13 @@ impl Rollout<'_> {
         });
         let mut by_digest = BTreeMap::<String, Vec<String>>::new();
         for (tenant, digest) in digests.buffered(READS_AT_ONCE).try_collect::<Vec<_>>().await? {
-            match digest {
-                Some(digest) => by_digest.entry(digest).or_default().push(tenant.clone()),
-                None => {
-                    self.totals.borrow_mut().skipped += 1;
-                    if self.is_listed {
-                        eprintln!(
-                            "note: skipped tenant `{tenant}`: it is `system`, an OpenFGA store or an unfinished import"
-                        );
-                    }
-                }
+            if let Some(digest) = digest {
+                by_digest.entry(digest).or_default().push(tenant.clone());
+                continue;
+            }
+            self.totals.borrow_mut().skipped += 1;
+            if self.is_listed {
+                eprintln!("note: skipped tenant `{tenant}`: it is `system`, an OpenFGA store or an unfinished import");
             }
         }
         let groups = stream::iter(by_digest).map(async |(digest, mut tenants)| {
