@@ -217,7 +217,7 @@ fn caveats(before: &Caveat, after: &Caveat, changes: &mut Vec<Change>) {
 }
 
 impl Change {
-    /// Returns whether this change from `old` to `new` may give somebody access.
+    /// Returns whether this change from `old` to `new` may give a subject access.
     pub fn gives_access(&self, old: &Schema, new: &Schema) -> bool {
         crate::gains::gives_access(&self.kind, old, new)
     }

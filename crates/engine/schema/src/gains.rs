@@ -52,7 +52,7 @@ fn permission<'a>(schema: &'a Schema, of: &TypeName, name: &str) -> Option<&'a P
     schema.definition(of)?.permission(name)
 }
 
-/// Returns whether a member keeps somebody from having access.
+/// Returns whether a member can deny a subject access.
 fn restricts(schema: &Schema, of: &Definition, name: &str) -> bool {
     name == CONTAINERS
         || schema.takes_away(of.name(), name)

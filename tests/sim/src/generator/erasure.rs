@@ -133,7 +133,7 @@ fn marks(archive: &[(GroupId, ArchivedChange)]) -> BTreeSet<String> {
         } else {
             elsewhere.push_str(&reason);
         }
-        // An edited export may give the subject's grant, with its reason, to somebody else.
+        // An edited export may give the subject's grant, with its reason, to another subject.
         if let portcullis_machine::Command::ImportRecords(import) = &change.command {
             elsewhere.extend(import.records.iter().map(|it| format!("{it:?}")).filter(|it| !it.contains(&name)));
         }

@@ -1,4 +1,4 @@
-//! Whenever a change of the schema gives somebody access, its diff says so.
+//! Whenever a change of the schema gives a subject access, its diff says so.
 
 use portcullis_model::{GrantState, Object, PermissionName, Subject};
 use portcullis_schema::{Schema, compile, diff};
