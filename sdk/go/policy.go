@@ -37,10 +37,10 @@ var (
 	unkeyedWrites = set("CreateApiKey", "RotateApiKey", "CreateJoinToken", "CreateWebhook", "CreateSlackWebhook",
 		"RotateWebhookSecret", "RotateSigningKey", "RotateAuthority", "ImportAuthority", "EraseSubject")
 
-	removalPrefixes = []string{"Apply", "Delete", "Revoke", "Update", "Edit", "Replace"}
+	removalPrefixes = []string{"Apply", "Delete", "Revoke", "Update", "Edit", "Replace", "Offboard"}
 	otherRemovals   = set("WriteSchema", "WriteRoutes", "RelinquishGrant", "RetractReview", "ReviewAccessRequest",
 		"WithdrawAccessRequest", "CancelAccessRequest", "DecideAccessReview", "CompleteAccessReview", "CreateLock",
-		"OffboardSubject", "DeactivateSubject", "SetScim", "SetTransmitter", "SetRiskScore", "SetNotBefore",
+		"DeactivateSubject", "SetScim", "SetTransmitter", "SetRiskScore", "SetNotBefore",
 		"DropAuthority", "BlockCaller", "ApproveAccessRequest")
 )
 

@@ -961,9 +961,10 @@ const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\x17OFFBOARDED_KIND_REQUEST\x10\x03\x12\x1c\n" +
 	"\x18OFFBOARDED_KIND_APPROVAL\x10\x04\x12\x1b\n" +
 	"\x17OFFBOARDED_KIND_API_KEY\x10\x05\x12\x1a\n" +
-	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\x89\x04\n" +
+	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\xf7\x04\n" +
 	"\vOffboarding\x12`\n" +
-	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\x12f\n" +
+	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\x12l\n" +
+	"\x1bOffboardSubjectKeepingLinks\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\x12f\n" +
 	"\x11DeactivateSubject\x12'.portcullis.v1.DeactivateSubjectRequest\x1a(.portcullis.v1.DeactivateSubjectResponse\x12f\n" +
 	"\x11ReactivateSubject\x12'.portcullis.v1.ReactivateSubjectRequest\x1a(.portcullis.v1.ReactivateSubjectResponse\x12`\n" +
 	"\x0fGetDeactivation\x12%.portcullis.v1.GetDeactivationRequest\x1a&.portcullis.v1.GetDeactivationResponse\x12f\n" +
@@ -1023,17 +1024,19 @@ var file_portcullis_v1_offboarding_proto_depIdxs = []int32{
 	1,  // 16: portcullis.v1.ListDeactivationsResponse.deactivations:type_name -> portcullis.v1.Deactivation
 	16, // 17: portcullis.v1.ListDeactivationsResponse.position:type_name -> portcullis.v1.Position
 	3,  // 18: portcullis.v1.Offboarding.OffboardSubject:input_type -> portcullis.v1.OffboardSubjectRequest
-	5,  // 19: portcullis.v1.Offboarding.DeactivateSubject:input_type -> portcullis.v1.DeactivateSubjectRequest
-	7,  // 20: portcullis.v1.Offboarding.ReactivateSubject:input_type -> portcullis.v1.ReactivateSubjectRequest
-	9,  // 21: portcullis.v1.Offboarding.GetDeactivation:input_type -> portcullis.v1.GetDeactivationRequest
-	11, // 22: portcullis.v1.Offboarding.ListDeactivations:input_type -> portcullis.v1.ListDeactivationsRequest
-	4,  // 23: portcullis.v1.Offboarding.OffboardSubject:output_type -> portcullis.v1.OffboardSubjectResponse
-	6,  // 24: portcullis.v1.Offboarding.DeactivateSubject:output_type -> portcullis.v1.DeactivateSubjectResponse
-	8,  // 25: portcullis.v1.Offboarding.ReactivateSubject:output_type -> portcullis.v1.ReactivateSubjectResponse
-	10, // 26: portcullis.v1.Offboarding.GetDeactivation:output_type -> portcullis.v1.GetDeactivationResponse
-	12, // 27: portcullis.v1.Offboarding.ListDeactivations:output_type -> portcullis.v1.ListDeactivationsResponse
-	23, // [23:28] is the sub-list for method output_type
-	18, // [18:23] is the sub-list for method input_type
+	3,  // 19: portcullis.v1.Offboarding.OffboardSubjectKeepingLinks:input_type -> portcullis.v1.OffboardSubjectRequest
+	5,  // 20: portcullis.v1.Offboarding.DeactivateSubject:input_type -> portcullis.v1.DeactivateSubjectRequest
+	7,  // 21: portcullis.v1.Offboarding.ReactivateSubject:input_type -> portcullis.v1.ReactivateSubjectRequest
+	9,  // 22: portcullis.v1.Offboarding.GetDeactivation:input_type -> portcullis.v1.GetDeactivationRequest
+	11, // 23: portcullis.v1.Offboarding.ListDeactivations:input_type -> portcullis.v1.ListDeactivationsRequest
+	4,  // 24: portcullis.v1.Offboarding.OffboardSubject:output_type -> portcullis.v1.OffboardSubjectResponse
+	4,  // 25: portcullis.v1.Offboarding.OffboardSubjectKeepingLinks:output_type -> portcullis.v1.OffboardSubjectResponse
+	6,  // 26: portcullis.v1.Offboarding.DeactivateSubject:output_type -> portcullis.v1.DeactivateSubjectResponse
+	8,  // 27: portcullis.v1.Offboarding.ReactivateSubject:output_type -> portcullis.v1.ReactivateSubjectResponse
+	10, // 28: portcullis.v1.Offboarding.GetDeactivation:output_type -> portcullis.v1.GetDeactivationResponse
+	12, // 29: portcullis.v1.Offboarding.ListDeactivations:output_type -> portcullis.v1.ListDeactivationsResponse
+	24, // [24:30] is the sub-list for method output_type
+	18, // [18:24] is the sub-list for method input_type
 	18, // [18:18] is the sub-list for extension type_name
 	18, // [18:18] is the sub-list for extension extendee
 	0,  // [0:18] is the sub-list for field type_name

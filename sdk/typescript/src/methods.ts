@@ -21,6 +21,7 @@ const OTHER_REMOVALS = new Set([
   "DecideAccessReview",
   "DropAuthority",
   "OffboardSubject",
+  "OffboardSubjectKeepingLinks",
   "RelinquishGrant",
   "RetractReview",
   "ReviewAccessRequest",

@@ -74,6 +74,7 @@ mod json_output;
 mod large_writes;
 mod lease_config;
 mod leases;
+mod leaving_locks;
 mod limited_callers;
 mod locks;
 mod lookup_pages;

@@ -24,9 +24,9 @@ definition doc {
 }";
 
 /// A secured cluster and its administrator.
-struct Office {
-    cluster: Cluster,
-    key: String,
+pub(crate) struct Office {
+    pub(crate) cluster: Cluster,
+    pub(crate) key: String,
 }
 
 impl Office {
@@ -34,7 +34,7 @@ impl Office {
         Self::with_schema(SCHEMA).await
     }
 
-    async fn with_schema(schema: &str) -> anyhow::Result<Self> {
+    pub(crate) async fn with_schema(schema: &str) -> anyhow::Result<Self> {
         let cluster = Cluster::start_authenticated(1, &[]).await?;
         let key = key_of(cluster.client(1), "user:root").await?.key;
         let office = Self { cluster, key };
@@ -46,12 +46,12 @@ impl Office {
         Ok(office)
     }
 
-    async fn run(&self, line: &str) -> anyhow::Result<CommandOutput> {
+    pub(crate) async fn run(&self, line: &str) -> anyhow::Result<CommandOutput> {
         run_by(&self.cluster, &self.key, &line.split_whitespace().collect::<Vec<_>>()).await
     }
 
     /// Runs commands that semicolons separate, and returns the output of the last.
-    async fn must(&self, lines: &str) -> anyhow::Result<String> {
+    pub(crate) async fn must(&self, lines: &str) -> anyhow::Result<String> {
         let mut printed = String::new();
         for line in lines.split(';') {
             let ran = self.run(line).await?;
@@ -62,14 +62,14 @@ impl Office {
     }
 
     /// Makes a mistake, and returns the command that undoes it.
-    async fn mistake(&self, lines: &str) -> anyhow::Result<String> {
+    pub(crate) async fn mistake(&self, lines: &str) -> anyhow::Result<String> {
         let line = self.must(&format!("{lines}; audit tail --actor user:root -n 1")).await?;
         let revision = line.split_whitespace().skip_while(|word| *word != "revision").nth(1);
         Ok(format!("undo {}", revision.unwrap_or_default()))
     }
 
     /// Returns those of the users who have a permission, such as `view doc:a`.
-    async fn allowed(&self, users: &str, permission: &str) -> anyhow::Result<String> {
+    pub(crate) async fn allowed(&self, users: &str, permission: &str) -> anyhow::Result<String> {
         let mut allowed = Vec::new();
         for user in users.split(' ') {
             let ran = self.run(&format!("check user:{user} {permission}")).await?;
@@ -83,7 +83,7 @@ impl Office {
 }
 
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "`{part}` is not in: {text}");
 }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::command::{OffboardSubject, RevokeByFilter, SetNotBefore};
+use portcullis_machine::command::{Links, OffboardKeepingLinks, OffboardSubject, RevokeByFilter, SetNotBefore};
 use portcullis_machine::{Command, Operation, Outcome, Proposal};
 use portcullis_model::{GrantFilter, Object, Subject, TenantId, limit};
 use portcullis_node::{Freshness, Right};
@@ -53,6 +53,21 @@ impl Service {
         &self,
         request: Request<v1::OffboardSubjectRequest>,
     ) -> Result<v1::OffboardSubjectResponse, Error> {
+        Box::pin(self.offboard(request, Links::Delete)).await
+    }
+
+    pub async fn offboard_subject_keeping_links(
+        &self,
+        request: Request<v1::OffboardSubjectRequest>,
+    ) -> Result<v1::OffboardSubjectResponse, Error> {
+        Box::pin(self.offboard(request, Links::Keep)).await
+    }
+
+    async fn offboard(
+        &self,
+        request: Request<v1::OffboardSubjectRequest>,
+        links: Links,
+    ) -> Result<v1::OffboardSubjectResponse, Error> {
         let (mut call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
         let subject: Object = wire::field("subject", &message.subject)?;
@@ -89,7 +104,7 @@ impl Service {
 
         let max = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
         let batches: Vec<PlannedWrite> =
-            names.iter().map(|name| PlannedWrite::batch(&call, &tenant, name, max)).collect();
+            names.iter().map(|name| PlannedWrite::batch(&call, &tenant, name, max, links)).collect();
         let mut response = if message.dry_run {
             check_dry_run(Some(&options))?;
             for batch in &batches {
@@ -207,14 +222,13 @@ fn refuse_own(call: &CallContext, subject: &Object) -> Result<(), Error> {
 }
 
 impl PlannedWrite {
-    fn batch(call: &CallContext, tenant: &TenantId, subject: &Object, max: usize) -> Self {
-        let command = OffboardSubject { subject: subject.clone(), max: max as u64 };
-        Self {
-            call: call.in_force_here(),
-            tenant: tenant.clone(),
-            proposal: command.proposal().untyped(),
-            kind: Kind::Grant,
-        }
+    fn batch(call: &CallContext, tenant: &TenantId, subject: &Object, max: usize, links: Links) -> Self {
+        let offboarding = OffboardSubject { subject: subject.clone(), max: max as u64 };
+        let proposal = match links {
+            Links::Delete => offboarding.proposal(),
+            Links::Keep => OffboardKeepingLinks { offboarding }.proposal(),
+        };
+        Self { call: call.in_force_here(), tenant: tenant.clone(), proposal: proposal.untyped(), kind: Kind::Grant }
     }
 
     fn in_system(call: &CallContext, command: impl Operation, kind: Kind) -> Self {

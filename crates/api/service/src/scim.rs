@@ -350,7 +350,7 @@ impl Session {
         let child = group.clone();
         let parents = self.read(move |directory| directory.parents_of_other_form(&child)).await?;
         if !parents.is_empty() {
-            // A lock on one of them refuses the deletion, and could not once the group has left.
+            // Before cluster version 13, a lock on one of them refuses the deletion, and could not once the group has left.
             let request = self.call.write_request(self.tenant.clone(), None, deletion.proposal().untyped()).await?;
             self.call.dry_run(request).await?;
             // Members that stayed would escape the parents' bans, and still have the group's own access.

@@ -197,6 +197,15 @@ fn values_match_golden_bytes() {
     frozen.value("Change", &change(command.clone().unwrap()));
     while let Some(one) = command {
         command = commands::after(Some(&one));
+        if one.declaration().scope == portcullis_machine::command::Scope::Tenant
+            && !matches!(one, Command::ImportRecords(_))
+        {
+            let described = crate::state::describe_command(&one);
+            assert_eq!(
+                crate::state::describe_command(&crate::state::described_command(&described).unwrap()),
+                described
+            );
+        }
         let (in_log, in_record) = (envelope(one.clone()), change(one));
         assert_eq!(codec::decode::<Envelope>(&codec::encode(&in_log)).unwrap(), in_log);
         assert_eq!(codec::decode::<Change>(&codec::encode(&in_record)).unwrap(), in_record);

@@ -62,7 +62,7 @@ mod transfer;
 
 pub use archive::{ArchivedChange, Segment};
 pub use audit_mark::{AuditMark, Continuity};
-pub use audit_record::{AuditRecord, Evidence, describe_command};
+pub use audit_record::{AuditRecord, Evidence, describe_command, described_command};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
 pub use dump::{BorrowedRow, Dump, OpenDump, Tally};

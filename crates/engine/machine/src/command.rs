@@ -62,7 +62,8 @@ pub use locks::delete_lock::DeleteLock;
 pub use locks::expire_locks::{DueLock, ExpireLocks};
 pub use locks::set_risk::SetRisk;
 pub use offboarding::deactivate_subject::DeactivateSubject;
-pub use offboarding::offboard_subject::{OffboardSubject, Offboarded};
+pub(crate) use offboarding::offboard_subject::Kept;
+pub use offboarding::offboard_subject::{Links, OffboardKeepingLinks, OffboardSubject, Offboarded};
 pub use offboarding::reactivate_subject::ReactivateSubject;
 pub use openfga::{CreateStore, WriteAssertions, WriteModel, WriteTuples};
 pub use rbac::create_grant::{CreateGrant, End};
@@ -80,6 +81,7 @@ pub use relationships::delete_relationships::DeleteRelationships;
 pub use relationships::delete_tuples::DeleteTuples;
 pub use relationships::expire_relationships::{DueRelationship, ExpireRelationships};
 pub use relationships::replace_subjects::ReplaceSubjects;
+pub use relationships::replace_subjects::of_resource;
 pub use relationships::typed::{allows_subject, check_filter, check_relationship, check_storable, check_tuple};
 pub use relationships::write_relationships::{Update, WriteRelationships};
 pub use relationships::write_schema::WriteSchema;
@@ -120,7 +122,7 @@ commands! {
         CompactHistory(CompactHistory) = shard(HISTORY_COMPACTION, AddsNot, Stamps, Writes);
         WriteSchema(WriteSchema) -> () = tenant(SCHEMAS, AddsAlso, Quota::Schema(it), Stamps, Writes);
         ExpireRelationships(ExpireRelationships) = shard(SCHEMAS, AddsNot, Stamps, Ignored);
-        DeleteTuples(DeleteTuples) -> Deleted = tenant(TUPLE_FILTERS, AddsNot, Free, Stamps, RemovesAll);
+        DeleteTuples(DeleteTuples) -> Deleted = tenant(TUPLE_FILTERS, AddsNot, Free, Stamps, RemovesUpTo(it.max));
         /// Holds the position of the wrapper that [encodes metadata](crate::metadata). It has no values.
         Annotated(Reserved) = match *it {};
         InstallAuthority(InstallAuthority) -> () = cluster(TRUST, AddsNot, Stamps, Writes),
@@ -155,7 +157,8 @@ commands! {
         DeactivateSubject(DeactivateSubject) -> Box<Deactivation> =
             tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Removes);
         ReactivateSubject(ReactivateSubject) -> () = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Writes);
-        OffboardSubject(OffboardSubject) -> Box<Offboarded> = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, RemovesAll);
+        OffboardSubject(OffboardSubject) -> Box<Offboarded> =
+            tenant(DEACTIVATIONS, AddsNot, Free, Stamps, RemovesObject(&it.subject, Some(it.max), Links::Delete));
         RestoreCluster(Box<RestoreCluster>) = cluster(RESTORE, AddsNot, Stamps, Writes),
             blank { for authority in &mut it.authorities { authority.sealed_key.clear(); } };
         BeginImport(BeginImport) -> Imported = shard(TENANT_IMPORT, AddsAlso, Stamps, Writes);
@@ -173,8 +176,9 @@ commands! {
             blank { it.previous_sealed_secret.clear(); it.sealed_secret.clear(); };
         Shard(Box<crate::shard::ShardCommand>) = it.declaration(), blank { it.blank_secrets(); };
         ReplaceSubjects(ReplaceSubjects) -> Counts =
-            tenant(OBJECT_WRITES, it.adds(), Quota::Replacement(it), Stamps, Removes);
-        DeleteObject(DeleteObject) -> DeletedObject = tenant(OBJECT_WRITES, AddsNot, Free, Stamps, RemovesAll);
+            tenant(OBJECT_WRITES, it.adds(), Quota::Replacement(it), Stamps, RemovesAll);
+        DeleteObject(DeleteObject) -> DeletedObject =
+            tenant(OBJECT_WRITES, AddsNot, Free, Stamps, RemovesObject(&it.object, None, Links::Delete));
         CreateStore(CreateStore) -> () = cluster(OPENFGA, AddsOnly, Stamps, Writes);
         WriteModel(WriteModel) -> () = tenant(OPENFGA, AddsAlso, Quota::Schema(&it.schema), Stamps, Writes);
         WriteTuples(WriteTuples) -> Counts =
@@ -182,6 +186,11 @@ commands! {
         WriteAssertions(WriteAssertions) -> () = tenant(OPENFGA, AddsOnly, Bytes, Stamps, Writes);
         ApplyConfiguration(Box<configuration::ApplyConfiguration>) -> () =
             tenant(CONFIGURATION, AddsAlso, Quota::Configuration(it), Stamps, Removes);
+        #[strum(serialize = "OffboardSubject")]
+        OffboardKeepingLinks(OffboardKeepingLinks) -> Box<Offboarded> = {
+            let OffboardSubject { subject, max } = &it.offboarding;
+            tenant(KEPT_LINKS, AddsNot, Free, Stamps, RemovesObject(subject, Some(*max), Links::Keep))
+        };
     }
 }
 

@@ -7,15 +7,16 @@ mod configuration;
 mod edit;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use portcullis_model::{Clock, Object, Relationship, RequestState, Revision, Subject, TenantId};
+use portcullis_model::{GrantFilter, Relationship, RequestState, Revision, TenantId, TupleFilter};
 use portcullis_schema::{Change, ChangeKind, Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::idp::{Expected, Provision};
 use crate::impact::{Classifier, Difference, Use, ends_no_later};
-use crate::membership::{Bound, Containers, Graph};
-use crate::{Effect, Envelope, LockSet, Outcome, Read, State, dry_run, fencing};
+use crate::membership::LockReach;
+use crate::{Envelope, Outcome, Read, State, dry_run, fencing};
 
 /// What a command would add to the data that quotas measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,6 +88,7 @@ impl Demand {
         let classifier = Classifier::of_restrictions(state, tenant, locks.one_of_each_kind())?;
         // The last update of a relationship wins.
         let last: BTreeMap<&Relationship, &Update> = updates.iter().map(|one| (one.relationship(), one)).collect();
+        let mut reach = None;
         let mut new = 0_u64;
         let mut gone = 0;
         let mut widens = false;
@@ -107,10 +109,15 @@ impl Demand {
             let may_take = match &old {
                 Some(old) => (grows && uses.takes()) || (shrinks && uses.gives() && ends_no_later(&after, old)),
                 None if uses.has(Use::Subtracted) => true,
-                // A probe would not do: a model ignores a tuple of the wrong form, and an arrow brings in others than the subject.
-                None if uses.has(Use::LockedMembers) && (classifier.is_store() || uses.has(Use::Followed)) => true,
                 // One lock must not exempt every group and container from the quota.
-                None => uses.takes() && extends_lock(state, envelope, &locks, relationship)?,
+                None if uses.takes() => {
+                    let reach = match &mut reach {
+                        Some(reach) => reach,
+                        none => none.insert(LockReach::new(state, tenant, Arc::clone(&locks), &[])?),
+                    };
+                    !reach.through(state, relationship)?.is_empty()
+                }
+                None => false,
             };
             removes |= may_take;
             widens |= !may_take;
@@ -121,7 +128,12 @@ impl Demand {
     }
 
     fn of_schema<S: State>(state: &S, tenant: &TenantId, write: &WriteSchema) -> Read<Self> {
-        let Some(old) = state.schema(tenant)? else { return Ok(Self::BYTES) };
+        let Some(old) = state.schema(tenant)? else {
+            // A first schema may restrict what grants and groups allow by themselves.
+            let has_access = !state.live_grants(tenant, &GrantFilter::default(), 1)?.is_empty()
+                || !state.relationships(tenant, &TupleFilter::default(), 1)?.is_empty();
+            return Ok(if has_access { Self::NARROWS } else { Self::BYTES });
+        };
         // An invalid schema is refused with its own error.
         let Ok(new) = Shared::compile(Edition::LATEST, &write.text).schema() else { return Ok(Self::default()) };
         let changes = diff(&old, &new);
@@ -158,51 +170,4 @@ impl Demand {
         let adds_entry = change.expected == Expected::Absent || (change.profile.is_some() && !narrows);
         Ok(Self { adds_bytes: members.adds_bytes || adds_entry, narrows: narrows && !adds_entry, ..members })
     }
-}
-
-/// Returns whether a new relationship may bring its subject under a lock, or its resource under that of a parent.
-fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &LockSet, relationship: &Relationship) -> Read<bool> {
-    let members = Subject::Userset { object: relationship.resource.clone(), relation: relationship.relation.clone() };
-    if !locks.positions_of(&members).is_empty() {
-        return Ok(true);
-    }
-    if !matches!(relationship.subject, Subject::Object(_))
-        && may_lock_only_some(state, &envelope.tenant, locks, relationship)?
-    {
-        return Ok(true);
-    }
-    // An object stands in for the members of its userset, and one without relationships for those of a wildcard.
-    let who = &match &relationship.subject {
-        Subject::Object(object) | Subject::Userset { object, .. } => object.clone(),
-        Subject::Wildcard(of) => {
-            format!("{of}:portcullis-probe").parse::<Object>().expect("INVARIANT: the key is valid")
-        }
-    };
-    let probe = Relationship { subject: Subject::Object(who.clone()), ..relationship.clone() };
-    let effects = [Effect::PutRelationship { tenant: envelope.tenant.clone(), relationship: probe }];
-    let graph = || Graph::new(state, &envelope.tenant, Clock::from(envelope.stamp));
-    let before = graph()?;
-    let after = graph()?.after(&effects);
-    if Containers::for_locks(state, &envelope.tenant, locks)?.is_link(relationship)
-        && before.lock_on_resource(locks, who)?.is_some()
-    {
-        return Ok(true);
-    }
-    let Some(lock) = after.lock_on_subject(locks, who)? else { return Ok(false) };
-    Ok(!before.is_member(who, lock.target.as_subject(), Bound::Upper)?)
-}
-
-/// Returns whether a locked userset that reads the relation has an intersection or an exclusion. No probe then stands for a whole set.
-fn may_lock_only_some<S: State>(
-    state: &S,
-    tenant: &TenantId,
-    locks: &LockSet,
-    relationship: &Relationship,
-) -> Read<bool> {
-    let Some(schema) = state.schema(tenant)? else { return Ok(false) };
-    let written = (relationship.resource.object_type.clone(), relationship.relation.clone());
-    Ok(locks.userset_kinds().any(|(object_type, relation, _)| {
-        let read = schema.polarities([(object_type, relation.as_str())]);
-        read.positive.contains(&written) && (read.has_intersection || !read.negative.is_empty())
-    }))
 }

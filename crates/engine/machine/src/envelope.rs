@@ -221,6 +221,12 @@ pub mod since {
     pub const EARLY_REMOVALS: u32 = 13;
     /// A grant's duration counts from its start, even if that has passed.
     pub const PAST_STARTS: u32 = 13;
+    /// A lock does not refuse the deletion of a SCIM group.
+    pub const LOCKED_GROUP_DELETION: u32 = 13;
+    /// A locked group's memberships outside the lock neither refuse its deletion nor survive its offboarding.
+    pub const LINKS_INSIDE_LOCKS: u32 = 13;
+    /// An offboarding can keep the links through which bans and locks reach others.
+    pub const KEPT_LINKS: u32 = 13;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -9,6 +9,7 @@
 
 mod cache;
 mod containers;
+pub(crate) mod reach;
 mod relationships;
 mod search;
 pub(crate) mod v9;
@@ -18,8 +19,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use portcullis_model::{
-    Clock, Lock, Object, PARENT, Qualifier, RelationName, Relationship, Subject, TenantId, Timestamp, Tuple,
-    TupleFilter, limit,
+    Clock, Lock, Object, PARENT, Qualifier, RelationName, Relationship, Subject, TenantId, Tuple, TupleFilter,
+    TypeName, limit,
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
@@ -29,6 +30,7 @@ use crate::{Effect, LockSet, Read, State, since};
 pub(crate) use cache::Cache;
 use cache::GroupIndex;
 pub(crate) use containers::Containers;
+pub use reach::LockReach;
 use relationships::{Changes, Relationships};
 use search::Search;
 
@@ -74,6 +76,17 @@ pub trait GraphSource {
     fn qualifier_of(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Qualifier>>;
     /// Up to `max` tuples that match.
     fn tuples_of(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>>;
+    /// Up to `max` of the matching relationships that pass a test.
+    fn links_of(
+        &self,
+        tenant: &TenantId,
+        filter: &TupleFilter,
+        max: usize,
+        is_link: &dyn Fn(&Relationship) -> bool,
+    ) -> Read<Vec<Relationship>> {
+        let all = self.tuples_of(tenant, filter, u32::MAX as usize)?;
+        Ok(all.into_iter().map(|tuple| tuple.relationship).filter(is_link).take(max).collect())
+    }
     /// The edition that decides which stored contexts a model allows. Commands need one that every node has.
     fn edition_of_contexts(&self) -> Read<Edition> {
         Ok(Edition::LATEST)
@@ -81,6 +94,14 @@ pub trait GraphSource {
     /// The models that a store's newest one has replaced, under which its locks apply too.
     fn older_models_of(&self, _tenant: &TenantId) -> Read<Vec<Schema>> {
         Ok(Vec::new())
+    }
+    /// All the schemas under which the tenant's locks apply, in an order that differs between nodes.
+    fn schemas_of(&self, tenant: &TenantId) -> Read<Vec<Schema>> {
+        let mut schemas = Vec::from_iter(self.schema_of(tenant)?);
+        if schemas.iter().any(Schema::is_model) {
+            schemas.extend(self.older_models_of(tenant)?);
+        }
+        Ok(schemas)
     }
 }
 
@@ -95,6 +116,17 @@ impl<S: State> GraphSource for S {
 
     fn tuples_of(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Tuple>> {
         self.tuples_where(tenant, filter, max, &|_| true)
+    }
+
+    fn links_of(
+        &self,
+        tenant: &TenantId,
+        filter: &TupleFilter,
+        max: usize,
+        is_link: &dyn Fn(&Relationship) -> bool,
+    ) -> Read<Vec<Relationship>> {
+        let tuples = self.tuples_where(tenant, filter, max, &|tuple| is_link(&tuple.relationship))?;
+        Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
     }
 
     fn edition_of_contexts(&self) -> Read<Edition> {
@@ -117,6 +149,8 @@ pub struct Graph<'a, S> {
     is_older: bool,
     /// The groups in the token of the subject that is asked about.
     token_groups: &'a [Object],
+    /// Containers besides those that `schema` declares.
+    more_containers: Option<&'a BTreeSet<(TypeName, RelationName)>>,
 }
 
 impl<'a, S: State> Graph<'a, S> {
@@ -155,6 +189,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
             has_new_schema: false,
             is_older: false,
             token_groups: &[],
+            more_containers: None,
         })
     }
 
@@ -172,7 +207,8 @@ impl<'a, S: GraphSource> Graph<'a, S> {
     }
 
     /// Returns the graph once the effects are applied.
-    pub(crate) fn after(mut self, effects: &'a [Effect]) -> Self {
+    #[must_use]
+    pub fn after(mut self, effects: &'a [Effect]) -> Self {
         let tenant = self.relationships.tenant;
         for effect in effects {
             if let Effect::PutSchema { tenant: of, schema } = effect
@@ -252,7 +288,8 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let schema =
             self.schema.iter().filter(|_| self.relationships.edition >= Edition::of(since::DECLARED_CONTAINERS));
         let declared = schema.flat_map(|schema| schema.declared_containers(&object.object_type));
-        PARENT.parse().into_iter().chain(declared.cloned())
+        let more = self.more_containers.into_iter().flatten().filter(|(of, _)| *of == object.object_type);
+        PARENT.parse().into_iter().chain(declared.chain(more.map(|(_, name)| name)).cloned())
     }
 
     /// Returns the objects that may be above `inner`, as far as the limit on work allows.
@@ -345,11 +382,9 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         effects: &'a [Effect],
     ) -> Read<Option<&'l Lock>> {
         let Relationships { state, tenant, .. } = self.relationships;
-        // At this time every expiration is uncertain. Otherwise a subject could keep only a membership that expires, and wait.
-        let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
         let graph = || -> Read<Self> {
             let schema = if self.is_older { self.schema.clone() } else { state.schema_of(tenant)? };
-            Ok(Self { is_older: self.is_older, ..self.variant(schema, clock)? })
+            Ok(Self { is_older: self.is_older, ..self.variant(schema, reach::END_OF_TIME)? })
         };
         let earlier = graph()?;
         let mut before = Search::new(&earlier, who, Bound::Upper);

@@ -328,8 +328,8 @@ pub enum Refusal {
     #[error(transparent)]
     Configuration(crate::configuration::Refusal),
     #[error(
-        "lock `{id}` applies through `{link}`, so this change could lift a part of it: remove the lock first, or delete \
-         such relationships yourself"
+        "lock `{id}` applies through `{link}`, so this change could lift a part of it: delete the contents first, and \
+         remove the lock last"
     )]
     LockPath { id: LockId, link: Box<Relationship> },
     #[error(

@@ -7,10 +7,11 @@
 //! Expirations are left out: the restored cluster repeats them by its own clock. So are imports, which fill a new
 //! tenant.
 
+mod added;
 mod expiry;
 mod intent;
-mod lock_reach;
 mod reapply;
+mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,11 +25,13 @@ use portcullis_schema::{Edition, Schema, Shared};
 use crate::command::Stop;
 use crate::command::declaration::Intent;
 use crate::elevation::{Elevation, Put};
+use crate::membership::LockReach;
 use crate::openfga::{self, Exclusions};
 use crate::{Change, Command, Effect, Read, State, WebhookEffect, inert_effect};
+use added::{Added, WithAdded};
 use expiry::EarlyEnds;
-use lock_reach::{Added, LockReach};
 pub use reapply::{Conflict, Reapplication};
+pub use request::{Force, Request};
 
 /// What the changes after the restore point contain.
 #[derive(Clone, Default)]
@@ -72,7 +75,7 @@ pub struct Removals {
     /// Whether some schema subtracts a relation.
     exclusions: BTreeMap<(TenantId, TypeName, RelationName), bool>,
     /// What the restored and the later locks cover.
-    locks: BTreeMap<TenantId, LockReach>,
+    locks: BTreeMap<TenantId, (LockReach, Added)>,
     /// The restored relationships that have been deleted, and not written since. That write is an addition.
     deleted: BTreeSet<(TenantId, Relationship)>,
     /// The restored relationships that were deleted or rewritten at any time, and the tenants that were dropped.
@@ -112,17 +115,6 @@ impl Survey {
     /// Returns the erased subjects, each with the revision of its last erasure record.
     pub fn erased(&self) -> &BTreeMap<Object, Revision> {
         &self.erased
-    }
-}
-
-/// Returns the object whose relationships a command deletes without naming them.
-#[expect(clippy::wildcard_enum_match_arm, reason = "only these commands respect the paths of locks")]
-fn removed_object(command: &Command) -> Option<&Object> {
-    match command {
-        Command::OffboardSubject(it) => Some(&it.subject),
-        Command::DeleteObject(it) => Some(&it.object),
-        Command::Idp(step) if let crate::idp::IdpCommand::Deprovision(it) = &**step => Some(&it.object),
-        _ => None,
     }
 }
 
@@ -179,6 +171,7 @@ impl Removals {
                 self.deleted.remove(&(tenant.clone(), relationship.clone()));
             }
         }
+        let removed_object = change.command.request(&change.tenant).object;
         for mut effect in unmet {
             // Removing `document#view` from `document#*` is refused, and the role keeps the permission.
             if let Effect::PutRole { tenant, role } = &mut effect
@@ -198,8 +191,9 @@ impl Removals {
             }
             // Had the link existed, the command would have kept it, or been refused.
             if let Effect::DeleteRelationship { tenant, relationship } = &effect
-                && removed_object(&change.command).is_some_and(|object| *object != relationship.resource)
-                && self.lock_reach(state, tenant)?.passes_through(state, tenant, relationship)?
+                && removed_object.is_some_and(|(object, _)| *object != relationship.resource)
+                && let (reach, added) = self.lock_reach(state, tenant)?
+                && !reach.around(&WithAdded(state, added), relationship)?.is_empty()
             {
                 continue;
             }
@@ -333,17 +327,18 @@ impl Removals {
         if self.is_exclusion(state, tenant, added)? {
             return Ok(Some(format!("added the exclusion {added}")));
         }
-        let is_extended = self.lock_reach(state, tenant)?.is_extended_by(state, tenant, added)?;
+        let (reach, all_added) = self.lock_reach(state, tenant)?;
+        let is_extended = !reach.through(&WithAdded(state, all_added), added)?.is_empty();
         Ok(is_extended.then(|| format!("added {added}, which extends a lock and may also add access")))
     }
 
-    fn lock_reach<S: State>(&mut self, state: &S, tenant: &TenantId) -> Read<&LockReach> {
+    fn lock_reach<S: State>(&mut self, state: &S, tenant: &TenantId) -> Read<&(LockReach, Added)> {
         if !self.locks.contains_key(tenant) {
             let later = self.survey.locks.get(tenant).cloned().unwrap_or_default();
-            let locks = [state.locks(tenant)?.to_vec(), later].concat();
+            let locks = Arc::new(state.locks(tenant)?.iter().cloned().chain(later).collect());
             let added = self.survey.added.remove(tenant).unwrap_or_default();
             let schemas = self.survey.schemas.get(tenant).map_or(&[][..], Vec::as_slice);
-            self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &locks, added, schemas)?);
+            self.locks.insert(tenant.clone(), (LockReach::new(state, tenant, locks, schemas)?, added));
         }
         Ok(&self.locks[tenant])
     }

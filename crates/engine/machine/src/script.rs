@@ -34,7 +34,7 @@
 //! - `expire-relationships` takes the tenant, relationship and expiry of each.
 //! - `create-lock` takes an id, a target, and `until TIME` or `for 90s`; `expire-locks` takes the tenant, id and
 //!   version of each.
-//! - `offboard-subject` takes a subject and the maximum number of items to end.
+//! - `offboard-subject` takes a subject, the maximum number of items to end, and optionally `keep-links`.
 //! - `create-join-token ID SECRET until TIME` and `admit-by-token NODE ID SECRET` accept any word as the secret.
 //! - `install-authority` and `drop-authority` accept any word as an authority, and `rotate-signing-key` any word as a
 //!   key.

@@ -57,6 +57,14 @@ pub fn is_container_link<'a>(schemas: impl IntoIterator<Item = &'a Schema>, rela
         || schemas.into_iter().any(|schema| schema.is_container(&resource.object_type, relation.as_str()))
 }
 
+/// Returns whether a lock or a ban can reach others than its subject through a relationship: it is a link to a container, or an arrow
+/// follows it in a subtracted part of a permission.
+pub fn is_restricting_link(schemas: &[Schema], relationship: &Relationship) -> bool {
+    let (of, name) = (&relationship.resource.object_type, relationship.relation.as_str());
+    is_container_link(schemas, relationship)
+        || schemas.iter().any(|schema| schema.takes_away(of, name) && schema.is_followed(of, name))
+}
+
 /// Returns whether adding a relationship may bring a member or a descendant under one of the locks.
 pub fn may_extend_lock<'a>(
     schemas: impl IntoIterator<Item = &'a Schema>,

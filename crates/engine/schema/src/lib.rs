@@ -49,7 +49,7 @@ mod wording_v8;
 pub use bypass::Bypass;
 pub use caveat::{Caveat, Parameter, ParameterType};
 pub use compile::{compile, compile_in};
-pub use containers::{CONTAINERS, is_container_link, may_extend_lock};
+pub use containers::{CONTAINERS, is_container_link, is_restricting_link, may_extend_lock};
 pub use dependency::Reference;
 pub use diff::{Change, ChangeKind, diff};
 pub use expression::{Arrow, ArrowHop, Expression, Mode};

@@ -8,10 +8,11 @@ use clap::Args;
 use portcullis_cli::{Global, output};
 use portcullis_client::v1::OffboardedKind;
 use portcullis_client::{Client, Error, v1};
-use portcullis_model::Object;
-use portcullis_schema::{Definition, Member, compile};
+use portcullis_model::{Object, Relationship};
+use portcullis_schema::{Definition, Member, compile, is_restricting_link};
 
 use super::all_tenants::{self, SYSTEM};
+use super::pages::all_pages;
 use super::warnings::or_unknown;
 use super::{coverage, write_options};
 use crate::args::Write;
@@ -30,6 +31,9 @@ pub(crate) struct Offboard {
     /// Leave the subject's API keys, tokens and certificates valid, because it stays in other tenants.
     #[arg(long, conflicts_with = "all_tenants")]
     keep_credentials: bool,
+    /// Keep, and list, the links through which a ban or a later lock reaches others, such as `project:apollo#parent@org:acme`.
+    #[arg(long)]
+    keep_links: bool,
     #[command(flatten)]
     write: Write,
 }
@@ -40,15 +44,16 @@ struct Ended {
     rows: Vec<Vec<String>>,
     seen: HashSet<Vec<String>>,
     has_kept: bool,
+    keeps_links: bool,
 }
 
 /// Runs the command. What was ended is printed even if a later step fails.
 pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) -> anyhow::Result<()> {
-    let Offboard { subject, all_tenants, dry_run, keep_credentials, write } = offboard;
+    let Offboard { subject, all_tenants, dry_run, keep_credentials, keep_links, write } = offboard;
     let subject = subject.to_string();
     let options = Some(write_options(write));
     let request = v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, options };
-    let ended = RefCell::new(Ended::default());
+    let ended = RefCell::new(Ended { keeps_links: keep_links, ..Ended::default() });
     let result = if all_tenants {
         everywhere(client, request, &ended).await
     } else {
@@ -103,8 +108,15 @@ async fn from_tenant(
     ended: &RefCell<Ended>,
 ) -> Result<(), Error> {
     tenant.clone_into(&mut request.tenant);
+    let keeps_links = ended.borrow().keeps_links;
+    let mut has_warned = keeps_links;
     loop {
-        let response = client.offboard_subject(request.clone()).await?;
+        let response = if keeps_links {
+            client.offboard_subject_keeping_links(request.clone()).await?
+        } else {
+            client.offboard_subject(request.clone()).await?
+        };
+        has_warned = has_warned || warn_about_links(client, &request, &response).await;
         ended.borrow_mut().add([&response.tenant, "deactivation", &request.subject]);
         for item in &response.items {
             ended.borrow_mut().add([&item.tenant, kind(item), &item.id]);
@@ -120,7 +132,7 @@ async fn from_tenant(
             eprintln!("warning: tenant `{}` has more items than are listed", response.tenant);
         }
         if !response.more {
-            warn_about_kept(client, &request, &response, ended).await;
+            report_kept(client, &request, &response, ended).await;
         }
         if !response.more || request.dry_run {
             return Ok(());
@@ -192,22 +204,58 @@ async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<S
     None
 }
 
-/// The response cannot name the relationships that were kept for a lock. The offboarding has succeeded, so a failed read only warns.
-async fn warn_about_kept(
+/// Warns of the deleted links that carried a restriction to others, and returns whether there were any.
+async fn warn_about_links(
+    client: &Client,
+    request: &v1::OffboardSubjectRequest,
+    response: &v1::OffboardSubjectResponse,
+) -> bool {
+    let deleted = response.items.iter().filter(|item| item.kind() == OffboardedKind::Relationship);
+    let mut links: Vec<Relationship> = deleted.filter_map(|item| item.id.parse().ok()).collect();
+    if links.is_empty() {
+        return false;
+    }
+    let read = v1::ReadSchemaRequest { tenant: request.tenant.clone(), ..Default::default() };
+    let stored = or_unknown(client.read_schema(read).await, "a deleted link carried a ban");
+    let schemas = Vec::from_iter(compile(&stored.schema).ok());
+    links.retain(|link| is_restricting_link(&schemas, link));
+    let Some(example) = links.first() else { return false };
+    let (verb, remedy) = if request.dry_run {
+        ("would be", "pass --keep-links to keep them")
+    } else {
+        ("were", "write them again with `relationship touch`, and pass --keep-links next time")
+    };
+    output::warnings(&[format!(
+        "links such as `{example}` {verb} deleted in tenant `{}`. Without them, neither a ban nor a later lock reaches others through \
+         `{}`, so they may gain or keep access: {remedy}",
+        response.tenant, request.subject
+    )]);
+    true
+}
+
+/// The response cannot name the relationships that were kept. The offboarding has succeeded, so a failed read only warns.
+async fn report_kept(
     client: &Client,
     request: &v1::OffboardSubjectRequest,
     response: &v1::OffboardSubjectResponse,
     ended: &RefCell<Ended>,
 ) {
-    // A dry run has left the relationships that it lists. Those lack their caveats.
-    let is_kept =
-        |stored: &&String| !response.items.iter().any(|item| stored.split('[').next() == Some(item.id.as_str()));
     let filter = Some(v1::RelationshipFilter { subject: request.subject.clone(), ..Default::default() });
     let read =
         v1::ReadRelationshipsRequest { tenant: request.tenant.clone(), filter, page_size: 1_000, ..Default::default() };
-    let left = or_unknown(client.read_relationships(read).await, "relationships were kept for a lock");
-    if let Some(example) = left.relationships.iter().find(is_kept) {
-        ended.borrow_mut().has_kept = true;
+    let mut kept: Vec<String> =
+        or_unknown(all_pages!(client.read_relationships(read).relationships), "relationships were kept");
+    // A dry run has left the relationships that it lists. Those lack their caveats.
+    let listed: HashSet<&str> = response.items.iter().map(|item| item.id.as_str()).collect();
+    kept.retain(|stored| stored.split('[').next().is_some_and(|plain| !listed.contains(plain)));
+    let Some(example) = kept.first() else { return };
+    let mut ended = ended.borrow_mut();
+    ended.has_kept = true;
+    if ended.keeps_links {
+        for link in &kept {
+            ended.add([&response.tenant, "kept", link]);
+        }
+    } else {
         eprintln!(
             "warning: relationships such as `{example}` remain, because a lock applies through them. Offboarding does not \
              close what the subject contains: delete those objects before you remove the lock"

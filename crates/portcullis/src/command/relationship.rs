@@ -1,6 +1,7 @@
 //! `portcullis relationship`.
 
 mod reconcile;
+mod unlocked;
 
 use std::num::NonZeroU32;
 use std::process::ExitCode;
@@ -9,10 +10,11 @@ use clap::Subcommand;
 use futures::TryStreamExt;
 use portcullis_cli::{Global, Output, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_machine::command::check_filter;
-use portcullis_model::{Object, RelationName, Tuple, TupleFilter};
+use portcullis_machine::command::{check_filter, of_resource};
+use portcullis_model::{Object, RelationName, Subject, SubjectFilter, Tuple, TupleFilter};
 use portcullis_schema::{Schema, compile};
 use portcullis_wire::wire_tuple_filter;
+use unlocked::Deleted;
 use v1::relationship_update::Operation;
 
 use super::{import, revision, schema, write_options};
@@ -135,6 +137,9 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
                 let more = if answer.more { ", more match" } else { "" };
                 format!("{} deleted at revision {}{more}", answer.deleted, revision(answer.position.as_ref()))
             });
+            if answer.deleted > 0 {
+                unlocked::warn(client, answer.position.as_ref(), Deleted::Matching(filter)).await;
+            }
             Ok(())
         }
         Command::Replace { resource, relation, subjects, none: _, write } => {
@@ -145,18 +150,28 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
                 subjects,
                 options: Some(write_options(write)),
             };
-            output::one(output, &client.replace_subjects(request).await.map_err(in_steps)?, |answer| {
-                counts(answer.created, answer.deleted, answer.position.as_ref())
-            });
+            let answer = client.replace_subjects(request).await.map_err(in_steps)?;
+            output::one(output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
+            if answer.deleted > 0 {
+                let filter = TupleFilter { relation: Some(relation), ..of_resource(&resource) };
+                unlocked::warn(client, answer.position.as_ref(), Deleted::Matching(filter)).await;
+            }
             Ok(())
         }
         Command::DeleteObject { object, write } => {
             let options = Some(write_options(write));
             let request = v1::DeleteObjectRequest { tenant: String::new(), object: object.to_string(), options };
-            output::one(output, &client.delete_object(request).await.map_err(in_steps)?, |answer| {
+            let answer = client.delete_object(request).await.map_err(in_steps)?;
+            output::one(output, &answer, |answer| {
                 let at = revision(answer.position.as_ref());
                 format!("{} relationships deleted, {} grants revoked at revision {at}", answer.deleted, answer.revoked)
             });
+            // The object's own links are gone with its access, but a wildcard or a token may still admit it as a subject.
+            if answer.deleted > 0 {
+                let subject = Some(SubjectFilter::from(&Subject::Object(object)));
+                let memberships = Deleted::Matching(TupleFilter { subject, ..TupleFilter::default() });
+                unlocked::warn(client, answer.position.as_ref(), memberships).await;
+            }
             Ok(())
         }
         Command::Reconcile(command) => return Box::pin(reconcile::run(client, global, command)).await,
@@ -185,6 +200,10 @@ async fn update(
     };
     let answer = client.write_relationships(request).await?;
     output::one(output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
+    if answer.deleted > 0 {
+        let named = relationships.iter().map(|tuple| tuple.relationship.clone()).collect();
+        unlocked::warn(client, answer.position.as_ref(), Deleted::Named(named)).await;
+    }
     Ok(())
 }
 

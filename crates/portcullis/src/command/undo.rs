@@ -4,6 +4,7 @@
 //! neither end state allows. A run keeps no state: the next one finds its writes in the audit log.
 
 mod history;
+mod locks;
 mod record;
 
 use std::collections::BTreeSet;
@@ -41,12 +42,15 @@ pub(crate) struct Flags {
     /// Continue even if a ban or another restriction cannot be restored, which may give too much access.
     #[arg(long)]
     allow_partial: bool,
+    /// Exit with 1 if a relationship or a grant that the mistake added stays in place.
+    #[arg(long)]
+    require_complete: bool,
     #[command(flatten)]
     annotations: Annotations,
 }
 
 pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
-    let Flags { revision, dry_run, yes, allow_partial, annotations } = flags;
+    let Flags { revision, dry_run, yes, allow_partial, require_complete, annotations } = flags;
     let mut options = v1::WriteOptions::from(annotations);
     ensure!(
         options.metadata.is_empty() || options.metadata.trim_start().starts_with('{'),
@@ -58,9 +62,10 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
 
     let mut history =
         History::read(client, global, revision).await.with_context(|| format!("cannot undo revision {revision}"))?;
-    let access = rehearse(client, global, &mut history.items).await.context(UNCHANGED)?;
+    let access = rehearse(client, global, &mut history).await.context(UNCHANGED)?;
     let planned: Vec<usize> = (0..history.items.len()).filter(|at| history.items[*at].is_planned()).collect();
     print_plan(global.output, &history, &access, dry_run);
+    let is_incomplete = history.warn_of_additions(client, global).await.context(UNCHANGED)?;
     if !allow_partial {
         history.check_left_out(client, global).await.context(UNCHANGED)?;
     }
@@ -76,7 +81,7 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
         check_grant_quotas(client, global, new_grants as u64).await?;
         format!("{} to undo, {rest}; {UNCHANGED}", planned.len())
     } else {
-        write(client, &mut history, &planned, plan, &options).await?;
+        write(client, global, &mut history, &planned, plan, &options).await?;
         format!("{} undone, {rest}", planned.len())
     };
     if new_grants > 0 {
@@ -86,7 +91,8 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
         Output::Table => output::line(summary),
         Output::Json | Output::Csv => eprintln!("{summary}"),
     }
-    Ok(if dry_run && !planned.is_empty() { ExitCode::from(output::DIFFERS) } else { ExitCode::SUCCESS })
+    let differs = (dry_run && !planned.is_empty()) || (require_complete && is_incomplete);
+    Ok(if differs { ExitCode::from(output::DIFFERS) } else { ExitCode::SUCCESS })
 }
 
 /// Returns the ids of the live grants that undos have made from an ended one.
@@ -101,11 +107,16 @@ pub(super) async fn live_copies(client: &Client, id: &str) -> anyhow::Result<Vec
 
 /// Makes the writes on a copy of the tenant. A refused grant is left out. A refused relationship stops the undo, because it may be
 /// a ban that the others need.
-async fn rehearse(client: &Client, global: &Global, items: &mut [Item]) -> anyhow::Result<Comparison> {
-    if !items.iter().any(Item::is_planned) {
+async fn rehearse(client: &Client, global: &Global, history: &mut History) -> anyhow::Result<Comparison> {
+    if !history.items.iter().any(Item::is_planned) {
         return Ok(Comparison::default());
     }
     let mut preview = Preview::read(client, global).await?;
+    match preview.whole_copy() {
+        Some((state, tenant)) => locks::compare(history, state, tenant)?,
+        None => locks::guess(history, client, global).await?,
+    }
+    let items = &mut history.items;
     let updates = updates(items);
     if !updates.is_empty() {
         preview.write(Command::WriteRelationships(WriteRelationships { updates }))?.map_err(|refusal| {
@@ -140,6 +151,7 @@ async fn rehearse(client: &Client, global: &Global, items: &mut [Item]) -> anyho
 /// Writes the items at `planned`. No precondition can see a removal that finds nothing, so the log is read again around the writes.
 async fn write(
     client: &Client,
+    global: &Global,
     history: &mut History,
     planned: &[usize],
     plan: UpdatePlan<'_>,
@@ -162,7 +174,7 @@ async fn write(
             client.revoke_grants(request).await.context(INCOMPLETE)?;
         }
     }
-    let mut written = plan.write().await;
+    let (_, mut written) = plan.write(global).await;
     for at in planned {
         if let Step::Grant { old, id } = &history.items[*at].step
             && written.is_ok()

@@ -1,12 +1,15 @@
 //! Writes updates of relationships, so that no revision on the way allows what neither end state allows.
 //! [`portcullis_sync::order`] explains the order.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, bail, ensure};
 use portcullis_cli::{Global, values};
-use portcullis_client::{Client, Kind, v1};
+use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_machine::command::{Update, WriteRelationships};
 use portcullis_machine::{Command, Impact};
-use portcullis_model::{TenantId, limit};
+use portcullis_model::{Subject, TenantId, limit};
+use portcullis_schema::{Schema, compile, is_container_link};
 use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, lacks_room, wire_update, with_impact};
 use portcullis_wire::Message;
 
@@ -20,8 +23,7 @@ pub(super) struct UpdatePlan<'a> {
     updates: Vec<Update>,
     /// The positions of the updates in each write.
     writes: Vec<Vec<usize>>,
-    /// What is written instead if a large single write is refused for lack of room, which must not keep access in place.
-    removals: Vec<Vec<usize>>,
+    batch: Limit,
 }
 
 impl<'a> UpdatePlan<'a> {
@@ -36,20 +38,11 @@ impl<'a> UpdatePlan<'a> {
         let bytes = limit::MESSAGE_BYTES_MAX.saturating_sub(options.encoded_len() + ENVELOPE_BYTES);
         let batch = Limit { updates: limit::UPDATES_MAX, bytes };
         let mut writes = batch.split(&updates, 0..updates.len());
-        let mut removals = Vec::new();
         if writes.len() > 1 {
             let (impacts, updates_max) = classify(client, global, &updates).await?;
             writes = order(&updates, &impacts, Limit { updates: updates_max, bytes }, batch)?;
-            if writes.len() == 1 {
-                removals = batch.split(&updates, with_impact(&updates, &impacts, Impact::Takes));
-                // These include a store's bans, and new members of banned groups.
-                let both = with_impact(&updates, &impacts, Impact::Both);
-                if (1..updates.len()).contains(&both.len()) {
-                    removals.push(both);
-                }
-            }
         }
-        Ok(Self { client, options, updates, writes, removals })
+        Ok(Self { client, options, updates, writes, batch })
     }
 
     /// Fails if a quota has no room for the updates. For dry runs.
@@ -59,58 +52,119 @@ impl<'a> UpdatePlan<'a> {
         check_quotas(self.client, global, count, || Ok(command)).await
     }
 
-    /// Makes the writes. An error says how far they got.
-    pub(super) async fn write(self) -> anyhow::Result<()> {
+    /// Makes the writes. Returns the position of the first, and an error that says how far they got.
+    pub(super) async fn write(self, global: &Global) -> (Option<v1::Position>, anyhow::Result<()>) {
+        let mut first = None;
         let mut done = 0;
-        let mut result = self.send(&self.writes, &mut done).await;
-        if result.as_ref().is_err_and(lacks_room) {
-            result = self.send(&self.removals, &mut done).await.and(result);
+        let mut send = async |updates: &[Update]| {
+            let request = v1::WriteRelationshipsRequest {
+                tenant: String::new(),
+                updates: updates.iter().map(wire_update).collect(),
+                options: Some(self.options.clone()),
+            };
+            let position = self.client.write_relationships(request).await?.position;
+            first = first.take().or(position);
+            done += updates.len();
+            anyhow::Ok(())
+        };
+        let mut result = Ok(());
+        for write in &self.writes {
+            if result.is_ok() {
+                result = send(&select(&self.updates, write)).await;
+            }
+        }
+        if result.as_ref().is_err_and(is_out_of_room) {
+            result = write_removals(self.client, global, &self.updates, self.batch, send).await.and(result);
         }
         let total = self.updates.len();
-        let Err(error) = result else { return Ok(()) };
-        let progress = match (done, matches!(error.kind(), Kind::Unavailable | Kind::Internal)) {
+        let is_unknown = |error: &anyhow::Error| {
+            error.downcast_ref().is_some_and(|it: &Error| matches!(it.kind(), Kind::Unavailable | Kind::Internal))
+        };
+        let progress = match (done, result.as_ref().is_err_and(is_unknown)) {
             (0, false) => "nothing was written".to_owned(),
             (0, true) => "the changes may have been written: run it again".to_owned(),
             _ => format!("at least {done} of {total} changes were written: remove the cause, and run it again"),
         };
-        Err(error).context(progress)
+        (first, result.context(progress))
     }
+}
 
-    async fn send(&self, writes: &[Vec<usize>], done: &mut usize) -> Result<(), portcullis_client::Error> {
-        for write in writes {
-            let updates = write.iter().map(|at| wire_update(&self.updates[*at])).collect();
-            let options = Some(self.options.clone());
-            self.client
-                .write_relationships(v1::WriteRelationshipsRequest { tenant: String::new(), updates, options })
-                .await?;
-            *done += write.len();
-        }
-        Ok(())
+pub(super) fn is_out_of_room(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(lacks_room)
+}
+
+/// Writes those of the updates that are safe without the others, because a lack of room must not keep access in place. `send` makes
+/// one write.
+pub(super) async fn write_removals(
+    client: &Client,
+    global: &Global,
+    updates: &[Update],
+    batch: Limit,
+    mut send: impl AsyncFnMut(&[Update]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let Phases { takes, both, is_atomic, .. } = Phases::new(client, global, updates).await?;
+    for write in batch.split(&takes, 0..takes.len()) {
+        send(&select(&takes, &write)).await?;
     }
+    // These include a store's bans, and the members of groups of which one is banned or locked.
+    if is_atomic {
+        match send(&both).await {
+            Err(error) if is_out_of_room(&error) => {}
+            result => return result,
+        }
+    }
+    let schema = super::schema::stored(client).await?.map(|text| compile(&text)).transpose()?;
+    for leaver in leavers(schema.as_slice(), &both, batch) {
+        send(&leaver).await?;
+    }
+    Ok(())
+}
+
+/// Returns the writes that give some subjects their end state by deletions alone. There are none unless each update concerns only its
+/// own subject.
+fn leavers(schemas: &[Schema], updates: &[Update], batch: Limit) -> Vec<Vec<Update>> {
+    let mut by_subject: BTreeMap<&Subject, Vec<Update>> = BTreeMap::new();
+    for update in updates {
+        let link = update.relationship();
+        let is_followed = |schema: &Schema| schema.is_followed(&link.resource.object_type, link.relation.as_str());
+        if !matches!(link.subject, Subject::Object(_))
+            || is_container_link(schemas, link)
+            || schemas.iter().any(is_followed)
+        {
+            return Vec::new();
+        }
+        by_subject.entry(&link.subject).or_default().push(update.clone());
+    }
+    let mut writes: Vec<Vec<Update>> = Vec::new();
+    for own in by_subject.into_values().filter(|own| own.iter().all(|it| matches!(it, Update::Delete(_)))) {
+        match writes.last_mut() {
+            Some(last) if last.len() + own.len() <= batch.updates => last.extend(own),
+            Some(_) | None => writes.push(own),
+        }
+    }
+    writes
+}
+
+fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {
+    positions.iter().map(|at| updates[*at].clone()).collect()
 }
 
 /// Updates in their safe order, for a caller that writes through another API.
 pub(super) struct Phases {
     pub(super) takes: Vec<Update>,
     pub(super) both: Vec<Update>,
-    /// The one write of `both`, if they fit.
-    pub(super) atomic: Option<v1::WriteRelationshipsRequest>,
+    /// Whether there are some in `both`, and they fit in one write.
+    pub(super) is_atomic: bool,
     pub(super) gives: Vec<Update>,
 }
 
 impl Phases {
     pub(super) async fn new(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Self> {
         let (impacts, updates_max) = classify(client, global, updates).await?;
-        let of = |impact| -> Vec<Update> {
-            with_impact(updates, &impacts, impact).into_iter().map(|at| updates[at].clone()).collect()
-        };
+        let of = |impact| select(updates, &with_impact(updates, &impacts, impact));
         let both = of(Impact::Both);
-        let fits = Limit { updates: updates_max, ..BATCH }.split(&both, 0..both.len()).len() == 1;
-        let atomic = fits.then(|| v1::WriteRelationshipsRequest {
-            updates: both.iter().map(wire_update).collect(),
-            ..Default::default()
-        });
-        Ok(Self { takes: of(Impact::Takes), both, atomic, gives: [of(Impact::Gives), of(Impact::None)].concat() })
+        let is_atomic = Limit { updates: updates_max, ..BATCH }.split(&both, 0..both.len()).len() == 1;
+        Ok(Self { takes: of(Impact::Takes), both, is_atomic, gives: [of(Impact::Gives), of(Impact::None)].concat() })
     }
 }
 

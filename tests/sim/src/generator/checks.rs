@@ -41,6 +41,7 @@ const OF_CALLS: &[CallRule] = &[
 const OF_CHANGES: &[ChangeRule] = &[
     ("no command breaks an invariant", writes::keeps_invariants),
     ("no side effect lifts a lock", writes::side_effect_lifts_no_lock),
+    ("a tenant's command can be read from its audit record", writes::description_is_readable),
     ("a fencing token writes only its own empty role", writes::fencing_writes_only_its_role),
     ("a dry run changes nothing", writes::dry_run_is_dry),
     ("a write commits only while its caller is admitted", admission::holds_at_commit),
@@ -131,7 +132,7 @@ impl Answered<'_> {
         let Some(revision) = self.reply.revision() else { return true };
         // These may have several commits, and name only the last.
         let (name, is_in_shard) = (self.call.method.name(), self.ledger.latest().progress.is_some());
-        let has_steps = name == "OffboardSubject" || (name == "DeleteTenant" && is_in_shard);
+        let has_steps = name.starts_with("OffboardSubject") || (name == "DeleteTenant" && is_in_shard);
         let first = if has_steps { self.revisions.0.min(revision) } else { revision };
         self.earlier.is_some() || self.ledger.between(first, revision).iter().any(|(_, state)| is_so(state))
     }

@@ -169,7 +169,7 @@ pub(super) fn is_in_force_everywhere(ledgers: &Ledgers, call: &Call, written: u6
     let [(_, before), (_, after)] = states else { return Ok(()) };
     // The end of rights over a tenant of the root leaves no access in another shard.
     let is_local = |row: &String| {
-        call.method.path.ends_with("/OffboardSubject") && row.contains(&format!("\"tenant:{}\"", call.tenant))
+        call.method.path.contains("/OffboardSubject") && row.contains(&format!("\"tenant:{}\"", call.tenant))
     };
     let live = &ledgers[&ROOT_GROUP].latest().shards;
     if live.is_empty() || rows(before).symmetric_difference(&rows(after)).all(is_local) {

@@ -120,6 +120,7 @@ fn only_restricts(command: &Command) -> bool {
             | Command::CreateLock(_)
             | Command::DeactivateSubject(_)
             | Command::OffboardSubject(_)
+            | Command::OffboardKeepingLinks(_)
             | Command::Elevate(
                 Elevation::End(EndGrant { how: Ending::Relinquish, .. }) | Elevation::Close(_) | Elevation::Revoke(_)
             )

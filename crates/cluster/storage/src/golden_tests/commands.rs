@@ -9,10 +9,10 @@ use portcullis_machine::command::{
     CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteObject,
     DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd,
     DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise,
-    InstallAuthority, NoteDeliveries, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents,
-    ReplaceSubjects, ResetTime, RestoreCluster, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
-    RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Succession, Update,
-    UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    InstallAuthority, NoteDeliveries, OffboardKeepingLinks, OffboardSubject, RaiseAlert, RaiseVersion,
+    ReactivateSubject, RedeliverEvents, ReplaceSubjects, ResetTime, RestoreCluster, RetireNode, RevokeByFilter,
+    RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases,
+    StartGrants, Succession, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::{Command, Fact, Idempotency, Observed, Precondition, Target};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
@@ -212,7 +212,10 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::WriteModel(_)) => super::openfga::write_tuples(),
         Some(Command::WriteTuples(_)) => Command::WriteAssertions(super::openfga::assertions()),
         Some(Command::WriteAssertions(_)) => super::elevation::configuration(),
-        Some(Command::ApplyConfiguration(_)) => return None,
+        Some(Command::ApplyConfiguration(_)) => Command::OffboardKeepingLinks(OffboardKeepingLinks {
+            offboarding: OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 },
+        }),
+        Some(Command::OffboardKeepingLinks(_)) => return None,
     })
 }
 

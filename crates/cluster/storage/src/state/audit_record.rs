@@ -6,6 +6,7 @@
 //! INVARIANT: neither the evidence that is returned nor the JSON contains a secret.
 
 mod describe;
+mod read;
 
 use std::borrow::Cow;
 
@@ -22,6 +23,7 @@ use super::table::Global;
 use super::tables::audit::PREVIOUS;
 use super::tables::cluster::{CHANGE, PRUNED};
 use crate::codec;
+pub use read::described_command;
 
 /// The values that a change replaced, ordered by the position of the replacing effect. Each is the effect that would
 /// write the value.

@@ -1,7 +1,9 @@
 //! The facts that each command declares, and the macro that derives everything else from them.
 
-use super::{ImportRecords, ReplaceSubjects, SetRisk, Update, WriteSchema};
-use crate::elevation::ReviewRequest;
+use portcullis_model::Object;
+
+use super::{ImportRecords, Links, ReplaceSubjects, SetRisk, Update, WriteSchema};
+use crate::elevation::{ReviewRequest, RevokeLabelled};
 use crate::idp::Provision;
 
 /// What is known about a command without reading the state. Only `parties` has a default, so a new command must decide the rest.
@@ -14,7 +16,7 @@ pub struct Declaration<'a> {
     pub quota: QuotaClass<'a>,
     pub time: TimeUse,
     pub parties: Parties,
-    pub(crate) intent: Intent,
+    pub(crate) intent: Intent<'a>,
 }
 
 /// Who must be neither locked nor deactivated.
@@ -106,23 +108,39 @@ pub enum TimeUse {
     Stamps,
 }
 
-/// What a restore to an earlier point takes a later command to have meant.
+/// What a command asks to remove, whether or not it finds anything. A restore and `undo` must not bring back what a later command
+/// would have removed, and both read this through [`Command::request`](crate::Command::request).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Intent {
-    /// Nothing: the restored cluster repeats it by its own clock, or it fills a new tenant.
+pub(crate) enum Intent<'a> {
+    /// Nothing: a restored cluster repeats it by its own clock, or it fills a new tenant.
     Ignored,
-    /// Whatever it did, if it was accepted.
+    /// Whatever it did, if it was accepted. It selects no grants or relationships to remove.
     Writes,
-    /// A removal, even if it was refused because there was nothing to remove.
+    /// Like `Writes`, and it may end or shorten any grant in its write set.
+    MayEnd,
+    /// Like `Writes`, and it may have replaced all members of a group, because its record has only the difference.
+    Provisions(&'a Provision),
+    /// A removal, even if it was refused because there was nothing to remove. It selects no grants, and no relationships but those of
+    /// its updates.
     Removes,
+    /// Like `Removes`, of the grants in its write set, under rules of its own. A restore therefore decides it again.
+    Ends,
+    /// Like `Ends`, of those that have a session or a tag.
+    EndsLabelled(&'a RevokeLabelled),
     /// Like `Removes`, of every grant and relationship in its write set.
     RemovesAll,
+    /// Like `RemovesAll`, with a limit on their number.
+    RemovesUpTo(u64),
+    /// Like `RemovesAll`, with an optional limit, and without the links through which restrictions on the object reach others.
+    RemovesObject(&'a Object, Option<u64>, Links),
 }
 
 /// The names that the rows of [`commands!`] use.
 pub(crate) mod terms {
     pub(crate) use super::Adds::{Also as AddsAlso, Not as AddsNot, Only as AddsOnly};
-    pub(crate) use super::Intent::{Ignored, Removes, RemovesAll, Writes};
+    pub(crate) use super::Intent::{
+        Ends, EndsLabelled, Ignored, MayEnd, Provisions, Removes, RemovesAll, RemovesObject, RemovesUpTo, Writes,
+    };
     pub(crate) use super::Parties::{self, Caller, CallerUnlessHolder, Everyone, Holder};
     pub(crate) use super::QuotaClass::{self as Quota, Bytes, Free, Narrows};
     pub(crate) use super::TimeUse::{Grants, Resets, Restricts, Stamps};
@@ -130,19 +148,25 @@ pub(crate) mod terms {
     pub(crate) use crate::since::*;
 
     /// Declares a command of [`Scope::Cluster`], which no quota measures.
-    pub(crate) fn cluster(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
+    pub(crate) fn cluster(since: u32, adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
         Declaration { since, scope: Scope::Cluster, adds, quota: Free, time, parties: Parties::None, intent }
     }
 
-    pub(crate) fn rights(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
+    pub(crate) fn rights(since: u32, adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
         Declaration { scope: Scope::Rights, ..cluster(since, adds, time, intent) }
     }
 
-    pub(crate) fn shard(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
+    pub(crate) fn shard(since: u32, adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
         Declaration { scope: Scope::Shard, ..cluster(since, adds, time, intent) }
     }
 
-    pub(crate) fn tenant(since: u32, adds: Adds, quota: Quota<'_>, time: TimeUse, intent: Intent) -> Declaration<'_> {
+    pub(crate) fn tenant<'a>(
+        since: u32,
+        adds: Adds,
+        quota: Quota<'a>,
+        time: TimeUse,
+        intent: Intent<'a>,
+    ) -> Declaration<'a> {
         Declaration { since, scope: Scope::Tenant, adds, quota, time, parties: Parties::None, intent }
     }
 }

@@ -127,7 +127,7 @@ commands! {
         #[strum(serialize = "EndGrant")]
         End(EndGrant) -> GrantOrRequest = {
             let (intent, parties) = match it.how {
-                Ending::Relinquish => (Removes, if it.by_right { Parties::None } else { CallerUnlessHolder }),
+                Ending::Relinquish => (Ends, if it.by_right { Parties::None } else { CallerUnlessHolder }),
                 Ending::Consume => (Writes, if it.by_right { Holder } else { Caller }),
             };
             tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(parties)
@@ -137,7 +137,7 @@ commands! {
         #[strum(serialize = "RevokeGrants")]
         Revoke(RevokeLabelled) -> Vec<GrantId> = {
             let has_label = it.session.is_some() || it.tag.is_some();
-            tenant(ELEVATION, AddsNot, Free, Stamps, if has_label { Removes } else { RemovesAll })
+            tenant(ELEVATION, AddsNot, Free, Stamps, if has_label { EndsLabelled(it) } else { RemovesAll })
         };
         #[strum(serialize = "CreateSeparation")]
         Separate(CreateSeparation) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
@@ -150,20 +150,21 @@ commands! {
             }
         };
         #[strum(serialize = "CreateExternalSubject")]
-        RegisterExternal(RegisterExternal) -> WrittenExternal = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        RegisterExternal(RegisterExternal) -> WrittenExternal = tenant(ELEVATION, AddsNot, Free, Stamps, MayEnd);
         #[strum(serialize = "UpdateExternalSubject")]
-        ChangeContract(ChangeContract) -> WrittenExternal = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        ChangeContract(ChangeContract) -> WrittenExternal =
+            tenant(ELEVATION, AddsNot, Free, Stamps, if it.until.is_some() { MayEnd } else { Writes });
         #[strum(serialize = "DeleteExternalSubject")]
         RemoveExternal(RemoveExternal) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "CreateAccessReview")]
         CreateReview(Box<CreateReview>) -> Box<AccessReview> = tenant(ELEVATION, AddsOnly, Narrows, Grants, Writes);
         #[strum(serialize = "DecideAccessReview")]
         DecideReview(DecideReview) -> Box<AccessReview> = {
-            let intent = if it.fate == portcullis_model::Fate::Revoke { Removes } else { Writes };
+            let intent = if it.fate == portcullis_model::Fate::Revoke { Ends } else { Writes };
             tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(Caller)
         };
         #[strum(serialize = "EndAccessReview")]
-        EndReview(EndReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        EndReview(EndReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, MayEnd);
         #[strum(serialize = "CompleteAccessReview")]
         CompleteReview(CompleteReview) = shard(ELEVATION, AddsNot, Stamps, Removes);
         #[strum(serialize = "PutEntitlement")]

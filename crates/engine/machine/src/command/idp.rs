@@ -44,9 +44,15 @@ commands! {
     pub enum IdpCommand as it in crate::Command::Idp {
         ConfigureScim(ConfigureScim) -> () =
             tenant(IDENTITY_PROVIDERS, if it.settings.is_some() { AddsAlso } else { AddsNot }, Free, Stamps, Writes);
-        Provision(Provision) -> () = tenant(IDENTITY_PROVIDERS, it.adds(), Quota::Members(it), Stamps, Writes);
-        Deprovision(Deprovision) -> Deleted =
-            tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, if it.max > 0 { RemovesAll } else { Writes });
+        Provision(Provision) -> () = tenant(IDENTITY_PROVIDERS, it.adds(), Quota::Members(it), Stamps, Provisions(it));
+        Deprovision(Deprovision) -> Deleted = {
+            let intent = match it.relation {
+                _ if it.max == 0 => Writes,
+                Some(_) => RemovesUpTo(it.max),
+                None => RemovesObject(&it.object, Some(it.max), crate::command::Links::Delete),
+            };
+            tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, intent)
+        };
         ConfigureTransmitter(ConfigureTransmitter) -> () = match it {
             ConfigureTransmitter::Put(transmitter) => tenant(transmitter.since(), AddsAlso, Free, Stamps, Writes),
             ConfigureTransmitter::Delete(_) => tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, Writes),

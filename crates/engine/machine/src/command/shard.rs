@@ -311,6 +311,7 @@ impl Command {
             | Self::DeleteObject(_)
             | Self::DeactivateSubject(_)
             | Self::OffboardSubject(_)
+            | Self::OffboardKeepingLinks(_)
             | Self::ApplyConfiguration(_)
             | Self::Elevate(
                 Elevation::Revoke(_)

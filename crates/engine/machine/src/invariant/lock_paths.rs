@@ -1,21 +1,21 @@
-//! Keeps a command from lifting a lock as a side effect.
+//! The refusals that keep some commands from lifting a lock as a side effect.
 //!
-//! A lock on `org:acme` reaches a project through `project:apollo#parent@org:acme`. Offboarding or deleting the organisation would
-//! delete that link too, and let the project's viewers in again while the lock is still listed. The same goes for the members of a
-//! locked group, and for a schema that drops a container. A write that names the link is no accident, and is not restricted.
+//! Offboarding or deleting a locked organisation would delete `project:apollo#parent@org:acme` too, and let the project's viewers in
+//! again while the lock is still listed. The same goes for the members of a locked group, and for a schema that drops a container.
+//!
+//! The list is closed. A lock covers what is inside its target now, and no set of refusals can keep everything inside, because
+//! leaving a group is also a revocation. These remain because logs must replay, and programs may rely on them.
 //!
 //! In doubt, and when a search reaches its limit, a relationship counts as part of a lock's path.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{
-    Lock, LockId, Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit,
-};
+use portcullis_model::{Lock, LockId, Object, Relationship, Subject, TupleFilter, TypeName};
 use portcullis_schema::{Expression, Member, Relation, Schema};
 
-use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Stop};
-use crate::membership::{Containers, Graph};
+use crate::membership::reach::{MemberSources, ReferrerSearch, Relations, has, object_of};
+use crate::membership::{Containers, Graph, GraphSource};
 use crate::{Read, Refusal, State, since};
 
 /// The locks that cover others through one object.
@@ -24,19 +24,16 @@ pub(crate) struct LockPaths<'a> {
     containers: Containers,
     /// A lock on the object or on an ancestor.
     above: Option<LockId>,
-    /// The locks on usersets that take members from the object.
-    usersets: Vec<(LockId, MemberSources)>,
+    usersets: Vec<LockedKind>,
 }
 
-/// Relations by name, and by type unless the tenant has no schema.
-type Relations = BTreeSet<(Option<TypeName>, RelationName)>;
-
-/// The relations from which one kind of userset takes its members.
-#[derive(Default)]
-struct MemberSources {
-    relations: Relations,
-    /// Those that an arrow follows.
-    followed: Relations,
+/// A kind of userset, of which a locked one takes members from the object.
+struct LockedKind {
+    lock: LockId,
+    sources: MemberSources,
+    /// The lock, if any, that takes members from each resource of which the object is a member. One that is missing counts as inside
+    /// `lock`.
+    parents: BTreeMap<Object, Option<LockId>>,
 }
 
 impl<'a> LockPaths<'a> {
@@ -57,9 +54,7 @@ impl<'a> LockPaths<'a> {
         }
         for ((object_type, relation), locked) in kinds {
             let sources = MemberSources::of(paths.containers.schemas(), object_type, relation);
-            if let Some(lock) = sources.lock_fed_by(context, object, &locked)? {
-                paths.usersets.push((lock.id.clone(), sources));
-            }
+            paths.usersets.extend(LockedKind::fed_by(context, object, sources, &locked)?);
         }
         Ok(paths)
     }
@@ -69,14 +64,18 @@ impl<'a> LockPaths<'a> {
     }
 
     /// Returns a lock that may cover others than the object through one of the relationships that name the object.
-    pub(crate) fn lock_on(&self, relationship: &Relationship) -> Option<&LockId> {
-        let is_own = relationship.resource == *self.object;
-        let is_to_child = || !is_own && self.containers.is_link(relationship);
-        self.above.as_ref().filter(|_| is_to_child()).or_else(|| {
-            let is_source = |sources: &MemberSources| {
-                has(&sources.relations, relationship) && (is_own || sources.leads_on(relationship))
-            };
-            self.usersets.iter().find(|(_, sources)| is_source(sources)).map(|(lock, _)| lock)
+    pub(crate) fn lock_on(&self, link: &Relationship) -> Option<&LockId> {
+        let is_own = link.resource == *self.object;
+        if self.above.is_some() && !is_own && self.containers.is_link(link) {
+            return self.above.as_ref();
+        }
+        self.usersets.iter().filter(|kind| has(&kind.sources.relations, link)).find_map(|kind| {
+            match kind.parents.get(&link.resource) {
+                _ if is_own => Some(&kind.lock),
+                _ if !kind.sources.leads_on(link) => None,
+                Some(lock) => lock.as_ref(),
+                None => Some(&kind.lock),
+            }
         })
     }
 
@@ -91,53 +90,71 @@ impl<'a> LockPaths<'a> {
     }
 }
 
-impl MemberSources {
-    fn of(schemas: &[Schema], object_type: &TypeName, userset: &RelationName) -> Self {
-        let mut sources = Self::default();
-        if schemas.is_empty() {
-            sources.relations.extend(MEMBER.parse().map(|member| (None, member)));
-        }
-        for schema in schemas {
-            sources.relations.insert((Some(object_type.clone()), userset.clone()));
-            for read in schema.dependencies(object_type, userset.as_str()).into_iter().flatten() {
-                let Ok(stored) = schema.stored_name(read.name.as_str()).parse::<RelationName>() else { continue };
-                if !read.is_permission && schema.is_followed(&read.object_type, stored.as_str()) {
-                    sources.followed.insert((Some(read.object_type.clone()), stored.clone()));
-                }
-                sources.relations.insert((Some(read.object_type), stored));
-            }
-        }
-        sources
-    }
-
-    /// Returns whether the members come from the relationship's subject, which is not itself the member.
-    fn leads_on(&self, relationship: &Relationship) -> bool {
-        matches!(relationship.subject, Subject::Userset { .. }) || has(&self.followed, relationship)
-    }
-
-    /// Returns the lock on a userset that may take members from the object. `locked` has the objects of the usersets.
-    fn lock_fed_by<'l, S: State>(
-        &self,
+impl LockedKind {
+    /// Returns `None` if no locked userset takes members from the object. `locked` has the objects of the usersets.
+    fn fed_by<S: State>(
         context: &Context<'_, S>,
         object: &Object,
-        locked: &BTreeMap<&Object, &'l Lock>,
-    ) -> Read<Option<&'l Lock>> {
-        let has_members = self.relations.iter().any(|(of, _)| of.as_ref().is_none_or(|of| *of == object.object_type));
-        if !has_members || locked.contains_key(object) {
-            return Ok(locked.get(object).copied());
+        sources: MemberSources,
+        locked: &BTreeMap<&Object, &Lock>,
+    ) -> Read<Option<Self>> {
+        let new_search = || ReferrerSearch::new(context.state, context.tenant, &sources.relations);
+        let leads_on = |link: &Relationship| sources.leads_on(link);
+        let lock_fed_by = |search: &mut ReferrerSearch<'_, S>, object: &Object| -> Read<Option<LockId>> {
+            let has_members = sources.relations.iter().any(|(of, _)| of.iter().all(|of| *of == object.object_type));
+            if !has_members || locked.contains_key(object) {
+                return Ok(locked.get(object).map(|lock| lock.id.clone()));
+            }
+            search.seen.clear();
+            let found = search.find(object, &leads_on, &|link| locked.contains_key(&link.resource))?;
+            Ok(found.and_then(|link| locked.get(&link.resource).or(locked.values().next())).map(|lock| lock.id.clone()))
+        };
+        let Some(lock) = lock_fed_by(&mut new_search(), object)? else { return Ok(None) };
+        let mut parents = BTreeMap::new();
+        if context.version >= since::LINKS_INSIDE_LOCKS {
+            let is_direct = |link: &Relationship| leads_on(link) && object_of(&link.subject) == Some(object);
+            let mut direct = new_search();
+            direct.find(object, &is_direct, &|_| false)?;
+            // The parents share one search, so that its limit bounds their total work.
+            let mut search = new_search();
+            for parent in direct.seen {
+                let lock = lock_fed_by(&mut search, &parent)?;
+                parents.insert(parent, lock);
+            }
         }
-        let mut search = ReferrerSearch::new(context, &self.relations);
-        let found = search.find(object, &|link| self.leads_on(link), &|link| locked.contains_key(&link.resource))?;
-        Ok(found.and_then(|link| locked.get(&link.resource).or(locked.values().next()).copied()))
+        Ok(Some(Self { lock, sources, parents }))
     }
 }
 
-/// Refuses a schema that may take members out of a locked userset, as changing `member = lead + staff` to `member = lead` does.
-pub(crate) fn check_locked_definitions<S: State>(
+/// Refuses to delete a SCIM group, before [`since::LOCKED_GROUP_DELETION`], if a lock covers its members. `next` are the
+/// relationships of the next step.
+pub(crate) fn check_group_v12<S: State>(
     context: &Context<'_, S>,
-    old: &Schema,
-    new: &Schema,
+    group: &Object,
+    next: &[Relationship],
+    memberships: &TupleFilter,
 ) -> Result<(), Stop> {
+    if context.version >= since::LOCKED_GROUP_DELETION {
+        return Ok(());
+    }
+    let paths = LockPaths::through(context, group)?;
+    paths.check(next)?;
+    if !paths.is_empty() {
+        // The handler takes the group out of parents of other types, unless a dry run of this command is refused.
+        let any_parent = TupleFilter { subject: memberships.subject.clone(), ..TupleFilter::default() };
+        paths.check(&context.state.links_of(context.tenant, &any_parent, 1, &|link| paths.lock_on(link).is_some())?)?;
+    }
+    Ok(())
+}
+
+/// Refuses a schema that may take something out of a lock.
+pub(crate) fn check_schema<S: State>(context: &Context<'_, S>, old: &Schema, new: &Schema) -> Result<(), Stop> {
+    check_dropped_containers(context, old, new)?;
+    check_locked_definitions(context, old, new)
+}
+
+/// Refuses a schema that may take members out of a locked userset, as changing `member = lead + staff` to `member = lead` does.
+fn check_locked_definitions<S: State>(context: &Context<'_, S>, old: &Schema, new: &Schema) -> Result<(), Stop> {
     if context.version < since::LOCK_PATHS {
         return Ok(());
     }
@@ -189,11 +206,7 @@ fn has_changed_caveat(old: &Schema, new: &Schema, relation: &Relation) -> bool {
 
 /// Refuses a schema that drops a container through which a lock covers an object, or changes its caveat. A store needs no such rule,
 /// because its locks apply under its older models too.
-pub(crate) fn check_dropped_containers<S: State>(
-    context: &Context<'_, S>,
-    old: &Schema,
-    new: &Schema,
-) -> Result<(), Stop> {
+fn check_dropped_containers<S: State>(context: &Context<'_, S>, old: &Schema, new: &Schema) -> Result<(), Stop> {
     if context.version < since::DECLARED_CONTAINERS {
         return Ok(());
     }
@@ -213,7 +226,7 @@ pub(crate) fn check_dropped_containers<S: State>(
         waiting.extend(relation.subjects.iter().filter_map(|above| by_type.remove(&above.object_type)).flatten());
     }
     let is_dropped = |link: &Relationship| has(&dropped, link);
-    let mut search = ReferrerSearch::new(context, &relations);
+    let mut search = ReferrerSearch::new(context.state, context.tenant, &relations);
     for lock in context.state.locks(context.tenant)?.iter() {
         if let Subject::Object(locked) = lock.target.as_subject()
             && let Some(link) = search.find(locked, &|link| matches!(link.subject, Subject::Object(_)), &is_dropped)?
@@ -222,54 +235,4 @@ pub(crate) fn check_dropped_containers<S: State>(
         }
     }
     Ok(())
-}
-
-/// A search along some relations, from subjects to their resources.
-struct ReferrerSearch<'a, S> {
-    context: &'a Context<'a, S>,
-    relations: &'a Relations,
-    seen: BTreeSet<Object>,
-    links_left: usize,
-}
-
-type Predicate<'a> = &'a dyn Fn(&Relationship) -> bool;
-
-impl<'a, S: State> ReferrerSearch<'a, S> {
-    fn new(context: &'a Context<'a, S>, relations: &'a Relations) -> Self {
-        Self { context, relations, seen: BTreeSet::new(), links_left: limit::MEMBERSHIPS_MAX }
-    }
-
-    /// Returns the first link that is a goal, or the one at which the search has reached its limit.
-    fn find(&mut self, start: &Object, is_link: Predicate<'_>, is_goal: Predicate<'_>) -> Read<Option<Relationship>> {
-        let Context { state, tenant, .. } = *self.context;
-        let mut ahead = VecDeque::from([start.clone()]);
-        while let Some(object) = ahead.pop_front() {
-            let subject = SubjectFilter { relation: None, ..SubjectFilter::from(&Subject::Object(object)) };
-            for (resource_type, relation) in self.relations {
-                let filter = TupleFilter {
-                    resource_type: resource_type.clone(),
-                    relation: Some(relation.clone()),
-                    subject: Some(subject.clone()),
-                    ..TupleFilter::default()
-                };
-                for tuple in
-                    state.tuples_where(tenant, &filter, self.links_left + 1, &|it| is_link(&it.relationship))?
-                {
-                    let link = tuple.relationship;
-                    if is_goal(&link) || self.links_left == 0 {
-                        return Ok(Some(link));
-                    }
-                    self.links_left -= 1;
-                    if self.seen.insert(link.resource.clone()) {
-                        ahead.push_back(link.resource);
-                    }
-                }
-            }
-        }
-        Ok(None)
-    }
-}
-
-fn has(relations: &Relations, Relationship { resource, relation, .. }: &Relationship) -> bool {
-    [Some(resource.object_type.clone()), None].into_iter().any(|of| relations.contains(&(of, relation.clone())))
 }

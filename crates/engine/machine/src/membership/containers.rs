@@ -3,7 +3,7 @@
 use portcullis_model::{Lock, Relationship, TenantId};
 use portcullis_schema::{Schema, is_container_link, may_extend_lock};
 
-use crate::openfga::older_models;
+use super::GraphSource;
 use crate::{LockSet, Read, State, since};
 
 /// The schemas under which a tenant's locks apply: its own, and a store's older models.
@@ -21,10 +21,7 @@ impl Containers {
         if locks.is_empty() {
             return Ok(Self::default());
         }
-        let mut schemas = Vec::from_iter(state.schema(tenant)?);
-        if schemas.iter().any(Schema::is_model) {
-            schemas.extend(older_models(state, tenant)?);
-        }
+        let schemas = state.schemas_of(tenant)?;
         Ok(Self { schemas, is_honoured: state.active_version()? >= since::DECLARED_CONTAINERS })
     }
 

@@ -3,16 +3,13 @@
 //! After an accident has removed access, revoking that access changes nothing, or is refused. Undoing the accident must not undo
 //! the revocation too.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use portcullis_model::{Entitlement, GrantId, Relationship};
 
-use super::{Reapplication, is_left_out, unless_refused};
-use crate::command::declaration::Intent;
-use crate::command::{Context, Update, revoke};
+use super::{Force, Reapplication, is_left_out, unless_refused};
+use crate::command::{Context, Kept, Update, revoke};
 use crate::elevation::{self, Put};
-use crate::invariant::lock_paths::LockPaths;
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
 /// Stands for no limit. An accident may have removed more than one command can.
@@ -56,18 +53,17 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
     }
     effects.retain(is_new);
     // On the restored state, the command would have kept the paths of locks, or been refused.
-    if let Some(object) = super::removed_object(&change.command) {
-        let paths = LockPaths::through(&context, object)?;
-        effects.retain(|effect| {
-            !matches!(effect, Effect::DeleteRelationship { relationship, .. } if paths.lock_on(relationship).is_some())
-        });
+    if let Some((object, links)) = change.command.request(&change.tenant).object {
+        let kept = Kept::of(&context, object, links)?;
+        effects
+            .retain(|it| !matches!(it, Effect::DeleteRelationship { relationship, .. } if kept.contains(relationship)));
     }
     Ok(effects)
 }
 
 /// A refusal counts only if the caller asked for a removal, and was told that there was nothing to remove.
 fn has_intent(change: &Change) -> bool {
-    let is_removal = matches!(change.command.declaration().intent, Intent::Removes | Intent::RemovesAll);
+    let is_removal = change.command.is_declared_removal();
     let is_intended = match &change.result {
         Ok(_) => !matches!(change.command, Command::CreateGrant(_)),
         // The refusal is about one part, and the others may give access.
@@ -103,55 +99,46 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
     let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
     let mut effects = Vec::new();
     let mut grants = Vec::new();
-    match &change.command {
-        Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::WriteTuples(_) => {
-            let updates = match &change.command {
-                Command::ReplaceSubjects(replace) => Cow::Owned(replace.updates_in(state, tenant, ALL)?),
-                command => Cow::Borrowed(command.updates()),
-            };
-            let written: BTreeSet<&Relationship> =
-                change.effects.iter().filter_map(Effect::written).map(|(_, relationship)| relationship).collect();
-            let mut later = BTreeSet::new();
-            for update in updates.iter().rev().filter(|update| later.insert(update.relationship())) {
-                let relationship = update.relationship();
-                let restored = state.qualifier(tenant, update.relationship())?;
-                let tuple = match update {
-                    Update::Delete(_) => {
-                        effects.extend(restored.map(|_| delete(relationship.clone())));
-                        continue;
-                    }
-                    Update::Touch(_) => relationship.clone().into(),
-                    Update::TouchQualified(tuple) => (**tuple).clone(),
-                    Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
-                    Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
-                };
-                if change.result.is_ok()
-                    && restored.as_ref() != Some(&tuple.qualifier)
-                    && !written.contains(relationship)
-                {
-                    effects.push(Effect::put(tenant.clone(), tuple));
+    let written: BTreeSet<&Relationship> =
+        change.effects.iter().filter_map(Effect::written).map(|(_, relationship)| relationship).collect();
+    let mut updated = BTreeSet::new();
+    for update in change.command.updates().iter().rev().filter(|update| updated.insert(update.relationship())) {
+        let relationship = update.relationship();
+        let restored = state.qualifier(tenant, relationship)?;
+        let tuple = match update {
+            Update::Delete(_) => {
+                effects.extend(restored.map(|_| delete(relationship.clone())));
+                continue;
+            }
+            Update::Touch(_) => relationship.clone().into(),
+            Update::TouchQualified(tuple) => (**tuple).clone(),
+            Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
+            Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
+        };
+        if change.result.is_ok() && restored.as_ref() != Some(&tuple.qualifier) && !written.contains(relationship) {
+            effects.push(Effect::put(tenant.clone(), tuple));
+        }
+    }
+    if let Command::DeleteRole(role) = &change.command
+        && change.result.is_err()
+        && state.has_role(tenant, &role.id)?
+    {
+        effects.push(Effect::DeleteRole { tenant: tenant.clone(), role: role.id.clone() });
+    }
+    let request = change.command.request(tenant);
+    if request.force == Force::Certain && !is_partial(change) {
+        for touch in request.selected {
+            match touch {
+                Touch::Grant(_, id) => grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live())),
+                Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
+                Touch::UsersetGrants(_, object) => grants.extend(state.userset_grants(tenant, &object, ALL)?),
+                Touch::Relationships(_, filter) => {
+                    let found = state.relationships(tenant, &filter, ALL)?;
+                    effects.extend(found.into_iter().filter(|one| !updated.contains(one)).map(delete));
                 }
+                _ => {}
             }
         }
-        Command::DeleteRole(role) if change.result.is_err() && state.has_role(tenant, &role.id)? => {
-            effects.push(Effect::DeleteRole { tenant: tenant.clone(), role: role.id.clone() });
-        }
-        command if command.declaration().intent == Intent::RemovesAll && !is_partial(change) => {
-            for touch in command.write_set(tenant).may_remove {
-                match touch {
-                    Touch::Grant(_, id) => {
-                        grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live()));
-                    }
-                    Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
-                    Touch::UsersetGrants(_, object) => grants.extend(state.userset_grants(tenant, &object, ALL)?),
-                    Touch::Relationships(_, filter) => {
-                        effects.extend(state.relationships(tenant, &filter, ALL)?.into_iter().map(delete));
-                    }
-                    _ => {}
-                }
-            }
-        }
-        _ => {}
     }
     effects.extend(revoke(context, grants).1);
     Ok(effects)

@@ -182,6 +182,11 @@ impl Reapplication {
     fn of<S: State>(&self, state: &S, effect: &Effect, replaced: Option<&Role>, owner: Owner) -> Effects {
         let only_if = |applies: bool| Vec::from_iter(applies.then(|| effect.clone()));
         Ok(match effect {
+            // It discarded an import. The restored tenant may have had other data, and must go on existing.
+            Effect::DropTenant(id) if *id == TenantId::default_tenant() => {
+                let discard = crate::command::DeleteTenant { id: id.clone() };
+                super::unless_refused(discard.decide(&self.context(state, &TenantId::system())).map(|((), it)| it))?
+            }
             // The tenant may have been in another shard at the restored point.
             Effect::DropTenant(tenant) | Effect::Shard(NoPlacement(tenant)) => {
                 let is_placed = state.shard_progress()?.is_none() && state.placement(tenant)?.is_some();

@@ -195,6 +195,10 @@ fn about_locks(words: &[&str]) -> Result<Option<Command>, LineError> {
         ["offboard-subject", subject, max] => {
             Command::OffboardSubject(OffboardSubject { subject: subject.parse()?, max: number(max)? })
         }
+        ["offboard-subject", subject, max, "keep-links"] => {
+            let offboarding = OffboardSubject { subject: subject.parse()?, max: number(max)? };
+            Command::OffboardKeepingLinks(crate::command::OffboardKeepingLinks { offboarding })
+        }
         ["delete-lock", id] => Command::DeleteLock(DeleteLock { id: id.parse()? }),
         ["expire-locks", words @ ..] => Command::ExpireLocks(ExpireLocks { due: ended_locks(words)? }),
         _ => return Ok(None),

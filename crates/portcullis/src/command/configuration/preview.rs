@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use portcullis_cli::{Global, values};
 use portcullis_client::Client;
-use portcullis_machine::{Command, Outcome, Refusal};
+use portcullis_machine::{Command, Outcome, Refusal, State};
+use portcullis_model::TenantId;
 use portcullis_storage::resident::TenantIndex;
 
 use super::Stored;
@@ -28,6 +29,11 @@ impl Preview {
         let universe = Universe::new(&copy.records, [&stored.configuration; 2]);
         let sandbox = Sandbox::named(&stored.tenant, copy.records, values::now())?;
         Ok(Self { before: sandbox.snapshot()?, sandbox, universe, is_whole: copy.is_whole, has_older_models })
+    }
+
+    /// Returns the copy's state and its tenant's name there, unless the tenant is too large to copy.
+    pub(in crate::command) fn whole_copy(&self) -> Option<(&impl State, &TenantId)> {
+        self.is_whole.then(|| self.sandbox.state())
     }
 
     /// Applies a command to the copy. The outer error is a failure of the local disk.

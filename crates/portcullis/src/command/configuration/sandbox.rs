@@ -84,6 +84,10 @@ impl Sandbox {
         view.resident.tenant(&self.tenant).cloned().context("the copy of the tenant is missing")
     }
 
+    pub(super) fn state(&self) -> (&impl portcullis_machine::State, &TenantId) {
+        (self.store.state(), &self.tenant)
+    }
+
     /// Returns a reader of the state.
     pub(in crate::command) fn reader(&self) -> Reader {
         self.store.reader()

@@ -277,8 +277,8 @@ fn universe(store: &Store, tenant: &TenantId) -> anyhow::Result<Universe> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "a command for all tenants locks or deactivates")]
 fn restricted_by(change: &Change) -> Vec<Subject> {
     let mut targets = Vec::new();
-    if let (Command::OffboardSubject(offboarding), Ok(_)) = (&change.command, &change.result) {
-        targets.push(Subject::Object(offboarding.subject.clone()));
+    if let Ok(portcullis_machine::Outcome::Offboarded(ended)) = &change.result {
+        targets.push(Subject::Object(ended.deactivation.subject.clone()));
     }
     for effect in &change.effects {
         match effect {

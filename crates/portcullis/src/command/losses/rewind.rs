@@ -4,21 +4,22 @@
 //! operator: the one at the restore point, the last archived one, and the restored one with its reapplied changes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use portcullis_backup::archive::Later;
 use portcullis_cli::{Output, values};
-use portcullis_eval::{Budget, is_member};
-use portcullis_machine::membership::Graph;
+use portcullis_machine::command::Update;
+use portcullis_machine::membership::{Graph, LockReach};
 use portcullis_machine::shard::Records;
 use portcullis_machine::shard::moves::{ListedMove, MovePhase, Stage};
 use portcullis_machine::{Change, Effect, State};
-use portcullis_model::{Clock, GroupId, Lock, Relationship, Revision, Subject, TenantId};
+use portcullis_model::{Clock, GroupId, Lock, Revision, TenantId};
 use portcullis_node::Rebuild;
 use portcullis_storage::state::{Options, Store};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::regained::{Regained, index};
+use super::regained::Regained;
 use super::{Kind, Loss, report};
 use crate::command::recovery_goal::Goal;
 
@@ -210,17 +211,19 @@ impl Review<'_> {
     fn show_unlocked(&self, change: &Change) -> anyhow::Result<()> {
         let Change { revision, tenant, .. } = change;
         let kept = self.last.state().locks(tenant)?;
-        let mut locks = self.restored.state().locks(tenant)?.to_vec();
-        locks.retain(|lock| {
+        let is_returned = |lock: &&Lock| {
             lock.end.is_none_or(|end| end > values::now()) && kept.iter().all(|it| it.target != lock.target)
-        });
-        for lock in &locks {
+        };
+        let restored = Graph::new(self.restored.state(), tenant, Clock { reading: values::now(), error_ms: 0 })?;
+        for lock in self.restored.state().locks(tenant)?.iter().filter(is_returned) {
+            let reach =
+                LockReach::new(self.point.state(), tenant, Arc::new([lock.clone()].into_iter().collect()), &[])?;
             for effect in &change.effects {
                 if let Effect::DeleteRelationship { relationship, .. } = effect
-                    && let Some(object) = covered(self.point, tenant, lock, relationship)?
-                    && covered(self.restored, tenant, lock, relationship)?.is_none()
+                    && let Some((_, left)) =
+                        reach.left_by(self.point.state(), &Update::Delete(relationship.clone()), &restored)?
                 {
-                    let object = self.choices.later.mask(object);
+                    let object = self.choices.later.mask(left.to_string());
                     let id = lock.id.to_string();
                     report(
                         self.output,
@@ -238,22 +241,4 @@ impl Review<'_> {
         }
         Ok(())
     }
-}
-
-/// Returns the end of a relationship that a lock covers: the resource inside a locked object, or the member of a locked group.
-fn covered(store: &Store, tenant: &TenantId, lock: &Lock, link: &Relationship) -> anyhow::Result<Option<String>> {
-    let clock = Clock { reading: values::now(), error_ms: 0 };
-    Ok(match lock.target.as_subject() {
-        Subject::Object(locked) => {
-            let ancestors = Graph::new(store.state(), tenant, clock)?.ancestors(&link.resource)?;
-            ancestors.contains(locked).then(|| link.resource.to_string())
-        }
-        // A tenant that is too large to evaluate may have the membership.
-        group @ Subject::Userset { .. } => index(store, tenant)
-            .is_none_or(|index| {
-                is_member(&*index, &link.subject, group, clock, &Budget::new(&|| false)).unwrap_or(true)
-            })
-            .then(|| link.subject.to_string()),
-        Subject::Wildcard(_) => None,
-    })
 }

@@ -13,11 +13,12 @@ use portcullis_machine::command::{Update, check_tuple};
 use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, Ulid};
 use portcullis_openfga::{model, tuple};
 use portcullis_schema::Schema;
-use portcullis_sync::order::lacks_room;
+use portcullis_sync::order::{BATCH, wire_update};
 use portcullis_wire::openfga::v1;
+use portcullis_wire::v1::WriteRelationshipsRequest;
 
 use super::source::{PAGE_SIZE, Source};
-use crate::command::update_plan::Phases;
+use crate::command::update_plan::{Phases, is_out_of_room, write_removals};
 
 /// How long before its newest tuple the changes of the source are replayed from. Its nodes' clocks may differ by this much.
 const OVERLAP_MS: i64 = 60_000;
@@ -296,28 +297,25 @@ impl<'a> Copy<'a> {
             }
         }
         self.changes += updates.len();
-        if self.is_one_write(&updates) {
-            match self.write(&updates).await {
-                // A lack of room must not keep access in place, so the removals are written alone.
-                Err(error) if error.downcast_ref().is_some_and(lacks_room) => {}
-                result => return result,
-            }
+        let native = self.client.for_tenant(&self.source.store.id);
+        let global = self.global.clone();
+        let result = Box::pin(self.write_in_order(&native, &updates)).await;
+        if result.as_ref().is_err_and(is_out_of_room) {
+            let send = async |updates: &[Update]| self.write_together(&native, updates).await;
+            Box::pin(write_removals(&native, &global, &updates, BATCH, send)).await?;
         }
-        Box::pin(self.write_in_order(&updates)).await
+        result
     }
 
     /// Writes so that no revision allows what neither end state allows. If that is impossible it warns, because a migration must finish.
-    async fn write_in_order(&mut self, updates: &[Update]) -> anyhow::Result<()> {
-        let native = self.client.for_tenant(&self.source.store.id);
-        let Phases { takes, both, atomic, gives } = Phases::new(&native, &self.global, updates).await?;
+    async fn write_in_order(&mut self, native: &Client, updates: &[Update]) -> anyhow::Result<()> {
+        if self.is_one_write(updates) {
+            return self.send(updates).await;
+        }
+        let Phases { takes, both, is_atomic, gives } = Phases::new(native, &self.global, updates).await?;
         self.write(&takes).await?;
-        // Only the native API replaces a tuple or takes more than 100, and only OpenFGA's writes under an older model.
-        let is_native = self.models.last().is_some_and(|(_, newest)| allows_all(newest, &both));
-        if self.is_one_write(&both) {
-            self.write(&both).await?;
-        } else if let Some(request) = atomic.filter(|_| is_native) {
-            native.write_relationships(request).await?;
-            self.record(&both);
+        if self.is_one_write(&both) || (is_atomic && self.is_native(&both)) {
+            self.write_together(native, &both).await?;
         } else {
             portcullis_cli::output::warnings(&[format!(
                 "{} changes may both give and take access, and need several writes: send no checks to the copy until the import ends",
@@ -326,6 +324,22 @@ impl<'a> Copy<'a> {
             self.write(&both).await?;
         }
         self.write(&gives).await
+    }
+
+    /// Only the native API replaces a tuple or takes more than 100, and only OpenFGA's writes under an older model.
+    async fn write_together(&mut self, native: &Client, updates: &[Update]) -> anyhow::Result<()> {
+        if self.is_one_write(updates) || !self.is_native(updates) {
+            return self.write(updates).await;
+        }
+        let request =
+            WriteRelationshipsRequest { updates: updates.iter().map(wire_update).collect(), ..Default::default() };
+        native.write_relationships(request).await?;
+        self.record(updates);
+        Ok(())
+    }
+
+    fn is_native(&self, updates: &[Update]) -> bool {
+        self.models.last().is_some_and(|(_, newest)| allows_all(newest, updates))
     }
 
     /// The newest model may ignore a tuple, but the one that it was written under allows it.

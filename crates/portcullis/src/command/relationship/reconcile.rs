@@ -15,6 +15,7 @@ use portcullis_wire::wire_tuple_filter;
 use serde_json::json;
 
 use super::filter_mistake;
+use super::unlocked::{self, Deleted};
 use crate::args::{self, Annotations};
 use crate::command::import::{self, TableOptions};
 use crate::command::tenant_copy::TenantCopy;
@@ -86,7 +87,13 @@ pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) ->
     let plan =
         UpdatePlan::new(client, global, writes, command.annotations.into()).await.context("nothing was written")?;
     if !command.dry_run {
-        plan.write().await?;
+        let (first, written) = plan.write(global).await;
+        if deleted > 0 {
+            let deletions = changes.iter().filter(|change| change.action == Action::Delete);
+            let named = deletions.map(|change| change.tuple.relationship.clone()).collect();
+            unlocked::warn(client, first.as_ref(), Deleted::Named(named)).await;
+        }
+        written?;
     } else if !changes.is_empty() {
         plan.check_quotas(global).await?;
     }

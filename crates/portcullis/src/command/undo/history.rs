@@ -16,14 +16,15 @@ use anyhow::{Context, bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_cli::{Global, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_machine::Impact;
-use portcullis_machine::command::Update;
-use portcullis_model::{GroupId, Object, Relationship, Subject, TenantId, TupleFilter};
+use portcullis_machine::command::{Links, Update};
+use portcullis_machine::removal::Force;
+use portcullis_machine::{Command, Impact, Touch};
+use portcullis_model::{GroupId, Label, Object, Relationship, Subject, TenantId, Tuple};
 use portcullis_wire::timestamp;
 use serde_json::Value;
 use v1::read_records_request::From;
 
-use super::record::{Intent, Record, grant_filter, parse, text, update_to};
+use super::record::{Record, grant_filter, parse, text, update_to};
 use crate::command::pages::all_pages;
 use crate::command::{audit, configuration, grants, tenant_group, update_plan};
 
@@ -42,9 +43,9 @@ pub(super) struct History {
     /// The position of each relationship's item. All other items follow these.
     positions: BTreeMap<Relationship, usize>,
     /// The relationships that get a caveat or an expiration back, which can end a lock's cover as a removal does.
-    narrowed: BTreeSet<Relationship>,
+    pub(super) narrowed: BTreeSet<Relationship>,
     /// The target of each later lock that is still in place.
-    locks: BTreeMap<String, String>,
+    pub(super) locks: BTreeMap<String, String>,
     /// Counts later locks, because an id can be used again.
     pub(super) locks_added: usize,
     /// Whether the tenant had a lock of any age when the run began.
@@ -163,6 +164,28 @@ impl History {
         Ok(())
     }
 
+    /// Warns of the relationships and grants that the mistake added or extended, and that stay. Returns whether there are any.
+    pub(super) async fn warn_of_additions(&self, client: &Client, global: &Global) -> anyhow::Result<bool> {
+        let is_addition = |step: &&Step| {
+            !step.restores() || step.update().is_some_and(|update| self.narrowed.contains(update.relationship()))
+        };
+        let added: Vec<&Step> =
+            self.left_out().into_iter().map(|at| &self.items[at].step).filter(is_addition).collect();
+        let impacts = impacts(client, global, &added).await?;
+        // A later change may have deleted it.
+        let stays = |(step, impact): &(&&Step, Impact)| {
+            *impact != Impact::None && !(step.restores() && *impact == Impact::Gives)
+        };
+        let staying: Vec<_> = added.iter().zip(impacts).filter(stays).collect();
+        let Some((example, _)) = staying.first() else { return Ok(false) };
+        output::warnings(&[format!(
+            "the undo is incomplete, because {} of the mistake's additions stay in place, such as `{example}`: remove them yourself \
+             once that is safe",
+            staying.len()
+        )]);
+        Ok(true)
+    }
+
     async fn add_items(&mut self, client: &Client, record: &Record) -> anyhow::Result<()> {
         let mut steps = Vec::new();
         let mut grants = Vec::new();
@@ -233,11 +256,12 @@ impl History {
                 self.note_change(record, change, &by)?;
             }
         }
-        for intent in record.intents()? {
-            self.note_intent(record, &intent, &by);
+        if !is_gap && let Some(command) = record.request()? {
+            self.note_request(record, &command, &by);
         }
-        if matches!(record.command.as_str(), "EndAccessReview" | "CompleteAccessReview") && !record.is_refused() {
-            self.doubt(|step| step.restored_grant().is_some(), &format!("{by} might have revoked it"));
+        // The leader proposes it in `system`, so the tenant sees only its changes.
+        if record.command == "CompleteAccessReview" {
+            self.doubt(|step| step.restored_grant().is_some(), &format!("{by} might have removed it"));
         }
         Ok(())
     }
@@ -299,48 +323,41 @@ impl History {
         Ok(())
     }
 
-    fn note_intent(&mut self, record: &Record, intent: &Intent, by: &str) {
+    fn note_request(&mut self, record: &Record, command: &Command, by: &str) {
+        for update in command.updates() {
+            let update = &match update.qualifier_after() {
+                Some(qualifier) => Update::touch(Tuple { relationship: update.relationship().clone(), qualifier }),
+                None => update.clone(),
+            };
+            let Some(item) = self.item_of(update).filter(|item| item.step.update() != Some(update)) else { continue };
+            let existed = text(&record.json["refusal"]["RelationshipExists"]) == update.relationship().to_string();
+            let verb = if matches!(update, Update::Delete(_)) { "would have removed it" } else { "wrote it again" };
+            item.rule_out(format!("{by} {verb}"), existed || !record.is_refused());
+        }
+        let request = command.request(&self.tenant);
+        let selected: Vec<&Touch> =
+            request.selected.iter().filter(|it| !matches!(it, Touch::Relationship(..))).collect();
+        if selected.is_empty() {
+            return;
+        }
+        let is_selected = |step: &Step, touch: &Touch| step.is_selected(touch, request.labels);
+        // A provider's record has only a part of its request, which may also have named the members that the undo would remove.
+        let is_provider = matches!(command, Command::Idp(_));
+        let mut matched: Vec<&mut Item> =
+            self.items.iter_mut().filter(|it| it.step.restores() || is_provider).collect();
+        matched.retain(|item| selected.iter().any(|touch| is_selected(&item.step, touch)));
         // Without the mistake, a lock or the command's own limit might have stopped the removal.
-        let may_keep = record.is_refused() || (record.keeps_lock_paths() && self.has_locks);
-        let mut remove = |matches: &dyn Fn(&Step) -> bool| {
-            let matched: Vec<&mut Item> =
-                self.items.iter_mut().filter(|item| item.step.restores() && matches(&item.step)).collect();
-            let is_certain = !may_keep && record.has_room_for(matched.len());
-            let verb = if is_certain { "would" } else { "might" };
-            for item in matched {
-                item.rule_out(format!("{by} {verb} have removed it"), is_certain);
-            }
-        };
-        match intent {
-            Intent::Delete(filter) => remove(&|step| step.is_in(filter)),
-            Intent::DeleteObject(deleted) => remove(&|step| step.names(|object| object == deleted)),
-            Intent::Revoke(filter) => remove(&|step| step.restored_grant().is_some_and(|grant| selects(filter, grant))),
-            // The caller may know a grant by the id that it had before an earlier undo.
-            Intent::RevokeId(id) => {
-                remove(&|step| step.restored_grant().is_some_and(|grant| grant.id == *id || is_copy(&grant.id, id)));
-            }
-            Intent::MayDelete(filter) => {
-                self.doubt(|step| step.restores() && step.is_in(filter), &format!("{by} might have removed it"));
-            }
-            Intent::Provision(members) => {
-                self.doubt(|step| step.is_in(members), &format!("{by} may have replaced the group's members"));
-            }
-            Intent::Deprovision(deleted) => {
-                self.doubt(|step| step.names(|object| object == deleted), &format!("{by} deleted {deleted}"));
-            }
-            Intent::Contract(subject) => {
-                let subject = subject.to_string();
-                self.doubt(
-                    |step| step.restored_grant().is_some_and(|grant| grant.subject == subject),
-                    &format!("{by} might have shortened it"),
-                );
-            }
-            Intent::Update(update) => {
-                let Some(item) = self.item_of(update).filter(|item| item.step.update() != Some(update)) else { return };
-                let existed = text(&record.json["refusal"]["RelationshipExists"]) == update.relationship().to_string();
-                let verb = if matches!(update, Update::Delete(_)) { "would have removed it" } else { "wrote it again" };
-                item.rule_out(format!("{by} {verb}"), existed || !record.is_refused());
-            }
+        let is_whole = request.force > Force::Possible
+            && !(is_provider || record.is_refused())
+            && request.object.is_none_or(|(_, links)| links == Links::Delete && !self.has_locks)
+            && request.max.is_none_or(|max| (record.changes().len() + matched.len()) as u64 <= max);
+        // The log does not tell a filter for `group:**` from one for `group:**#*`.
+        let is_ambiguous = matches!(command, Command::DeleteTuples(it)
+            if it.filter.subject.as_ref().is_some_and(|subject| subject.relation.is_none()));
+        for item in matched {
+            let is_userset = |update: &Update| matches!(update.relationship().subject, Subject::Userset { .. });
+            let is_certain = is_whole && !(is_ambiguous && item.step.update().is_some_and(is_userset));
+            item.rule_out(format!("{by} {} have removed it", if is_certain { "would" } else { "might" }), is_certain);
         }
     }
 
@@ -355,30 +372,11 @@ impl History {
     }
 
     async fn resolve_doubts(&mut self, client: &Client, global: &Global) -> anyhow::Result<()> {
-        let lock = self.locks.keys().next();
-        // Any relation can be locked, even one that otherwise only bans.
-        let userset_locks: Vec<_> = self.locks.iter().filter(|(_, target)| target.contains('#')).collect();
-        let may_free =
-            |step: &Step| !step.restores() || step.update().is_some_and(|it| self.narrowed.contains(it.relationship()));
-        let open: Vec<&mut Item> = self.items.iter_mut().filter(|item| item.is_planned()).collect();
-        if lock.is_none() && open.iter().all(|item| item.doubt.is_none()) {
-            return Ok(());
-        }
+        let open: Vec<&mut Item> = self.items.iter_mut().filter(|it| it.is_planned() && it.doubt.is_some()).collect();
         let steps: Vec<&Step> = open.iter().map(|item| &item.step).collect();
         let impacts = impacts(client, global, &steps).await?;
         for (item, impact) in open.into_iter().zip(impacts) {
-            let lock = match (may_free(&item.step), impact == Impact::Both) {
-                (true, true) => lock,
-                (true, false) => userset_locks.first().map(|(id, _)| *id),
-                // A locked userset may subtract anything but its own members.
-                (false, true) => {
-                    userset_locks.iter().find(|(_, target)| !item.step.is_member_of(target)).map(|(id, _)| *id)
-                }
-                (false, false) => None,
-            };
-            let doubt =
-                item.doubt.take().or_else(|| lock.map(|lock| format!("the later lock {lock} may depend on it")));
-            if let (Some(why), Impact::Gives | Impact::Both) = (doubt, impact) {
+            if let (Some(why), Impact::Gives | Impact::Both) = (item.doubt.take(), impact) {
                 item.status = Status::LeftOut(why);
             }
         }
@@ -415,7 +413,7 @@ impl Step {
         if let Self::Update(update) = self { Some(update) } else { None }
     }
 
-    fn restores(&self) -> bool {
+    pub(super) fn restores(&self) -> bool {
         !matches!(self, Self::Update(Update::Delete(_)) | Self::Revoke(_))
     }
 
@@ -423,14 +421,26 @@ impl Step {
         if let Self::Grant { old, .. } = self { Some(old.as_ref()) } else { None }
     }
 
-    fn is_in(&self, filter: &TupleFilter) -> bool {
-        self.update().is_some_and(|update| filter.matches(update.relationship()))
-    }
-
-    fn is_member_of(&self, userset: &str) -> bool {
-        let Ok(Subject::Userset { object, relation }) = userset.parse::<Subject>() else { return false };
-        let own = self.update().map(Update::relationship);
-        own.is_some_and(|own| own.relation == relation && own.resource == object)
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only relationships and grants are restored")]
+    fn is_selected(&self, touch: &Touch, labels: [Option<&Label>; 2]) -> bool {
+        fn or_empty(value: Option<&impl ToString>) -> String {
+            value.map(ToString::to_string).unwrap_or_default()
+        }
+        match (touch, self) {
+            (Touch::Relationships(_, filter), Self::Update(update)) => filter.matches(update.relationship()),
+            // The caller may know a grant by the id that it had before an earlier undo.
+            (Touch::Grant(_, id), Self::Grant { old, .. }) => old.id == id.as_str() || is_copy(&old.id, id.as_str()),
+            (Touch::Grants(_, filter), Self::Grant { old, .. }) => {
+                let [session, tag] = labels.map(or_empty);
+                let subject = or_empty(filter.subject.as_ref());
+                let (role, scope) = (or_empty(filter.role.as_ref()), or_empty(filter.scope.as_ref()));
+                selects(&v1::GrantFilter { subject, role, scope, session, tag }, old)
+            }
+            (Touch::UsersetGrants(_, object), Self::Grant { old, .. }) => {
+                old.subject.starts_with(&format!("{object}#"))
+            }
+            _ => false,
+        }
     }
 
     /// Returns whether the object on either side passes a test.
@@ -488,7 +498,7 @@ impl fmt::Display for Step {
 }
 
 /// Returns what each step may do to access.
-async fn impacts(client: &Client, global: &Global, steps: &[&Step]) -> anyhow::Result<Vec<Impact>> {
+pub(super) async fn impacts(client: &Client, global: &Global, steps: &[&Step]) -> anyhow::Result<Vec<Impact>> {
     let updates: Vec<Update> = steps.iter().filter_map(|step| step.update().cloned()).collect();
     let mut of_updates = update_plan::impacts(client, global, &updates).await?.into_iter();
     let impacts = steps.iter().map(|step| match step {

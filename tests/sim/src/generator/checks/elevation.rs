@@ -287,7 +287,7 @@ pub(super) fn is_not_self_certified(applied: &Applied<'_>) -> Result<()> {
 
 pub(super) fn offboarding_leaves_no_request(answered: &Answered<'_>) -> Result<()> {
     let Answered { call, reply, .. } = answered;
-    let is_done = call.method.name() == "OffboardSubject" && reply.message().get("more").is_none();
+    let is_done = call.method.name().starts_with("OffboardSubject") && reply.message().get("more").is_none();
     let has_none = |state: &State| !state.records(&call.tenant).has_pending_of(text(&call.request["subject"]));
     ensure!(!is_done || answered.leaves(&has_none), "a request is still pending");
     Ok(())

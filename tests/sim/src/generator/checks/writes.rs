@@ -1,8 +1,10 @@
 //! The rules of writes: they do what they say, once, and a removal always can.
 
 use anyhow::{Result, ensure};
+use portcullis_machine::command::Scope;
 use portcullis_machine::{Command, Effect};
 use portcullis_model::limit;
+use portcullis_storage::state::{describe_command, described_command};
 use serde_json::Value;
 use tonic::Code;
 
@@ -118,7 +120,7 @@ fn is_done(call: &Call, response: &Value, state: &State) -> bool {
             tenant.locks.get(text(&response["lock"]["id"])).is_some_and(|lock| request["target"] == lock.target)
         }
         "DeleteLock" => !tenant.locks.contains_key(id),
-        "DeactivateSubject" | "OffboardSubject" => tenant.deactivated.contains(subject),
+        "DeactivateSubject" | "OffboardSubject" | "OffboardSubjectKeepingLinks" => tenant.deactivated.contains(subject),
         "ReactivateSubject" => !tenant.deactivated.contains(subject),
         "SetNotBefore" => state.facts.not_before.contains_key(subject),
         "AcquireFencingToken" => tenant.roles.contains_key(text(&response["precondition"]["role"])),
@@ -170,11 +172,22 @@ pub(super) fn removal_is_not_limited(answered: &Answered<'_>) -> Result<()> {
     Ok(())
 }
 
+/// `undo` depends on it, and stops at a record that it cannot read.
+pub(super) fn description_is_readable(applied: &Applied<'_>) -> Result<()> {
+    let command = &applied.change.command;
+    if command.declaration().scope == Scope::Tenant && !matches!(command, Command::ImportRecords(_)) {
+        let described = describe_command(command);
+        ensure!(describe_command(&described_command(&described)?) == described, "{described} is read differently");
+    }
+    Ok(())
+}
+
 /// A new schema may redefine a locked permission, so it is judged only by the resources that stay locked.
 pub(super) fn side_effect_lifts_no_lock(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, before, after, .. } = applied;
     let (removed, users) = match &change.command {
         Command::OffboardSubject(command) => (command.subject.to_string(), &USERS[..]),
+        Command::OffboardKeepingLinks(command) => (command.offboarding.subject.to_string(), &USERS[..]),
         Command::DeleteObject(command) => (command.object.to_string(), &USERS[..]),
         Command::WriteSchema(_) | Command::WriteModel(_) | Command::ApplyConfiguration(_) => (String::new(), &[][..]),
         _ => return Ok(()),

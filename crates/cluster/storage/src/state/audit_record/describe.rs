@@ -267,7 +267,7 @@ fn display<T: DeserializeOwned + Display>(content: &Content<'_>) -> Option<Strin
     Some(value.to_string())
 }
 
-fn camel_case(name: &str) -> String {
+pub(super) fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let first = words.next().unwrap_or_default().to_owned();
     words.fold(first, |name, word| {

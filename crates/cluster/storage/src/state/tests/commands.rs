@@ -257,7 +257,13 @@ impl Commands {
         let subject = self.rng.one_of(&SCORED).parse().unwrap();
         match self.rng.below(4) {
             0 => Command::DeactivateSubject(DeactivateSubject { subject }),
-            1 => Command::OffboardSubject(OffboardSubject { subject, max: self.rng.one_of(&[1, 100]) }),
+            1 => match self.rng.one_of(&[1, 100]) {
+                1 if subject.key.as_str().ends_with('b') => {
+                    let offboarding = OffboardSubject { subject, max: 1 };
+                    Command::OffboardKeepingLinks(portcullis_machine::command::OffboardKeepingLinks { offboarding })
+                }
+                max => Command::OffboardSubject(OffboardSubject { subject, max }),
+            },
             _ => Command::ReactivateSubject(ReactivateSubject { subject }),
         }
     }

@@ -2,8 +2,8 @@ use portcullis_model::{Label, Object, RelationName, SubjectFilter, TenantId, Tup
 use serde::{Deserialize, Serialize};
 
 use super::{Alias, Entry, Kind, Owner, Put, Refusal, entry, require_scim};
-use crate::command::{Context, Decided, OffboardSubject, Stop};
-use crate::invariant::lock_paths::LockPaths;
+use crate::command::{Context, Decided, Links, OffboardSubject, Stop};
+use crate::invariant::lock_paths::{self, LockPaths};
 use crate::outcome::Deleted;
 use crate::{Effect, State, Touch, WriteSet, since};
 
@@ -76,8 +76,11 @@ impl Deprovision {
     /// Returns the effects that end the next items of the object, and whether more remain.
     fn offboard<S: State>(&self, context: &Context<'_, S>) -> Result<(Vec<Effect>, bool), Stop> {
         let reason = Owner::Scim.reason();
-        let (outcome, effects) =
-            self.offboarding().decide_as(&Context { reason: reason.as_ref(), ..*context }, Owner::Scim)?;
+        let (outcome, effects) = self.offboarding().decide_as(
+            &Context { reason: reason.as_ref(), ..*context },
+            Owner::Scim,
+            Links::Delete,
+        )?;
         if outcome.more || context.version < since::LOCK_PATHS {
             return Ok((effects, outcome.more));
         }
@@ -122,16 +125,7 @@ impl Deprovision {
             let parents = context.state.relationships(context.tenant, &parents, max + 2)?;
             found.extend(parents.into_iter().filter(|membership| membership.resource != self.object));
         }
-        let paths = LockPaths::through(context, &self.object)?;
-        paths.check(&found)?;
-        if !paths.is_empty() {
-            // The handler takes the group out of parents of other types, unless a dry run of this command is refused.
-            let any_parent = TupleFilter { subject: parents.subject, ..TupleFilter::default() };
-            let locked = context
-                .state
-                .tuples_where(context.tenant, &any_parent, 1, &|it| paths.lock_on(&it.relationship).is_some())?;
-            paths.check(locked.iter().map(|tuple| &tuple.relationship))?;
-        }
+        lock_paths::check_group_v12(context, &self.object, &found, &parents)?;
         let more = found.len() > max;
         let delete = |relationship| Effect::DeleteRelationship { tenant: context.tenant.clone(), relationship };
         Ok((found.into_iter().take(max).map(delete).collect(), more))

@@ -1,7 +1,8 @@
 use portcullis_model::{
     AccessRequest, Deactivation, GrantFilter, GrantId, Object, Relationship, RequestId, RequestState, Review, Subject,
-    SubjectFilter, TenantId, Tuple, TupleFilter, Verdict, limit,
+    SubjectFilter, TenantId, TupleFilter, Verdict, limit,
 };
+use portcullis_schema::{Schema, is_restricting_link};
 use serde::{Deserialize, Serialize};
 
 use super::deactivate_subject::deactivate;
@@ -10,6 +11,7 @@ use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Put, remove_reviews};
 use crate::idp::Owner;
 use crate::invariant::lock_paths::LockPaths;
+use crate::membership::GraphSource;
 use crate::{Effect, Read, Refusal, State, Touch, WriteSet, since};
 
 /// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships. It keeps the
@@ -22,6 +24,26 @@ pub struct OffboardSubject {
     pub subject: Object,
     /// The maximum number of items to end, capped at [`limit::ENDED_BY_FILTER_MAX`].
     pub max: u64,
+}
+
+/// Like [`OffboardSubject`], and keeps every link through which a ban or a later lock can reach others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffboardKeepingLinks {
+    pub offboarding: OffboardSubject,
+}
+
+/// What an offboarding does with the links that no present lock needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Links {
+    Delete,
+    Keep,
+}
+
+/// The relationships of an object that its removal leaves in place.
+pub(crate) struct Kept<'a> {
+    paths: LockPaths<'a>,
+    /// The schemas whose restricting links are kept, if any are.
+    schemas: Option<Vec<Schema>>,
 }
 
 /// What one [`OffboardSubject`] command ended.
@@ -51,13 +73,14 @@ impl OffboardSubject {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Offboarded>>, Stop> {
-        self.decide_as(context, Owner::Caller)
+        self.decide_as(context, Owner::Caller, Links::Delete)
     }
 
     pub(crate) fn decide_as<S: State>(
         &self,
         context: &Context<'_, S>,
         owner: Owner,
+        links: Links,
     ) -> Result<Decided<Box<Offboarded>>, Stop> {
         let Context { state, tenant, .. } = *context;
         let (deactivation, mut effects) = deactivate(context, &self.subject, owner)?;
@@ -93,12 +116,12 @@ impl OffboardSubject {
         let grants = live.iter().map(|grant| grant.id.clone()).collect();
         effects.extend(revoke(context, live).1);
 
-        let paths = LockPaths::through(context, &self.subject)?;
-        let stored = self.deletable(context, &paths, batch.left + 1)?;
+        let kept = Kept::of(context, &self.subject, links)?;
+        let stored = self.deletable(context, &kept, batch.left + 1)?;
         let mut relationships = batch.take(stored);
         // The deactivation does not cover those whom an arrow bans through the subject, such as the members of a team.
         if batch.more && context.version >= since::SAFE_STEPS && step::may_free_others(context, &relationships)? {
-            (relationships, batch.more) = match self.safe_step(context, &paths, relationships) {
+            (relationships, batch.more) = match self.safe_step(context, &kept, relationships) {
                 // Everything else ends first, and the next batch is refused.
                 Err(Stop::Refused(_)) if !effects.is_empty() => (Vec::new(), true),
                 selected => selected?,
@@ -117,35 +140,28 @@ impl OffboardSubject {
     fn safe_step<S: State>(
         &self,
         context: &Context<'_, S>,
-        paths: &LockPaths<'_>,
+        kept: &Kept<'_>,
         first: Vec<Relationship>,
     ) -> Result<(Vec<Relationship>, bool), Stop> {
-        if paths.is_empty() {
+        if kept.is_empty() {
             return step::select(context, &self.relationships(), first);
         }
-        // No filter leaves out what a lock keeps, so the rest goes at once.
+        // No filter leaves out what is kept, so the rest goes at once.
         let max = limit::ENDED_BY_FILTER_MAX;
-        let all = self.deletable(context, paths, max + 1)?;
+        let all = self.deletable(context, kept, max + 1)?;
         if all.len() > max {
             return Err(Refusal::FilterTooWide { max: max as u64 }.into());
         }
         Ok((all, false))
     }
 
-    fn deletable<S: State>(
-        &self,
-        context: &Context<'_, S>,
-        paths: &LockPaths<'_>,
-        max: usize,
-    ) -> Read<Vec<Relationship>> {
+    fn deletable<S: State>(&self, context: &Context<'_, S>, kept: &Kept<'_>, max: usize) -> Read<Vec<Relationship>> {
         let Context { state, tenant, .. } = *context;
-        if paths.is_empty() {
+        if kept.is_empty() {
             // Only this scan resumes where the previous batch ended.
             return state.relationships(tenant, &self.relationships(), max);
         }
-        let is_free = |tuple: &Tuple| paths.lock_on(&tuple.relationship).is_none();
-        let tuples = state.tuples_where(tenant, &self.relationships(), max, &is_free)?;
-        Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
+        state.links_of(tenant, &self.relationships(), max, &|link| !kept.contains(link))
     }
 
     fn grants(&self) -> GrantFilter {
@@ -155,6 +171,31 @@ impl OffboardSubject {
     pub(crate) fn relationships(&self) -> TupleFilter {
         let subject = SubjectFilter::from(&Subject::Object(self.subject.clone()));
         TupleFilter { subject: Some(subject), ..TupleFilter::default() }
+    }
+}
+
+impl OffboardKeepingLinks {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        self.offboarding.write_set(tenant)
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Offboarded>>, Stop> {
+        self.offboarding.decide_as(context, Owner::Caller, Links::Keep)
+    }
+}
+
+impl<'a> Kept<'a> {
+    pub(crate) fn of<S: State>(context: &Context<'_, S>, object: &'a Object, links: Links) -> Read<Self> {
+        let schemas = (links == Links::Keep).then(|| context.state.schemas_of(context.tenant)).transpose()?;
+        Ok(Self { paths: LockPaths::through(context, object)?, schemas })
+    }
+
+    pub(crate) fn contains(&self, link: &Relationship) -> bool {
+        self.paths.lock_on(link).is_some() || self.schemas.as_ref().is_some_and(|it| is_restricting_link(it, link))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.paths.is_empty() && self.schemas.is_none()
     }
 }
 

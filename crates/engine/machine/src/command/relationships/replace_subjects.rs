@@ -63,6 +63,6 @@ impl ReplaceSubjects {
     }
 }
 
-pub(super) fn of_resource(Object { object_type, key }: &Object) -> TupleFilter {
+pub fn of_resource(Object { object_type, key }: &Object) -> TupleFilter {
     TupleFilter { resource_type: Some(object_type.clone()), resource_key: Some(key.clone()), ..TupleFilter::default() }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::typed::{check_lock_ignores_grants, check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
-use crate::invariant::lock_paths::{check_dropped_containers, check_locked_definitions};
+use crate::invariant::lock_paths;
 use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, openfga, since};
 
 /// Maximum number of conflicting relationships listed in a refusal.
@@ -66,8 +66,7 @@ impl WriteSchema {
             return Err(Refusal::SchemaInUse { in_the_way, more }.into());
         }
         if let Some(old) = &old {
-            check_dropped_containers(context, old, &schema)?;
-            check_locked_definitions(context, old, &schema)?;
+            lock_paths::check_schema(context, old, &schema)?;
         }
         let stored = Box::new(StoredSchema { text: self.text.clone(), written: context.revision });
         Ok(((), vec![Effect::PutSchema { tenant: (*tenant).clone(), schema: stored }]))

@@ -21,6 +21,7 @@ structs! {
     command::DueStart { tenant, id, version, subject, role, scope }
     command::EraseSubject { subject, rows as kept, last }
     command::ExpireRelationships { due }
+    command::OffboardKeepingLinks { offboarding }
     command::OffboardSubject { subject, max }
     command::RaiseAlert { alert }
     command::ReactivateSubject { subject }
