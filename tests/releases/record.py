@@ -11,6 +11,7 @@ Needs cargo, rustfmt, tar, xz, curl with HTTP/2, and the ports 27620 to 27622. T
        tests/releases/record.py NAME CHECKOUT BINARY
        PORTCULLIS_BIN=BINARY PORTCULLIS_RECORD_INTERFACE="$PWD/tests/releases/NAME/interface.txt" \\
            cargo test --test black_box the_released_interface
+   If the SQL of `sync` has changed, keep the output of `sync init --print` as `sync-init.txt`, and test its upgrade in `interop/sync`.
 2. Write a `program.rs` that uses what the release added. List it and `names.rs` in `tests/tests/black_box/releases.rs`.
 3. If the tests list kinds that no log covers, add commands to `extra-script.txt` and record again. A new enum of commands or refusals
    goes in `KINDS` below, and in `cover` of storage's `tests/releases.rs`. Planned syntax goes in `later-syntax.txt`.

@@ -17,7 +17,7 @@ mod scim;
 mod services;
 pub(crate) mod spicedb_gateway;
 pub(crate) mod stock_clients;
-mod sync;
+pub(crate) mod sync;
 mod zed;
 
 use std::path::Path;

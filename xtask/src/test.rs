@@ -126,6 +126,7 @@ fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
     for &(name, default, full) in SIMULATIONS {
         steps.push(Step::check(name, Tier::Default, move |run| run.simulate(if is_full { full } else { default })));
     }
+    steps.push(Step::new("sync", Tier::Default, |run| crate::interop::sync::run_quick(run.cargo)));
     for package in &sdk::PACKAGES {
         steps.push(Step::new(package.name, Tier::Changed, move |run| {
             if ignores_passes {
@@ -250,7 +251,7 @@ mod tests {
 
     #[test]
     fn arguments_select_steps() {
-        let simulated = "unit doctests black-box sim topologies shards histories age";
+        let simulated = "unit doctests black-box sim topologies shards histories age sync";
         assert_eq!(check(&[]).unwrap(), format!("{simulated} jepsen"));
         assert_eq!(check(&["--changed"]).unwrap(), format!("{simulated} python go node example model jepsen"));
         assert_eq!(check(&["leases"]).unwrap(), "unit doctests black-box");

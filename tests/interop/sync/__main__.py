@@ -19,6 +19,6 @@ class Result(unittest.TextTestResult):
 with prepare():
     runner = unittest.TextTestRunner(verbosity=2, warnings="ignore")
     runner.resultclass = Result  # type: ignore[assignment]
-    arguments = ["sync", *sys.argv[3:], "sync.scenarios", "sync.interference", "sync.histories"]
+    arguments = ["sync", *sys.argv[3:], "sync.scenarios", "sync.interference", "sync.lifetime", "sync.histories"]
     result = unittest.main(None, argv=arguments, testRunner=runner, exit=False).result
 sys.exit(not (result.testsRun and result.wasSuccessful()))

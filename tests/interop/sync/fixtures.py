@@ -48,6 +48,7 @@ def new_folder() -> Path:
 
 @functools.cache
 def postgres(is_newest: bool) -> Postgres:
+    is_newest = is_newest or "SYNC_ONLY_NEWEST" in os.environ
     server = Postgres(FOLDER, Postgres.clone(NEWEST, FOLDER) if is_newest else None)
     STACK.callback(server.process.stop)
     print(f"PostgreSQL {server.sql('SHOW server_version')}", file=sys.stderr)

@@ -338,6 +338,11 @@ class History(Case):
             self.sync("repair --yes --revive")
             self.progress("confirmed removals", 4)
 
+    def test_short_history(self):
+        self.open(SEED)
+        for fault in [self.calm, self.kill, self.refused_rows]:
+            self.episode(fault)
+
     def test_generated_history(self):
         self.open(2 * SEED + self.is_newest)
         faults = [self.freeze, self.kill] * 2 + [self.backlog, self.long_transaction, self.refused_rows]

@@ -40,7 +40,7 @@ class Interference(Case):
         self.apply(f"-{ANN}")
         self.assert_stored()
 
-    def test_a_deactivated_subjects_row_that_bans_others_is_held(self):
+    def test_a_deactivated_subjects_row_that_bans_others_fails_every_wait(self):
         self.create_tenant()
         schema = SCHEMA.replace("user {}", "user { relation blocked: user }")
         self.write_schema(schema.replace("- banned", "- (banned + owner->blocked)\npermission edit = owner"))
@@ -50,26 +50,25 @@ class Interference(Case):
         self.cli("deactivation add user:eve")
         self.apply(ANN)
         self.assertRegex(self.outcome(owner, BOB), "^PC002")
-        self.assert_stored(block, ANN)
+        self.assert_stored(block, ANN, BOB)
+        self.assertRegex(self.outcome(), f"^PC003.*{owner}")
         self.assertRegex(self.attempt("repair --yes").stdout, f"undecided +{owner}")
         self.apply(f"-{owner}")
         self.assert_stored(block, ANN, BOB)
 
-    def test_a_deactivated_subjects_own_ban_is_held(self):
-        everyone = "doc:plan#viewer@user:*"
-        self.begin(STAFF_BAN)
+    def test_a_deactivated_subjects_membership_holds_nothing(self):
+        everyone, bob = "doc:plan#viewer@user:*", MEMBER.replace("eve", "bob")
+        self.begin(STAFF_BAN, bob)
         self.cli("deactivation add user:eve")
         self.apply(ANN)
         self.assertRegex(self.outcome(MEMBER, everyone), "^PC002")
-        self.assert_stored(STAFF_BAN, ANN)
-        self.assertRegex(self.outcome(f"-{ANN}"), "^PC003")
-        self.assertEqual(self.attempt("repair --yes --revive").returncode, 1)
-        self.assert_stored(STAFF_BAN)
+        self.apply(f"-{ANN}", f"-{bob}")
+        self.sync("repair --yes --revive")
+        self.assert_stored(STAFF_BAN, everyone)
         self.cli(f"relationship create {MEMBER}")
-        self.settle()
-        self.assert_stored(STAFF_BAN, MEMBER, everyone)
+        self.becomes(state="ok", suppressed=0)
 
-    def test_a_deactivated_subjects_row_that_bans_under_an_older_model_is_held(self):
+    def test_a_deactivated_subjects_row_that_bans_under_an_older_model_fails_every_wait(self):
         def post(path, body):
             with request(self.cluster.nodes[0]["http"], path, body) as response:
                 self.assertEqual(response.status, 201)
@@ -93,7 +92,8 @@ class Interference(Case):
         self.start()
         self.apply("user:eve#blocked@user:ann")
         self.assertRegex(self.outcome("doc:plan#owner@user:eve", ANN), "^PC002")
-        self.assertNotIn(ANN, self.cluster.run(f"--tenant={store} relationship export"))
+        self.assertIn(ANN, self.cluster.run(f"--tenant={store} relationship export"))
+        self.assertRegex(self.outcome(), "^PC003.*owner")
 
     def test_a_stray_relationship_admits_no_row_of_an_offboarded_subject(self):
         self.begin(MEMBER)
@@ -103,14 +103,23 @@ class Interference(Case):
         self.assertRegex(self.outcome(MEMBER), "^PC002")
         self.assert_stored(ANN, EVE)
 
-    def test_a_deactivation_releases_no_hold(self):
+    def test_a_suppressed_membership_fails_wait_only_while_its_subject_is_active(self):
         self.begin(MEMBER, BOB)
         self.cli(f"relationship delete {MEMBER}")
-        self.becomes(state="held")
+        self.assertIn(MEMBER, str(self.becomes(state="held", held=0)["heldRows"]))
+        self.assertRegex(self.outcome(STAFF_BAN, ANN), f"^PC003.*{MEMBER}")
+        self.assert_stored(STAFF_BAN, ANN, BOB)
         self.cli("deactivation add user:eve")
-        self.assertRegex(self.outcome(f"-{BOB}"), "^PC003")
-        self.assertRegex(self.outcome(STAFF_BAN, "doc:plan#viewer@user:*"), "^PC002")
-        self.assert_stored(STAFF_BAN)
+        self.apply(f"-{BOB}")
+
+    def test_a_lock_makes_no_suppressed_row_a_ban(self):
+        self.create_tenant()
+        self.write_schema(SCHEMA.replace("banned: user | group#member", "banned: user"))
+        self.cli("lock add group:staff#member --reason=leak")
+        self.begin(MEMBER)
+        self.cli(f"relationship delete {MEMBER}")
+        self.apply(ANN)
+        self.becomes(state="ok", suppressed=1)
 
     def test_a_ban_with_invalid_utf8_fails_in_its_transaction(self):
         self.begin(ANN)
@@ -125,7 +134,7 @@ class Interference(Case):
         self.apply(f"-{other}")
         self.assert_stored()
 
-    def test_a_limited_row_is_held_once_it_may_be_a_ban(self):
+    def test_a_limited_row_is_named_once_it_may_be_a_ban(self):
         schema = """use expiration
             definition user {}
             definition group { relation member: user | user with expiration }
@@ -141,7 +150,7 @@ class Interference(Case):
         self.cli(f"relationship touch {MEMBER}[expiration:2099-01-01T00:00:00Z]")
         self.becomes(state="ok", drift=1)
         self.write_schema(schema.replace("banned: user", "banned: group#member"))
-        self.becomes(state="held", suppressed=1)
+        self.assertIn(MEMBER, self.becomes(state="held", drift=1)["reason"])
 
     def test_row_level_security_hides_no_ban(self):
         self.begin(EVE)
@@ -196,8 +205,8 @@ class Interference(Case):
     def test_a_large_middle_step_is_split_once_and_only_with_consent(self):
         self.begin(ANN)
         self.sql(
-            "INSERT INTO portcullis.relationships SELECT 'group:' || repeat('g', 1000), 'member', "
-            "'user:' || repeat('u', 1000) || n FROM generate_series(1, 2200) n"
+            "INSERT INTO portcullis.relationships SELECT 'group:' || repeat('g', 1000) || n, 'member', "
+            "'user:' || repeat('u', 1000) FROM generate_series(1, 2200) n"
         )
         self.assertRegex(self.outcome(f"-{ANN}", BOB), "^PC002.*--allow-split")
         self.assertEqual(self.attempt("repair --yes").returncode, 1)
@@ -261,8 +270,10 @@ class Interference(Case):
         self.cli(f"relationship delete {MEMBER}")
         self.cli("deactivation add user:eve")
         process.start()
-        self.assertRegex(self.outcome("doc:plan#viewer@user:*"), "^PC002.*it was deleted")
-        self.assert_stored(STAFF_BAN, EVE)
+        self.apply(f"-{EVE}")
+        self.cli("deactivation remove user:eve")
+        self.assertRegex(self.outcome(ANN), "^PC003.*it was deleted")
+        self.assert_stored(STAFF_BAN, ANN)
 
     def command(self, *words):
         return attempt(PORTCULLIS, *words, env=os.environ | self.variables)
@@ -280,13 +291,13 @@ class Interference(Case):
     def test_the_recipes_for_a_reactivation_lift_no_ban(self):
         rows = [MEMBER, STAFF_BAN, "doc:plan#viewer@user:*"]
         self.begin(*rows)
-        for page, is_withheld in [("govern/locks.md", False), ("operate/sync.md", True)]:
+        for is_withheld in [False, True]:
             self.cli("offboard user:eve")
             self.becomes(suppressed=1)
             if is_withheld:
                 self.apply(f"-{MEMBER}")
                 self.assertRegex(self.outcome(MEMBER), "^PC002")
-            blocks = (Path(__file__).parents[3] / "docs" / page).read_text().split("```")
+            blocks = (Path(__file__).parents[3] / "docs/govern/locks.md").read_text().split("```")
             [recipe] = [block for block in blocks if "--id returning" in block]
             for line in recipe.splitlines()[1:]:
                 self.cli(line.split("  #")[0].removeprefix("portcullis "))
@@ -342,7 +353,7 @@ class Interference(Case):
         self.create_tenant()
         self.psql(self.sync(f"{INIT} --relation=doc#baned --print"), "sync")
         self.admit_application()
-        self.commit(BAN)
+        self.commit(BAN, BAN.replace("banned", "baned"))
         self.start()
         self.becomes(state="needs_repair", active=True)
         with self.assertRaisesRegex(psycopg.Error, "cannot be dropped"):
@@ -412,7 +423,7 @@ class Interference(Case):
         [(holder, step)] = self.sql(fresh)
         [(comparison,)] = self.sql("UPDATE portcullis.sync_state SET comparison = gen_random_uuid() RETURNING comparison")
         with self.assertRaisesRegex(psycopg.Error, "out of date"):
-            self.sql(f"SELECT portcullis.repair('{comparison}', server_started, false, false, NULL) FROM portcullis.sync_state")
+            self.sql(f"SELECT portcullis.repair('{comparison}', server_started, false, false) FROM portcullis.sync_state")
         with self.assertRaisesRegex(psycopg.Error, "the database has changed"):
             self.sql(f"SELECT portcullis.advance('{holder}', {step}, {step})")
 

@@ -218,7 +218,7 @@ class Scenarios(Case):
         self.cli("deactivation remove user:eve")
         self.assertIn(MEMBER, self.stored())
 
-    def test_a_missing_ban_is_held_after_a_reactivation(self):
+    def test_a_missing_ban_fails_wait_after_a_reactivation(self):
         process = self.begin(ANN, BOB, MEMBER, STAFF_BAN)
         self.cli("offboard user:eve")
         self.cli("offboard user:bob")
@@ -228,29 +228,26 @@ class Scenarios(Case):
         self.cli("deactivation remove user:eve")
         # A write makes the process read all earlier events.
         self.outcome(f"-{ANN}")
-        self.assertRegex(self.outcome(), "^PC003.*suppressed")
+        self.assertRegex(self.outcome(), f"^PC003.*{MEMBER}")
         self.terminate(process)
         process.start()
-        self.assertRegex(self.outcome(EVE), "^PC002")
-        self.assertIn(MEMBER, str(self.becomes(state="held", held=2)["heldRows"]))
-        self.assert_stored(STAFF_BAN)
+        self.assertRegex(self.outcome(CY), "^PC003")
+        self.assert_stored(CY, STAFF_BAN)
         self.apply(f"-{MEMBER}")
-        self.assert_stored(EVE, STAFF_BAN)
 
-    def test_a_missing_ban_stops_a_repair(self):
+    def test_a_repair_lists_a_missing_ban(self):
         process = self.begin(EVE, MEMBER, STAFF_BAN)
         dump = self.server.tool("pg_dump", "--clean", self.name)
         self.apply(f"-{MEMBER}", BAN)
         self.terminate(process)
         self.psql(dump, "postgres")
-        refused = self.attempt("repair --yes")
-        self.assert_stored(EVE, BAN, STAFF_BAN)
-        self.assertEqual(refused.returncode, 2)
-        self.assertRegex(refused.stdout, f"undecided +{MEMBER}")
+        planned = self.attempt("repair --dry-run")
+        self.assertIn("--revive", planned.stderr)
+        self.assertRegex(planned.stdout, f"undecided +{MEMBER}")
         self.sync("repair --yes --revive")
         self.assert_stored(EVE, MEMBER, STAFF_BAN)
 
-    def test_a_missing_ban_is_held_after_others_limit_a_membership(self):
+    def test_a_missing_ban_fails_wait_after_others_limit_a_membership(self):
         self.create_tenant()
         self.write_schema(SCHEMA.replace("member: user", "member: user with expiration | user"))
         self.begin(ANN, EVE, MEMBER, STAFF_BAN)
@@ -260,13 +257,13 @@ class Scenarios(Case):
         self.sync("repair --yes --revive")
         self.assert_stored(EVE, MEMBER, STAFF_BAN)
 
-    def test_a_missing_ban_is_held_after_a_schema_change(self):
+    def test_a_missing_ban_fails_wait_after_a_schema_change(self):
         self.begin(ANN, EVE)
         self.cli(f"relationship delete {EVE}")
         self.becomes(state="ok", suppressed=1, queued=0)
         self.write_schema(SCHEMA.replace("relation banned", "permission other = owner - viewer\nrelation banned"))
         self.outcome(f"-{ANN}")
-        self.assertRegex(self.outcome(), "^PC003.*suppressed")
+        self.assertRegex(self.outcome(), f"^PC003.*{EVE}")
 
     def test_a_missing_ban_from_a_load_without_triggers_needs_a_repair(self):
         self.create_tenant()

@@ -82,14 +82,14 @@ async fn an_offboarding_warns_of_restricting_links_or_keeps_them() -> anyhow::Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reconcile_at_its_quota_removes_a_leaver_but_no_mover() -> anyhow::Result<()> {
-    let office = Office::with_schema(SCHEMA).await?;
+    let office = Office::with_schema(&SCHEMA.replace(" - author->member", "")).await?;
     let file = tempfile::NamedTempFile::new()?;
     let wanted =
         ["b#member@user:mover", "a#member@user:new1", "a#member@user:new2"].map(|row| format!("group:{row}\n"));
     std::fs::write(file.path(), wanted.concat())?;
-    // The schema can ban any group, so each of these changes may both give and take access.
+    // While a group is locked, each of these changes may both give and take access.
     office.must("relationship touch group:a#member@user:leaver group:a#member@user:mover").await?;
-    office.must("tenant quota default --relationships 2").await?;
+    office.must("tenant quota default --relationships 2; lock add group:x#member --reason r").await?;
     let refused = office.run(&format!("relationship reconcile {} --filter group", file.path().display())).await?;
     assert_has(&refused.stderr, "quota");
     assert_eq!(office.must("relationship read group").await?.trim(), "group:a#member@user:mover");

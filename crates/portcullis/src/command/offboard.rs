@@ -55,9 +55,9 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     let request = v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, options };
     let ended = RefCell::new(Ended { keeps_links: keep_links, ..Ended::default() });
     let result = if all_tenants {
-        everywhere(client, request, &ended).await
+        everywhere(client, global, request, &ended).await
     } else {
-        from_tenant(client, &global.tenant, request, &ended).await.map_err(anyhow::Error::new)
+        from_tenant(client, global, &global.tenant, request, &ended).await.map_err(anyhow::Error::new)
     };
     let mut ended = ended.into_inner();
     if all_tenants {
@@ -88,6 +88,7 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
 
 async fn everywhere(
     client: &Client,
+    global: &Global,
     request: v1::OffboardSubjectRequest,
     ended: &RefCell<Ended>,
 ) -> anyhow::Result<()> {
@@ -96,13 +97,14 @@ async fn everywhere(
     let is_fatal = |error: &Error| error.reason() != "SHARD_UNCONFIRMED";
     let offboard = async |tenant: &str| {
         let request = v1::OffboardSubjectRequest { keep_credentials: tenant != SYSTEM, ..request.clone() };
-        from_tenant(client, tenant, request, ended).await
+        from_tenant(client, global, tenant, request, ended).await
     };
     all_tenants::write(client, is_fatal, offboard).await?.finish()
 }
 
 async fn from_tenant(
     client: &Client,
+    global: &Global,
     tenant: &str,
     mut request: v1::OffboardSubjectRequest,
     ended: &RefCell<Ended>,
@@ -116,7 +118,7 @@ async fn from_tenant(
         } else {
             client.offboard_subject(request.clone()).await?
         };
-        has_warned = has_warned || warn_about_links(client, &request, &response).await;
+        has_warned = has_warned || warn_about_links(client, global, &request, &response).await;
         ended.borrow_mut().add([&response.tenant, "deactivation", &request.subject]);
         for item in &response.items {
             ended.borrow_mut().add([&item.tenant, kind(item), &item.id]);
@@ -207,6 +209,7 @@ async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<S
 /// Warns of the deleted links that carried a restriction to others, and returns whether there were any.
 async fn warn_about_links(
     client: &Client,
+    global: &Global,
     request: &v1::OffboardSubjectRequest,
     response: &v1::OffboardSubjectResponse,
 ) -> bool {
@@ -215,9 +218,13 @@ async fn warn_about_links(
     if links.is_empty() {
         return false;
     }
-    let read = v1::ReadSchemaRequest { tenant: request.tenant.clone(), ..Default::default() };
-    let stored = or_unknown(client.read_schema(read).await, "a deleted link carried a ban");
-    let schemas = Vec::from_iter(compile(&stored.schema).ok());
+    let mut global = global.clone();
+    global.tenant.clone_from(&response.tenant);
+    let schemas =
+        super::schema::all_stored(&client.for_tenant(&response.tenant), &global).await.unwrap_or_else(|error| {
+            output::warnings(&[format!("cannot tell whether a deleted link carried a ban: {error:#}")]);
+            Vec::new()
+        });
     links.retain(|link| is_restricting_link(&schemas, link));
     let Some(example) = links.first() else { return false };
     let (verb, remedy) = if request.dry_run {

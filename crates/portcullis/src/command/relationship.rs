@@ -111,13 +111,13 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
     let output = global.output;
     let done = match command {
         Command::Create { relationships, write } => {
-            update(client, output, Operation::Create, &relationships, write).await
+            update(client, global, Operation::Create, &relationships, write).await
         }
         Command::Touch { relationships, write } => {
-            update(client, output, Operation::Touch, &relationships, write).await
+            update(client, global, Operation::Touch, &relationships, write).await
         }
         Command::Delete { relationships, write } => {
-            update(client, output, Operation::Delete, &relationships, write).await
+            update(client, global, Operation::Delete, &relationships, write).await
         }
         Command::DeleteBy { limit, partial, filter, write } => {
             let request = v1::DeleteRelationshipsRequest {
@@ -138,7 +138,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
                 format!("{} deleted at revision {}{more}", answer.deleted, revision(answer.position.as_ref()))
             });
             if answer.deleted > 0 {
-                unlocked::warn(client, answer.position.as_ref(), Deleted::Matching(filter)).await;
+                unlocked::warn(client, global, answer.position.as_ref(), Deleted::Matching(filter)).await;
             }
             Ok(())
         }
@@ -154,7 +154,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             output::one(output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
             if answer.deleted > 0 {
                 let filter = TupleFilter { relation: Some(relation), ..of_resource(&resource) };
-                unlocked::warn(client, answer.position.as_ref(), Deleted::Matching(filter)).await;
+                unlocked::warn(client, global, answer.position.as_ref(), Deleted::Matching(filter)).await;
             }
             Ok(())
         }
@@ -170,7 +170,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             if answer.deleted > 0 {
                 let subject = Some(SubjectFilter::from(&Subject::Object(object)));
                 let memberships = Deleted::Matching(TupleFilter { subject, ..TupleFilter::default() });
-                unlocked::warn(client, answer.position.as_ref(), memberships).await;
+                unlocked::warn(client, global, answer.position.as_ref(), memberships).await;
             }
             Ok(())
         }
@@ -184,7 +184,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
 
 async fn update(
     client: &Client,
-    output: Output,
+    global: &Global,
     operation: Operation,
     relationships: &[Tuple],
     write: Write,
@@ -199,10 +199,10 @@ async fn update(
         options: Some(write_options(write)),
     };
     let answer = client.write_relationships(request).await?;
-    output::one(output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
+    output::one(global.output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
     if answer.deleted > 0 {
         let named = relationships.iter().map(|tuple| tuple.relationship.clone()).collect();
-        unlocked::warn(client, answer.position.as_ref(), Deleted::Named(named)).await;
+        unlocked::warn(client, global, answer.position.as_ref(), Deleted::Named(named)).await;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_schema::limit::TEXT_BYTES_MAX;
 use portcullis_schema::{Header, Schema, compile, diff, headers, lint, print};
@@ -146,6 +146,15 @@ pub(super) async fn stored(client: &Client) -> anyhow::Result<Option<String>> {
         Err(error) if error.reason() == "SCHEMA_NOT_FOUND" => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Returns the tenant's schema, if it has one, followed by a store's older models.
+pub(super) async fn all_stored(client: &Client, global: &Global) -> anyhow::Result<Vec<Schema>> {
+    let Some(schema) = stored(client).await?.map(|text| compile(&text)).transpose()? else { return Ok(Vec::new()) };
+    if !schema.is_model() {
+        return Ok(vec![schema]);
+    }
+    portcullis_sync::remote::schemas(client, super::configuration::tenant(client, global).await?.as_str(), schema).await
 }
 
 /// Runs a command that needs no server.

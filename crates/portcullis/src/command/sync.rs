@@ -28,11 +28,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         database: DatabaseFlags,
         /// Relation that the table owns, such as `document#viewer`; repeat for several.
-        #[arg(long, value_name = "TYPE#RELATION", required = true)]
+        #[arg(long, value_name = "TYPE#RELATION", required_unless_present = "rebind")]
         relation: Vec<OwnedRelation>,
         /// Print the SQL for a migration tool, and contact nothing.
         #[arg(long)]
         print: bool,
+        /// Point a copy of a database, such as staging, at this tenant instead of its original's. Then run `sync repair`.
+        #[arg(long, conflicts_with = "print")]
+        rebind: bool,
     },
     /// Write the table's changes to the tenant until stopped; a second process stands by.
     Run {
@@ -92,8 +95,13 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
                 Output::Table | Output::Csv => output::line(sql),
             }
         }
-        Command::Init { database, relation, print: false } => {
-            let owned = database.synchronizer(global).await?.init(&relation).await?;
+        Command::Init { database, relation, print: false, rebind } => {
+            let owned = database.synchronizer(global).await?.init(&relation, rebind).await?;
+            if rebind {
+                eprintln!(
+                    "only removals are written until `portcullis sync repair` has compared the table with the tenant"
+                );
+            }
             let owned: Vec<String> = owned.iter().map(ToString::to_string).collect();
             if global.output == Output::Json {
                 output::line(serde_json::json!({ "relations": owned }));
@@ -166,7 +174,7 @@ async fn repair(global: &Global, flags: &RepairFlags) -> anyhow::Result<ExitCode
     let has_process = sync.database.status().await?.active;
     let mut is_same = true;
     let confirm = |difference: &Difference| -> anyhow::Result<bool> {
-        let Difference { add, change, delete, suppressed, undecided, examples } = difference;
+        let Difference { add, change, delete, suppressed, undecided, provisioned, examples } = difference;
         if global.output == Output::Json {
             output::line(serde_json::to_string(difference)?);
         } else {
@@ -177,13 +185,21 @@ async fn repair(global: &Global, flags: &RepairFlags) -> anyhow::Result<ExitCode
             if unlisted > 0 {
                 output::line(format!("… and {unlisted} more, of which none lifts a ban"));
             }
-            output::line(format!("{add} to add, {change} to change, {delete} to delete; {suppressed} stay suppressed"));
+            output::line(format!(
+                "{add} to add, {change} to change, {delete} to delete; {} stay suppressed",
+                suppressed + undecided
+            ));
         }
-        ensure!(
-            *undecided == 0 || flags.dry_run,
-            "nothing was changed, because suppressed rows may be bans ({undecided} undecided): delete them from the table, \
-             or add `--revive`"
-        );
+        if *undecided > 0 {
+            output::warnings(&[format!(
+                "a ban may miss somebody through {undecided} undecided rows, so `wait` will fail: delete them, or add `--revive`"
+            )]);
+        }
+        if *provisioned > 0 {
+            output::warnings(&[format!(
+                "{provisioned} memberships have no row, and stay because SCIM writes their relation: drop that relation from the table"
+            )]);
+        }
         is_same = add + change + delete + undecided == 0;
         if !(is_same || flags.dry_run || flags.yes) {
             ensure!(io::stdin().is_terminal() && io::stderr().is_terminal(), "nothing was changed: add `--yes`");

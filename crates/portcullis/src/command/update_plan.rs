@@ -1,16 +1,14 @@
 //! Writes updates of relationships, so that no revision on the way allows what neither end state allows.
 //! [`portcullis_sync::order`] explains the order.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context, bail, ensure};
 use portcullis_cli::{Global, values};
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_machine::command::{Update, WriteRelationships};
 use portcullis_machine::{Command, Impact};
-use portcullis_model::{Subject, TenantId, limit};
-use portcullis_schema::{Schema, compile, is_container_link};
-use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, lacks_room, wire_update, with_impact};
+use portcullis_model::{Relationship, Subject, TenantId, limit};
+use portcullis_schema::{Schema, is_container_link};
+use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, by_subject, lacks_room, wire_update, with_impact};
 use portcullis_wire::Message;
 
 use super::configuration::{self, sandbox::Sandbox};
@@ -113,36 +111,22 @@ pub(super) async fn write_removals(
             result => return result,
         }
     }
-    let schema = super::schema::stored(client).await?.map(|text| compile(&text)).transpose()?;
-    for leaver in leavers(schema.as_slice(), &both, batch) {
-        send(&leaver).await?;
+    // Users who only leave groups can get their end state now, if each update concerns only its own subject.
+    let schemas = super::schema::all_stored(client, global).await?;
+    let is_personal = |link: &Relationship| {
+        let is_followed = |schema: &Schema| schema.is_followed(&link.resource.object_type, link.relation.as_str());
+        matches!(link.subject, Subject::Object(_))
+            && !is_container_link(&schemas, link)
+            && !schemas.iter().any(is_followed)
+    };
+    if both.iter().map(Update::relationship).all(is_personal) {
+        let mut leavers = by_subject(both.iter().enumerate());
+        leavers.retain(|own| own.iter().all(|at| matches!(both[*at], Update::Delete(_))));
+        for write in batch.pack(leavers, |at| both.get(at)) {
+            send(&select(&both, &write)).await?;
+        }
     }
     Ok(())
-}
-
-/// Returns the writes that give some subjects their end state by deletions alone. There are none unless each update concerns only its
-/// own subject.
-fn leavers(schemas: &[Schema], updates: &[Update], batch: Limit) -> Vec<Vec<Update>> {
-    let mut by_subject: BTreeMap<&Subject, Vec<Update>> = BTreeMap::new();
-    for update in updates {
-        let link = update.relationship();
-        let is_followed = |schema: &Schema| schema.is_followed(&link.resource.object_type, link.relation.as_str());
-        if !matches!(link.subject, Subject::Object(_))
-            || is_container_link(schemas, link)
-            || schemas.iter().any(is_followed)
-        {
-            return Vec::new();
-        }
-        by_subject.entry(&link.subject).or_default().push(update.clone());
-    }
-    let mut writes: Vec<Vec<Update>> = Vec::new();
-    for own in by_subject.into_values().filter(|own| own.iter().all(|it| matches!(it, Update::Delete(_)))) {
-        match writes.last_mut() {
-            Some(last) if last.len() + own.len() <= batch.updates => last.extend(own),
-            Some(_) | None => writes.push(own),
-        }
-    }
-    writes
 }
 
 fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {

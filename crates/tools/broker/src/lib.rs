@@ -37,7 +37,7 @@ pub use crate::config::Config;
 use crate::follow::{Desired, Follower};
 use crate::ledger::Ledger;
 pub use crate::postgres_quote::literal as postgres_literal;
-pub use crate::postgres_tls::config as postgres_tls;
+pub use crate::postgres_tls::{Identity, config as postgres_tls};
 pub use crate::setting_file::SecretFile;
 use crate::target::Target;
 use crate::worker::Worker;

@@ -14,13 +14,22 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 
 use crate::https;
 
+/// For whom the server's certificate must be issued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Identity {
+    Host,
+    /// As with `sslmode=verify-ca` in libpq.
+    AnyHost,
+}
+
 #[derive(Debug)]
 struct Verifier {
+    identity: Identity,
     pinned: Vec<CertificateDer<'static>>,
     chains: Arc<WebPkiServerVerifier>,
 }
 
-pub fn config(uses_tls: bool, ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
+pub fn config(uses_tls: bool, ca_file: Option<&Path>, identity: Identity) -> anyhow::Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_safe_default_protocol_versions().context("cannot configure TLS")?;
@@ -32,7 +41,7 @@ pub fn config(uses_tls: bool, ca_file: Option<&Path>) -> anyhow::Result<ClientCo
     roots.add_parsable_certificates(trusted.iter().cloned());
     let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let chains = chains.context("none of the trusted certificates is usable: check `ca-file`")?;
-    let verifier = Verifier { pinned: if ca_file.is_some() { trusted } else { Vec::new() }, chains };
+    let verifier = Verifier { identity, pinned: if ca_file.is_some() { trusted } else { Vec::new() }, chains };
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
@@ -49,6 +58,10 @@ impl ServerCertVerifier for Verifier {
         match self.chains.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             // The dates are the first thing that is verified, so no other error hides theirs.
             Err(error) if is_pinned && !is_outdated(&error) => Ok(ServerCertVerified::assertion()),
+            // The name is the last thing that is verified.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if self.identity == Identity::AnyHost => Ok(ServerCertVerified::assertion()),
             result => result.map_err(|error| with_remedy(&error)),
         }
     }

@@ -22,13 +22,25 @@ BEGIN
   END IF;
 END $$;
 
--- The owned relations. `subjects` and `is_followed` are copied from the tenant's schema.
+-- The owned relations. `subjects`, `is_followed` and `is_subtracted` are copied from the tenant's schema.
 CREATE TABLE IF NOT EXISTS portcullis.relations (
   name text COLLATE "C" PRIMARY KEY,
   subjects text[],
   is_followed boolean NOT NULL DEFAULT false,  -- a row affects others than its subject
   is_new boolean NOT NULL DEFAULT true
 );
+ALTER TABLE portcullis.relations ADD COLUMN IF NOT EXISTS is_subtracted boolean NOT NULL DEFAULT false;
+
+-- A migration has already inserted the names that a restore of the data, or a new subscription, brings again.
+CREATE OR REPLACE FUNCTION portcullis.skip_known_relation() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  RETURN CASE WHEN NOT EXISTS (SELECT FROM portcullis.relations WHERE name = NEW.name) THEN NEW END;
+END $$;
+REVOKE ALL ON FUNCTION portcullis.skip_known_relation FROM PUBLIC;
+CREATE OR REPLACE TRIGGER skip_known BEFORE INSERT ON portcullis.relations
+FOR EACH ROW EXECUTE FUNCTION portcullis.skip_known_relation();
+ALTER TABLE portcullis.relations ENABLE ALWAYS TRIGGER skip_known;
 
 -- The keys whose rows may differ from the tenant. Each entry is in one of these queues:
 --   TYPE#RELATION  inserted, and not yet examined; removals overtake it if the relation only gives access
@@ -50,6 +62,9 @@ CREATE TABLE IF NOT EXISTS portcullis.changes (
   PRIMARY KEY (queue, id)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
 CREATE INDEX IF NOT EXISTS changes_refused ON portcullis.changes (resource, relation, subject) WHERE refusal IS NOT NULL;
+-- The resource and the relation to which an UPDATE has moved the subject's row. A suppression follows it there.
+ALTER TABLE portcullis.changes ADD COLUMN IF NOT EXISTS moved_to text[];
+CREATE INDEX IF NOT EXISTS changes_moved ON portcullis.changes (resource, relation, subject) WHERE moved_to IS NOT NULL;
 
 -- Differences that only a repair undoes. A suppressed row counts as absent.
 CREATE TABLE IF NOT EXISTS portcullis.drift (
@@ -61,6 +76,35 @@ CREATE TABLE IF NOT EXISTS portcullis.drift (
   comparison uuid,  -- a comparison that had already begun, and may have missed it
   PRIMARY KEY (resource, relation, subject)
 );
+ALTER TABLE portcullis.drift ADD COLUMN IF NOT EXISTS is_deactivated boolean NOT NULL DEFAULT false;
+CREATE INDEX IF NOT EXISTS drift_subject ON portcullis.drift (subject);
+CREATE INDEX IF NOT EXISTS drift_missing ON portcullis.drift ((split_part(resource, ':', 1) || '#' || relation), is_deactivated)
+WHERE suppressed OR reason LIKE 'it was limited %';
+
+-- The application may add columns to its table, so everything else reads this view.
+CREATE OR REPLACE VIEW portcullis.desired AS
+SELECT resource, relation, subject, caveat, nullif(context, '{}') AS context,
+  CASE WHEN expires_at IS NOT NULL THEN
+    floor(extract(epoch FROM least(greatest(expires_at, 'epoch'), '9999-12-30 22:00Z')) * 1000)::bigint
+  END AS expires_ms
+FROM portcullis.relationships;
+
+-- The rows through which a ban may miss somebody, because another writer has deleted or limited their relationships. A deactivated
+-- subject needs no ban, unless its row bans others. `OFFSET` keeps the planner from reading all of `drift`.
+CREATE OR REPLACE FUNCTION portcullis.missing_bans() RETURNS TABLE (resource text, relation text, subject text, reason text)
+LANGUAGE sql STABLE AS $$
+  SELECT d.resource, d.relation, d.subject,
+    'a ban may miss its subject, because ' || d.reason || ': delete the row, or write its relationship again'
+  FROM portcullis.relations o, LATERAL (
+    SELECT * FROM portcullis.drift
+    WHERE split_part(resource, ':', 1) || '#' || relation = o.name AND is_deactivated <= o.is_followed
+      AND (suppressed OR reason LIKE 'it was limited %')
+    OFFSET 0
+  ) d
+  WHERE o.is_subtracted AND (
+    SELECT (r.expires_ms < extract(epoch FROM now() - interval '1 day') * 1000) IS NOT TRUE FROM portcullis.desired r
+    WHERE (r.resource, r.relation, r.subject) = (d.resource, d.relation, d.subject));
+$$;
 
 -- The transactions that wrote a row while it was suppressed.
 CREATE TABLE IF NOT EXISTS portcullis.suppressed_writes (
@@ -81,12 +125,16 @@ BEGIN
     WHERE tgrelid = 'portcullis.relationships'::regclass AND tgname IN ('capture', 'no_truncate') AND tgenabled = 'A');
 END $$;
 
+-- Its row never changes. A physical copy and `pg_upgrade` keep the id of the transaction that inserted it, and a dump does not.
+CREATE TABLE IF NOT EXISTS portcullis.origin (created_at timestamptz NOT NULL DEFAULT now());
+INSERT INTO portcullis.origin SELECT WHERE NOT EXISTS (SELECT FROM portcullis.origin);
+
 -- Differs in a database that was made from a dump or a template, or that may have missed changes.
 CREATE OR REPLACE FUNCTION portcullis.database_identity() RETURNS text
-LANGUAGE plpgsql STABLE AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   RETURN concat_ws('/',
-    (pg_control_system()).system_identifier,
+    (SELECT string_agg(xmin::text, ',' ORDER BY xmin::text) FROM portcullis.origin),
     (SELECT oid FROM pg_database WHERE datname = current_database()),
     'portcullis.relationships'::regclass::oid,
     portcullis.is_capturing());
@@ -122,8 +170,20 @@ CREATE TABLE IF NOT EXISTS portcullis.sync_state (
 INSERT INTO portcullis.sync_state SELECT WHERE NOT EXISTS (SELECT FROM portcullis.sync_state);
 -- A running process starts again, and so reads the relations.
 UPDATE portcullis.sync_state SET holder = NULL, watched_at = NULL, comparison = NULL;
+-- The first version of this script identified the database by the server's identifier.
+UPDATE portcullis.sync_state SET database_identity = portcullis.database_identity()
+WHERE database_identity = regexp_replace(portcullis.database_identity(), '^[^/]*', (pg_control_system()).system_identifier::text);
+-- It also held the rows that another writer had limited. Examining such an entry now would delete the relationship.
+DELETE FROM portcullis.changes WHERE id < 0 AND refusal LIKE 'the row may be a ban, and is suppressed because it was limited %';
 UPDATE portcullis.sync_state SET database_identity = ''
 WHERE (tenant IS NOT NULL OR EXISTS (SELECT FROM portcullis.relationships)) AND NOT portcullis.is_capturing();
+
+-- Reads the state through its index. A long transaction leaves many dead versions, after which the table never shrinks.
+CREATE OR REPLACE FUNCTION portcullis.state() RETURNS portcullis.sync_state
+LANGUAGE plpgsql STABLE SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+  RETURN (SELECT s FROM portcullis.sync_state s ORDER BY installation LIMIT 1);
+END $$;
 
 CREATE TABLE IF NOT EXISTS portcullis.lease (
   holder uuid PRIMARY KEY DEFAULT gen_random_uuid(),
@@ -150,12 +210,22 @@ DECLARE
   owned text;
   shape text;
   problem text;
+  destination text[];
 BEGIN
+  -- A subscription also brings the publisher's queue, with whose ids new entries would conflict.
+  IF current_setting('session_replication_role') = 'replica' THEN
+    IF EXISTS (SELECT FROM pg_stat_get_subscription(NULL) WHERE pid = pg_backend_pid()) THEN
+      RETURN NULL;
+    END IF;
+  END IF;
   IF TG_OP = 'TRUNCATE' THEN
     RAISE feature_not_supported USING MESSAGE = 'TRUNCATE cannot be synchronised: use DELETE';
   ELSIF TG_OP <> 'INSERT' THEN
-    INSERT INTO portcullis.changes (queue, resource, relation, subject)
-    VALUES ('changed', OLD.resource, OLD.relation, OLD.subject);
+    IF NEW.subject = OLD.subject AND (NEW.resource, NEW.relation) <> (OLD.resource, OLD.relation) THEN
+      destination := ARRAY[NEW.resource, NEW.relation];
+    END IF;
+    INSERT INTO portcullis.changes (queue, resource, relation, subject, moved_to)
+    VALUES ('changed', OLD.resource, OLD.relation, OLD.subject, destination);
     IF TG_OP = 'DELETE' THEN
       RETURN NULL;
     END IF;
@@ -227,7 +297,7 @@ BEGIN
   IF upto IS NULL THEN
     SELECT last_value INTO upto FROM portcullis.change_ids;
   END IF;
-  SELECT * INTO STRICT state FROM portcullis.sync_state;
+  state := portcullis.state();
   restriction := coalesce(state.needs_repair, state.blocked);
   code := 'PC001';
   IF state.is_partial OR EXISTS (
@@ -250,6 +320,9 @@ BEGIN
     SELECT resource, relation, subject, reason || ': delete the row'
     FROM portcullis.suppressed_writes w JOIN portcullis.drift USING (resource, relation, subject) WHERE w.ticket = own AND suppressed
   ) held LIMIT 1;
+  IF code IS NULL AND restriction IS NULL THEN
+    SELECT format('`%s#%s@%s`: %s', resource, relation, subject, reason) INTO restriction FROM portcullis.missing_bans() LIMIT 1;
+  END IF;
   IF code IS NULL AND restriction IS NOT NULL THEN
     code := 'PC003';
     message := 'an earlier removal may not be in force: ' || restriction;
@@ -283,3 +356,19 @@ BEGIN
     PERFORM pg_sleep(least(0.05, greatest(0.0005, extract(epoch FROM clock_timestamp() - began) / 20)));
   END LOOP;
 END $$;
+
+-- JDBC and asyncpg give their parameters a type, and PostgreSQL does not cast a string implicitly.
+CREATE OR REPLACE PROCEDURE portcullis.wait(ticket text, timeout text DEFAULT '5s')
+LANGUAGE plpgsql AS $$
+BEGIN
+  CALL portcullis.wait(ticket::xid8, timeout::interval);
+END $$;
+
+CREATE OR REPLACE PROCEDURE portcullis.wait(ticket text, timeout interval)
+LANGUAGE plpgsql AS $$
+BEGIN
+  CALL portcullis.wait(ticket::xid8, timeout);
+END $$;
+
+CREATE OR REPLACE FUNCTION portcullis.ticket() RETURNS text
+LANGUAGE sql AS 'SELECT pg_catalog.pg_current_xact_id()::text';

@@ -1,12 +1,11 @@
 -- What the sync process calls. Each call is one transaction, so that a frozen process holds no lock.
 -- The queue's size changes faster than its statistics, so the functions that read it fix their plans.
 
-CREATE OR REPLACE VIEW portcullis.desired AS
-SELECT resource, relation, subject, caveat, nullif(context, '{}') AS context,
-  CASE WHEN expires_at IS NOT NULL THEN
-    floor(extract(epoch FROM least(greatest(expires_at, 'epoch'), '9999-12-30 22:00Z')) * 1000)::bigint
-  END AS expires_ms
-FROM portcullis.relationships;
+-- The first version of this script had these.
+DROP FUNCTION IF EXISTS portcullis.bind_tenant, portcullis.queue_undecided, portcullis.undecided,
+  portcullis.record_drift, portcullis.recheck_limited(text[], text[]),
+  portcullis.differences(uuid, boolean, text[]), portcullis.summary(uuid, boolean, text[], text[]),
+  portcullis.repair(uuid, timestamptz, boolean, boolean, text[]);
 
 CREATE OR REPLACE FUNCTION portcullis.require_version(needed integer) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -25,15 +24,27 @@ DECLARE
   state portcullis.sync_state;
   session uuid := gen_random_uuid();
 BEGIN
-  PERFORM portcullis.bind_tenant(of_tenant);
+  -- A restore of the data adds its rows to those of the migration.
+  DELETE FROM portcullis.lease WHERE holder > (SELECT holder FROM portcullis.lease ORDER BY holder LIMIT 1);
+  PERFORM portcullis.require_tenant(of_tenant);
   UPDATE portcullis.lease SET holder = session, until = clock_timestamp() + '5s' WHERE preempt OR until < clock_timestamp();
   IF NOT FOUND THEN
     RETURN NULL;
   END IF;
-  IF NOT portcullis.is_capturing() THEN
+  DELETE FROM portcullis.sync_state WHERE installation <> (SELECT installation FROM portcullis.sync_state ORDER BY step DESC LIMIT 1);
+  -- Logical replication leaves a sequence behind.
+  PERFORM setval('portcullis.change_ids', max(abs(id))) FROM portcullis.changes
+  HAVING max(abs(id)) > (SELECT last_value - (NOT is_called)::integer FROM portcullis.change_ids);
+  state := portcullis.state();
+  IF split_part(state.database_identity, '/', 1) NOT IN ('', split_part(portcullis.database_identity(), '/', 1))
+      OR split_part(state.database_identity, '/', 2) NOT IN ('', split_part(portcullis.database_identity(), '/', 2)) THEN
+    PERFORM portcullis.require_repair('the database was copied, or its data was restored from a dump. Give a copy a tenant of its '
+      'own with `portcullis sync init --rebind`. If it replaces the original'
+      || CASE WHEN portcullis.is_capturing() THEN '' ELSE ', enable the triggers with `portcullis sync init`, and then' END);
+  ELSIF NOT portcullis.is_capturing() THEN
     PERFORM portcullis.require_repair('the triggers were disabled; after `portcullis sync init` has enabled them');
-  ELSIF (SELECT database_identity <> portcullis.database_identity() FROM portcullis.sync_state) THEN
-    PERFORM portcullis.require_repair('the database was copied or restored from a dump, or its triggers were disabled');
+  ELSIF state.database_identity <> portcullis.database_identity() THEN
+    PERFORM portcullis.require_repair('the triggers were disabled for a time, or the table was created again');
   END IF;
   UPDATE portcullis.sync_state
   SET holder = session, watched_at = NULL, database_identity = portcullis.database_identity(), server_started = portcullis.server_started()
@@ -43,16 +54,27 @@ BEGIN
     'new_relations', ARRAY(SELECT name FROM portcullis.relations WHERE is_new));
 END $$;
 
-CREATE OR REPLACE FUNCTION portcullis.bind_tenant(given text) RETURNS void
+CREATE OR REPLACE FUNCTION portcullis.require_tenant(given text) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
-  bound text;
+  bound text := (SELECT tenant FROM portcullis.sync_state ORDER BY step DESC LIMIT 1);
 BEGIN
-  UPDATE portcullis.sync_state SET tenant = given WHERE tenant IS NULL;
-  SELECT tenant INTO STRICT bound FROM portcullis.sync_state;
   IF bound <> given THEN
-    RAISE 'the database belongs to tenant `%`, not `%`: pass `--tenant %`', bound, given, bound;
+    RAISE 'the database feeds tenant `%`, not `%`. If it is a copy, such as staging, point it at `%` with '
+      '`portcullis sync init --rebind`: a copy must never feed the tenant of its original', bound, given, given;
   END IF;
+END $$;
+
+-- Forgets the tenant's history. The suppressed rows stay so.
+CREATE OR REPLACE FUNCTION portcullis.rebind(given text, of_cluster text) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+  IF EXISTS (SELECT FROM portcullis.sync_state WHERE tenant = given AND coalesce(cluster, of_cluster) = of_cluster) THEN
+    RAISE 'the database already feeds tenant `%`: give `--rebind` another tenant or cluster', given;
+  END IF;
+  DELETE FROM portcullis.sync_state;
+  INSERT INTO portcullis.sync_state (tenant, cluster) VALUES (given, of_cluster);
+  PERFORM portcullis.require_repair('the database was pointed at another tenant');
 END $$;
 
 -- Begins every transaction in which a session changes something.
@@ -60,7 +82,7 @@ CREATE OR REPLACE FUNCTION portcullis.advance(session uuid, from_step bigint, to
 LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE portcullis.sync_state SET step = to_step
-  WHERE holder = session AND step = from_step
+  WHERE installation = (SELECT installation FROM portcullis.state()) AND holder = session AND step = from_step
     AND database_identity = portcullis.database_identity() AND server_started = portcullis.server_started();
   IF NOT FOUND THEN
     RAISE 'another process has taken over, or the database has changed';
@@ -81,26 +103,11 @@ LANGUAGE sql AS $$
   UPDATE portcullis.sync_state SET impacts = given;
 $$;
 
--- The suppressed rows whose absence may lift a ban. `taking` are the relations that may take access.
-CREATE OR REPLACE FUNCTION portcullis.undecided(taking text[], deactivated text[]) RETURNS SETOF portcullis.drift
-LANGUAGE sql STABLE AS $$
-  SELECT d.* FROM portcullis.drift d JOIN portcullis.relationships USING (resource, relation, subject)
-  JOIN portcullis.relations ON name = split_part(resource, ':', 1) || '#' || relation
-  WHERE suppressed AND name = ANY (taking)
-    AND (is_followed OR reason <> 'its subject was offboarded'
-      OR NOT EXISTS (SELECT FROM unnest(deactivated) one WHERE one = subject));
-$$;
-
--- Queues them, for one subject or for all, so that they are held. Earlier entries are replaced: a batch may be about to settle those.
-CREATE OR REPLACE FUNCTION portcullis.queue_undecided(taking text[], deactivated text[], of_subject text) RETURNS void
+-- Has the entries of some relations examined again, because a lock may have come to cover their containers.
+CREATE OR REPLACE FUNCTION portcullis.reexamine(names text[]) RETURNS void
 LANGUAGE sql AS $$
-  WITH keys AS (
-    SELECT resource, relation, subject FROM portcullis.undecided(taking, deactivated) WHERE of_subject IS NULL OR subject = of_subject
-  ), replaced AS (
-    DELETE FROM portcullis.changes WHERE id < 0 AND refusal IS NOT NULL AND (resource, relation, subject) IN (SELECT * FROM keys)
-  )
-  INSERT INTO portcullis.changes (id, queue, resource, relation, subject)
-  SELECT -nextval('portcullis.change_ids'), 'changed', * FROM keys;
+  UPDATE portcullis.changes SET queue = 'changed', refusal = NULL
+  WHERE queue IN ('gives', 'refused') AND split_part(resource, ':', 1) || '#' || relation = ANY (names);
 $$;
 
 -- Returns entries with their current rows, up to `size` of them or 32 MiB.
@@ -114,10 +121,13 @@ BEGIN
   is_full := false;
   FOR item IN
     SELECT json_build_array(c.queue, c.id, c.resource, c.relation, c.subject, (
-      SELECT json_build_array(r.caveat, r.context::text, r.expires_ms, (
-        SELECT d.reason FROM portcullis.drift d
-        WHERE (d.resource, d.relation, d.subject) = (c.resource, c.relation, c.subject) AND d.suppressed))
-      FROM portcullis.desired r WHERE (r.resource, r.relation, r.subject) = (c.resource, c.relation, c.subject)))
+      SELECT json_build_array(r.caveat, r.context::text, r.expires_ms, EXISTS (
+        SELECT FROM portcullis.drift d
+        WHERE (d.resource, d.relation, d.subject) = (c.resource, c.relation, c.subject) AND d.suppressed OFFSET 0))
+      FROM portcullis.desired r WHERE (r.resource, r.relation, r.subject) = (c.resource, c.relation, c.subject)),
+      c.moved_to IS NOT NULL AND EXISTS (
+        SELECT FROM portcullis.drift d
+        WHERE (d.resource, d.relation, d.subject) = (c.resource, c.relation, c.subject) AND d.suppressed OFFSET 0))
     FROM unnest(queues) name,
       LATERAL (SELECT * FROM portcullis.changes WHERE queue = name AND id > after ORDER BY id LIMIT size) c
   LOOP
@@ -145,7 +155,7 @@ DECLARE
   more_gives boolean;
   more_middle boolean;
 BEGIN
-  SELECT * INTO STRICT state FROM portcullis.sync_state;
+  state := portcullis.state();
   -- No write has room for 200,000 updates.
   middle_max := CASE WHEN state.may_split THEN size ELSE 200000 END;
   SELECT * INTO entries, is_partial FROM portcullis.entries('changed'::text || taking, first, size);
@@ -203,58 +213,82 @@ BEGIN
       ON CONFLICT DO NOTHING;
       DELETE FROM portcullis.drift
       WHERE (resource, relation, subject) = (done.resource, done.relation, done.subject) AND NOT (suppressed AND EXISTS (
-        SELECT FROM portcullis.relationships r
+        SELECT FROM portcullis.desired r
         WHERE (r.resource, r.relation, r.subject) = (done.resource, done.relation, done.subject)));
     END LOOP;
   END IF;
 END $$;
 
 -- Records that another writer has 'deleted' a relationship, 'limited' it by a caveat or an expiry, or 'written' it without either.
--- Only the last ends a suppression. `gives` and `takes` say what a row of the relation may do to access.
-CREATE OR REPLACE FUNCTION portcullis.record_drift(key text[], action text, why text, gives boolean, takes boolean) RETURNS void
+-- Only the last ends a suppression. `gives` says whether a row of the relation may give access.
+CREATE OR REPLACE FUNCTION portcullis.note_drift(key text[], action text, why text, gives boolean, deactivated boolean) RETURNS void
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   suppresses boolean := false;
 BEGIN
-  IF action = 'deleted' OR (action = 'limited' AND takes) THEN
-    -- This restores a ban, holds a possible ban, and undoes a write of any other row that was in flight.
+  IF action = 'deleted' OR (action = 'limited' AND NOT gives) THEN
+    -- This restores a ban, and undoes a write of any other row that was in flight.
     INSERT INTO portcullis.changes (id, queue, resource, relation, subject)
     SELECT -nextval('portcullis.change_ids'), 'changed', resource, relation, subject
-    FROM portcullis.relationships WHERE (resource, relation, subject) = (key[1], key[2], key[3]);
-    suppresses := FOUND AND gives;
+    FROM portcullis.desired WHERE (resource, relation, subject) = (key[1], key[2], key[3]);
+    suppresses := gives AND (FOUND OR EXISTS (
+      SELECT FROM portcullis.changes WHERE (resource, relation, subject) = (key[1], key[2], key[3]) AND moved_to IS NOT NULL));
     IF action = 'deleted' AND NOT suppresses THEN
       DELETE FROM portcullis.drift WHERE (resource, relation, subject) = (key[1], key[2], key[3]);
       RETURN;
     END IF;
   END IF;
-  INSERT INTO portcullis.drift (resource, relation, subject, suppressed, reason, comparison)
-  SELECT key[1], key[2], key[3], suppresses, why, comparison FROM portcullis.sync_state
+  INSERT INTO portcullis.drift (resource, relation, subject, suppressed, reason, comparison, is_deactivated)
+  VALUES (key[1], key[2], key[3], suppresses, why, (portcullis.state()).comparison, deactivated)
   ON CONFLICT (resource, relation, subject)
   DO UPDATE SET suppressed = excluded.suppressed, reason = why, comparison = excluded.comparison
-  WHERE action = 'written' OR (action = 'limited' AND suppresses) OR NOT drift.suppressed;
+  WHERE action = 'written' OR NOT drift.suppressed;
 END $$;
 
--- A relationship that another writer limited may have become a ban since.
-CREATE OR REPLACE FUNCTION portcullis.recheck_limited(giving text[], taking text[]) RETURNS bigint
+-- Suppresses the rows to which suppressed ones have moved, unless their relation is among those that only ban.
+CREATE OR REPLACE FUNCTION portcullis.follow_moves(banning text[]) RETURNS void
+LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+  move portcullis.changes;
+  origin portcullis.drift;
+BEGIN
+  FOR move IN SELECT * FROM portcullis.changes WHERE moved_to IS NOT NULL ORDER BY id LOOP
+    SELECT * INTO origin FROM portcullis.drift
+    WHERE (resource, relation, subject) = (move.resource, move.relation, move.subject) AND suppressed;
+    CONTINUE WHEN NOT FOUND;
+    UPDATE portcullis.changes SET moved_to = NULL WHERE (queue, id) = (move.queue, move.id);
+    CONTINUE WHEN split_part(move.moved_to[1], ':', 1) || '#' || move.moved_to[2] = ANY (banning);
+    -- An earlier move away from the destination was that of another row.
+    UPDATE portcullis.changes SET moved_to = NULL
+    WHERE (resource, relation, subject) = (move.moved_to[1], move.moved_to[2], move.subject) AND moved_to IS NOT NULL AND id < move.id;
+    PERFORM portcullis.note_drift(move.moved_to || move.subject, 'deleted', origin.reason, true, origin.is_deactivated);
+  END LOOP;
+END $$;
+
+-- A relationship that another writer limited may have become a pure ban since, which is written again.
+CREATE OR REPLACE FUNCTION portcullis.recheck_limited(banning text[]) RETURNS bigint
 LANGUAGE sql AS $$
-  SELECT count(portcullis.record_drift(ARRAY[resource, relation, subject], 'limited', reason, name = ANY (giving), true))
-  FROM portcullis.drift, concat(split_part(resource, ':', 1), '#', relation) name
-  WHERE NOT suppressed AND reason LIKE 'it was limited %' AND name = ANY (taking);
+  SELECT count(portcullis.note_drift(ARRAY[resource, relation, subject], 'limited', reason, false, is_deactivated))
+  FROM portcullis.drift
+  WHERE NOT suppressed AND reason LIKE 'it was limited %' AND split_part(resource, ':', 1) || '#' || relation = ANY (banning);
 $$;
 
 CREATE OR REPLACE FUNCTION portcullis.status() RETURNS json
 LANGUAGE sql STABLE AS $$
   WITH state AS (
-    SELECT *, coalesce(needs_repair, blocked) AS restriction, portcullis.is_active(s) AS active FROM portcullis.sync_state s
+    SELECT *, coalesce(needs_repair, blocked) AS restriction, portcullis.is_active(s) AS active FROM portcullis.state() s
+  ), bans AS (
+    SELECT format('%s#%s@%s', resource, relation, subject) AS relationship, reason FROM portcullis.missing_bans() LIMIT 20
   ), entries AS NOT MATERIALIZED (
     SELECT c.*, coalesce(refusal, CASE WHEN queue IN ('middle', 'gives') THEN restriction END) AS reason
     FROM portcullis.changes c, state
   )
   SELECT json_build_object(
     'state', CASE
-      WHEN needs_repair IS NOT NULL THEN 'needs_repair' WHEN NOT active THEN 'stopped' WHEN held > 0 THEN 'held' ELSE 'ok'
+      WHEN needs_repair IS NOT NULL THEN 'needs_repair' WHEN NOT active THEN 'stopped'
+      WHEN held > 0 OR EXISTS (SELECT FROM bans) THEN 'held' ELSE 'ok'
     END,
-    'reason', restriction,
+    'reason', coalesce(restriction, (SELECT format('`%s`: %s', relationship, reason) FROM bans LIMIT 1)),
     'tenant', tenant,
     'active', active,
     'relations', ARRAY(SELECT name FROM portcullis.relations ORDER BY name),
@@ -265,7 +299,8 @@ LANGUAGE sql STABLE AS $$
     'suppressed', (SELECT count(*) FROM portcullis.drift WHERE suppressed),
     'heldRows', ARRAY(
       SELECT json_build_object('relationship', format('%s#%s@%s', resource, relation, subject), 'reason', reason)
-      FROM (SELECT * FROM entries WHERE held > 0 AND reason IS NOT NULL ORDER BY refusal IS NULL, id LIMIT 20) listed))
+      FROM (SELECT * FROM entries WHERE held > 0 AND reason IS NOT NULL ORDER BY refusal IS NULL, id LIMIT 20) listed)
+      || ARRAY(SELECT to_json(bans) FROM bans))
   FROM state, (
     SELECT count(*) AS queued, count(reason) AS held, min(queued_at) FILTER (WHERE reason IS NULL) AS oldest FROM entries
   ) counts;
@@ -282,14 +317,21 @@ CREATE TABLE IF NOT EXISTS portcullis.compared (
   expires_ms bigint
 );
 ALTER TABLE portcullis.compared REPLICA IDENTITY FULL;
+-- A subscriber would read the whole table for each deleted row.
+DO $$
+BEGIN
+  ALTER TABLE portcullis.compared SET UNLOGGED;
+EXCEPTION WHEN object_not_in_prerequisite_state THEN
+  RAISE WARNING 'remove `portcullis.compared` from its publication, which does not need it';
+END $$;
 
 -- Rows that seem `expired` are sent too, because only the cluster's clock may end a ban. After a day, both clocks agree on that.
-CREATE OR REPLACE FUNCTION portcullis.differences(id uuid, revive boolean, deactivated text[])
+CREATE OR REPLACE FUNCTION portcullis.differences(id uuid, revive boolean)
 RETURNS TABLE (resource text, relation text, subject text, action text)
 LANGUAGE sql STABLE SET enable_nestloop = off AS $$
   SELECT resource, relation, subject, CASE
     WHEN r.resource IS NULL THEN 'delete'
-    WHEN d.suppressed AND (NOT revive OR subject = ANY (deactivated)) THEN CASE WHEN t.resource IS NULL THEN 'suppressed' ELSE 'delete' END
+    WHEN d.suppressed AND (NOT revive OR d.is_deactivated) THEN CASE WHEN t.resource IS NULL THEN 'suppressed' ELSE 'delete' END
     WHEN t.resource IS NOT NULL THEN 'change'
     WHEN r.expires_ms < extract(epoch FROM now()) * 1000 THEN 'expired'
     ELSE 'add'
@@ -303,13 +345,12 @@ LANGUAGE sql STABLE SET enable_nestloop = off AS $$
 $$;
 
 -- Lists every difference that may lift a ban, and the first 100 others of each action.
-CREATE OR REPLACE FUNCTION portcullis.summary(id uuid, revive boolean, taking text[], deactivated text[]) RETURNS json
+CREATE OR REPLACE FUNCTION portcullis.summary(id uuid, revive boolean, taking text[]) RETURNS json
 LANGUAGE sql STABLE SET enable_nestloop = off AS $$
   WITH found AS (
-    SELECT resource, relation, subject, CASE WHEN u.suppressed AND NOT revive THEN 'undecided' ELSE action END AS action,
-      (action IN ('delete', 'change') OR u.suppressed IS TRUE) AND split_part(resource, ':', 1) || '#' || relation = ANY (taking) AS may_lift
-    FROM portcullis.differences(id, revive, deactivated)
-    LEFT JOIN portcullis.undecided(taking, deactivated) u USING (resource, relation, subject)
+    SELECT resource, relation, subject, CASE WHEN action = 'suppressed' AND b.reason IS NOT NULL THEN 'undecided' ELSE action END AS action,
+      (action IN ('delete', 'change') OR b.reason IS NOT NULL) AND split_part(resource, ':', 1) || '#' || relation = ANY (taking) AS may_lift
+    FROM portcullis.differences(id, revive) LEFT JOIN portcullis.missing_bans() b USING (resource, relation, subject)
   )
   SELECT json_build_object(
     'add', count(*) FILTER (WHERE action = 'add'),
@@ -328,14 +369,12 @@ LANGUAGE sql STABLE SET enable_nestloop = off AS $$
 $$;
 
 -- Queues the differences. Whatever has changed since the comparison is in the queue, or has been through it.
-CREATE OR REPLACE FUNCTION portcullis.repair(
-  compared_as uuid, compared_on timestamptz, revive boolean, split boolean, deactivated text[]
-) RETURNS void
+CREATE OR REPLACE FUNCTION portcullis.repair(compared_as uuid, compared_on timestamptz, revive boolean, split boolean) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
   INSERT INTO portcullis.changes (id, queue, resource, relation, subject)
   SELECT -nextval('portcullis.change_ids'), coalesce(name, 'changed'), resource, relation, subject
-  FROM portcullis.differences(compared_as, revive, deactivated)
+  FROM portcullis.differences(compared_as, revive)
   LEFT JOIN portcullis.relations ON action IN ('add', 'expired') AND name = split_part(resource, ':', 1) || '#' || relation
   WHERE action <> 'suppressed';
   -- A batch that was read before this transaction must not be settled after it.
@@ -346,20 +385,29 @@ BEGIN
     RAISE 'the comparison is out of date, so nothing was changed: run `portcullis sync repair` again';
   END IF;
   DELETE FROM portcullis.drift
-  WHERE (NOT suppressed OR (revive AND subject <> ALL (deactivated))) AND comparison IS DISTINCT FROM compared_as;
+  WHERE (NOT suppressed OR (revive AND NOT is_deactivated)) AND comparison IS DISTINCT FROM compared_as;
   UPDATE portcullis.changes SET queue = 'gives', refusal = NULL WHERE queue = 'refused';
-  UPDATE portcullis.relations SET is_new = false WHERE is_new;
+  UPDATE portcullis.relations SET is_new = false WHERE is_new AND subjects IS DISTINCT FROM '{}';
 END $$;
 
--- Takes back a relation that the table cannot own. Its deletions must not be sent, because they would remove another writer's relationships.
+-- Gives up a relation, and changes nothing in the tenant. The rows of one that `run` has not accepted go with it. Their deletions must not
+-- be sent, because they would remove another writer's relationships.
 CREATE OR REPLACE PROCEDURE portcullis.drop_relation(dropped text) LANGUAGE plpgsql AS $$
+DECLARE
+  was_new boolean;
 BEGIN
   LOCK TABLE portcullis.relationships IN EXCLUSIVE MODE;
-  DELETE FROM portcullis.relationships WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
-  DELETE FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
-  DELETE FROM portcullis.drift WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
-  DELETE FROM portcullis.relations WHERE name = dropped AND is_new;
+  -- A running process starts again, and so reads the relations.
+  UPDATE portcullis.sync_state SET holder = NULL, watched_at = NULL, comparison = NULL;
+  DELETE FROM portcullis.relations WHERE name = dropped RETURNING is_new INTO was_new;
   IF NOT FOUND THEN
-    RAISE '`%` cannot be dropped: that works only for a new relation that `portcullis sync run` has not accepted', dropped;
+    RAISE '`%` cannot be dropped, because it is not synchronised: `portcullis sync status` lists the relations', dropped;
+  ELSIF was_new THEN
+    DELETE FROM portcullis.desired WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
+    DELETE FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
+  ELSIF EXISTS (SELECT FROM portcullis.desired WHERE split_part(resource, ':', 1) || '#' || relation = dropped)
+      OR EXISTS (SELECT FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped) THEN
+    RAISE '`%` cannot be dropped while it has rows or queued changes: delete its rows, and call `portcullis.wait` first', dropped;
   END IF;
+  DELETE FROM portcullis.drift WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
 END $$;

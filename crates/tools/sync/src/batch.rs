@@ -6,96 +6,29 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
 
 use portcullis_client::{Kind, v1};
 use portcullis_fault::Fault;
 use portcullis_machine::Impact;
 use portcullis_machine::command::{Update, allows_subject, check_tuple};
-use portcullis_model::{CaveatUse, Qualifier, Relationship, Timestamp, Tuple};
-use serde::Deserialize;
+use portcullis_model::{Relationship, Tuple};
 
-use crate::database::{literal, nullable};
-use crate::deactivation::OFFBOARDED;
+use crate::database::nullable;
 use crate::history::Announcement;
-use crate::order::{BATCH, Limit, classify, lacks_room, wire_update, with_impact};
-use crate::relations::OwnedRelation;
+use crate::order::{BATCH, Limit, classify, lacks_room, wire_update};
+use crate::queue::{Batch, Entry, Retry, settle_sql};
 use crate::session::Session;
+use crate::step::{Change, Situation, Step, Unread, next_step, singly};
 
 /// The entries that are read from a group of queues, in steps.
 const PAGE_STEPS: usize = 10;
 /// Room for the fencing token, the reason and the announcement.
 const OPTIONS_BYTES: usize = 512;
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(10);
-const FIRST_ID: i64 = -i64::MAX;
-const TOO_LARGE: &str = "the changes that may both give and take access do not fit in one write: undo some of them, \
-    or run `portcullis sync repair --allow-split`";
-
-/// When held entries are tried next, and after which id.
-pub(crate) struct Retry {
-    at: Instant,
-    delay: Duration,
-    after: i64,
-}
-
-#[derive(Deserialize)]
-struct Batch {
-    entries: Vec<Entry>,
-    unread: Option<Unread>,
-    more_refused: bool,
-    needs_repair: bool,
-    may_split: bool,
-}
-
-/// What the snapshot had beyond a batch, apart from entries that are known only to give access.
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "snake_case")]
-enum Unread {
-    Anything,
-    Middle,
-    /// New rows of relations that only gave access when they were last classified.
-    Insertions,
-}
-
-#[derive(Deserialize)]
-struct Entry {
-    queue: String,
-    id: i64,
-    resource: String,
-    relation: String,
-    subject: String,
-    row: Option<Row>,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    caveat: Option<String>,
-    context: Option<String>,
-    expires_ms: Option<i64>,
-    /// Why it counts as absent, if it does.
-    suppressed: Option<String>,
-}
-
-/// What becomes of the entries of a key.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Outcome {
-    /// Whether the tenant lacks a change that may take access.
-    may_take: bool,
-    /// Whether it lacks one that only gives access.
-    gives: bool,
-    refusal: Option<String>,
-}
 
 #[derive(Default)]
 struct Plan {
     /// One for each key.
-    outcomes: Vec<Outcome>,
-    updates: Vec<Update>,
-    /// The position of each update's outcome.
-    keys: Vec<usize>,
-    impacts: Vec<Impact>,
-    updates_max: usize,
+    changes: Vec<Change>,
     /// The revision of the last write.
     written: u64,
     was_refused: bool,
@@ -104,54 +37,52 @@ struct Plan {
 impl Session<'_> {
     /// Returns whether there was anything to do.
     pub(crate) async fn write_batch(&mut self) -> anyhow::Result<bool> {
-        let is_retry = self.retry.at <= Instant::now();
-        let page = self.step().updates * PAGE_STEPS;
-        let read = format!(
-            "SELECT portcullis.read_batch({}, {}, {}, {page})",
-            self.relations.taking(),
-            self.relations.array(|impact| impact == Impact::Gives),
-            if is_retry { self.retry.after.to_string() } else { "NULL".to_owned() },
-        );
-        let Some(mut batch) = self.database.query::<Option<Batch>>(&read).await? else {
-            if is_retry {
-                self.retry = Retry { at: Instant::now() + RETRY_MIN, ..Retry::new() };
+        let retry_after = self.retry.due();
+        let Some(mut batch) = self.read_batch(retry_after).await? else {
+            if retry_after.is_some() {
+                self.retry = Retry::idle();
             }
             return Ok(false);
         };
+        if batch.entries.iter().any(|entry| entry.moves_suppression) {
+            self.commit(&format!("SELECT portcullis.follow_moves({})", self.relations.banning())).await?;
+            return Ok(true);
+        }
         self.history.affected = Some(HashSet::new());
         batch.entries.sort_by(|one, other| one.key().cmp(&other.key()));
         let keys: Vec<&[Entry]> = batch.entries.chunk_by(|one, other| one.key() == other.key()).collect();
-        let mut plan = self.plan(&keys).await?;
+        let mut plan = Plan::default();
+        for entries in &keys {
+            plan.changes.push(self.change(&entries[0]).await?);
+        }
         let relies_on_schema = batch.unread == Some(Unread::Insertions)
-            || plan.updates.len() < keys.len()
-            || plan.outcomes.iter().any(|outcome| outcome.refusal.is_some());
+            || plan.changes.iter().any(|change| change.update.is_none() || change.refusal.is_some());
         if relies_on_schema && self.refresh_relations().await? {
             return Ok(true);
         }
-        let sync = self.sync;
-        let (classified, announced) = tokio::join!(classify(&sync.client, &plan.updates), self.announce());
-        announced?;
-        (plan.impacts, plan.updates_max) = classified?;
-        for (key, impact) in plan.keys.iter().zip(&plan.impacts) {
-            plan.outcomes[*key].may_take = matches!(impact, Impact::Takes | Impact::Both);
-            plan.outcomes[*key].gives = *impact == Impact::Gives;
+        let updates_max = self.classify_and_announce(&mut plan.changes).await?;
+        if !self.narrow_links(&mut plan.changes).await? {
+            return Ok(true);
         }
         // What has happened since the read, such as an offboarding, must not be overwritten.
-        self.suppress_deactivated(&plan).await?;
+        self.suppress_deactivated(&plan.changes).await?;
         self.follow().await?;
         if self.history.affected.is_none() {
             return Ok(true);
         }
-        if batch.entries.iter().any(|entry| self.history.is_affected(entry.key())) {
-            batch.unread = Some(Unread::Anything);
-            // An update that would have narrowed a relationship recreates it, if another writer has deleted it.
-            for (at, update) in plan.updates.iter().enumerate() {
-                if !matches!(update, Update::Delete(_)) && self.history.is_affected(keys[plan.keys[at]][0].key()) {
-                    plan.impacts[at] = Impact::Both;
-                }
+        let mut unread = batch.unread;
+        for (entries, change) in keys.iter().zip(&mut plan.changes) {
+            if self.history.is_affected(entries[0].key()) {
+                unread = Some(Unread::Anything);
+                // An update that would have narrowed a relationship recreates it, if another writer has deleted it.
+                change.update.take_if(|update| !matches!(update, Update::Delete(_)));
             }
         }
-        let blocked = self.write_in_order(&batch, &keys, &mut plan).await?;
+        let middle = Limit { updates: updates_max, ..self.step() };
+        let all_at_once = Some(if self.sync.step.is_some() { self.step() } else { middle });
+        let situation =
+            Situation { unread, needs_repair: batch.needs_repair, may_split: batch.may_split, all_at_once, middle };
+        let blocked = self.write_steps(&mut plan, situation).await?;
         if plan.was_refused {
             // The client may have made an earlier attempt, which could still be applied.
             self.acquire_fence().await?;
@@ -159,76 +90,68 @@ impl Session<'_> {
         // A deactivation that preceded the writes must find their entries in the queue.
         self.follow_until(plan.written).await?;
         // The outcome of a key that has drifted meanwhile is unknown, so its entries stay for the next batch.
-        let mut settled: Vec<_> = keys.iter().copied().zip(&plan.outcomes).collect();
+        let mut settled: Vec<_> = keys.iter().copied().zip(&plan.changes).collect();
         settled.retain(|(entries, _)| !self.history.is_affected(entries[0].key()));
-        let is_partial = blocked.is_none() && (!batch.is_complete() || settled.len() < keys.len());
-        let sql = format!(
-            "{} UPDATE portcullis.sync_state \
-             SET blocked = {}, is_partial = {is_partial}, may_split = may_split AND {is_partial}, {}",
-            settle_sql(&settled),
+        let is_partial = blocked.is_none() && (!Unread::is_complete(unread) || settled.len() < keys.len());
+        if !is_partial && blocked.is_none() && !batch.needs_repair {
+            self.entering_locks.clear();
+        }
+        let state = self.update_sql(&format!(
+            "blocked = {}, is_partial = {is_partial}, may_split = may_split AND {is_partial}, {}",
             nullable(blocked.as_deref()),
             self.watched_sql()
-        );
-        self.commit_lazily(&sql).await?;
-        if is_retry {
+        ));
+        self.commit_lazily(&format!("{} {state}", settle_sql(&settled))).await?;
+        if retry_after.is_some() {
             self.retry.schedule(&batch, plan.written > 0 && !plan.was_refused);
         }
         Ok(true)
     }
 
-    async fn plan(&self, keys: &[&[Entry]]) -> anyhow::Result<Plan> {
-        let mut plan = Plan::default();
-        for (at, entries) in keys.iter().enumerate() {
-            let entry = &entries[0];
-            let mut outcome = Outcome::default();
-            let may_ban = || entry.owned().and_then(|owned| self.relations.impacts.get(&owned)) != Some(&Impact::Gives);
-            // Writing a suppressed row may revive access, and omitting it may lift a ban. If both apply, the operator decides.
-            let is_undecided = |why: &str| may_ban() && !self.is_offboarded(entry, why);
-            let row = entry.row.as_ref().filter(|row| row.suppressed.as_deref().is_none_or(is_undecided));
-            let touch = row.map(|row| -> anyhow::Result<Update> {
-                if let Some(why) = &row.suppressed {
-                    anyhow::bail!(
-                        "the row may be a ban, and is suppressed because {why}: delete it, write its relationship directly, \
-                         or run `portcullis sync repair --revive` if its subject is active"
-                    );
-                }
-                let tuple = Tuple { relationship: entry.relationship()?, qualifier: row.qualifier()? };
-                check_tuple(&self.relations.schema, &tuple)?;
-                Ok(Update::touch(tuple))
-            });
-            let update = match touch {
-                Some(Ok(update)) => Some(update),
-                Some(Err(error)) => {
-                    outcome.refusal = Some(format!("{error:#}"));
-                    // The row may have been meant to narrow its earlier version, which therefore goes, unless it may be a ban.
-                    outcome.may_take = may_ban();
-                    if outcome.may_take { None } else { self.deletion(entry).await? }
-                }
-                None => self.deletion(entry).await?,
-            };
-            plan.outcomes.push(outcome);
-            if let Some(update) = update {
-                plan.updates.push(update);
-                plan.keys.push(at);
-            }
-        }
-        Ok(plan)
+    async fn read_batch(&self, retry_after: Option<i64>) -> anyhow::Result<Option<Batch>> {
+        let read = format!(
+            "SELECT portcullis.read_batch({}, {}, {}, {})",
+            self.relations.taking(),
+            self.relations.array(|impact| impact == Impact::Gives),
+            retry_after.map_or("NULL".to_owned(), |id| id.to_string()),
+            self.step().updates * PAGE_STEPS,
+        );
+        self.database.query(&read).await
     }
 
-    /// Returns whether another writer deleted a row that affects only its deactivated subject. That is routine, and holding it would
-    /// stop other users' removals from groups after each offboarding.
-    fn is_offboarded(&self, entry: &Entry, why: &str) -> bool {
-        why == OFFBOARDED
-            && self.history.deactivated.contains(&entry.subject)
-            && entry.relationship().is_ok_and(|key| !self.relations.is_followed(&key))
+    /// Returns the change that makes the tenant match a key's row. Its update is not classified yet.
+    async fn change(&self, entry: &Entry) -> anyhow::Result<Change> {
+        let [resource, relation, subject] = entry.key();
+        let key = format!("{resource}#{relation}@{subject}");
+        let mut change = Change { key, update: None, impact: Impact::None, is_personal: false, refusal: None };
+        let touch = entry.row.as_ref().filter(|row| !row.is_suppressed).map(|row| -> anyhow::Result<Update> {
+            let tuple = Tuple { relationship: entry.relationship()?, qualifier: row.qualifier()? };
+            check_tuple(self.relations.schema(), &tuple)?;
+            Ok(Update::touch(tuple))
+        });
+        match touch {
+            Some(Ok(update)) => change.update = Some(update),
+            Some(Err(error)) => {
+                change.refusal = Some(format!("{error:#}"));
+                // The row may have been meant to narrow its earlier version, which therefore goes, unless it may be a ban.
+                if entry.owned().and_then(|owned| self.relations.impacts.get(&owned)) == Some(&Impact::Gives) {
+                    change.update = self.deletion(entry).await?;
+                } else {
+                    change.impact = Impact::Both;
+                }
+            }
+            None => change.update = self.deletion(entry).await?,
+        }
+        change.is_personal = change.update.as_ref().is_some_and(|it| self.relations.is_personal(it.relationship()));
+        Ok(change)
     }
 
     /// Returns `None` if the tenant cannot have the relationship, and would refuse its deletion.
     async fn deletion(&self, entry: &Entry) -> anyhow::Result<Option<Update>> {
         let Ok(relationship) = entry.relationship() else { return Ok(None) };
-        let mut is_possible = allows_subject(&self.relations.schema, &relationship);
+        let mut is_possible = allows_subject(self.relations.schema(), &relationship);
         let update = Update::Delete(relationship);
-        if !is_possible && self.relations.schema.is_model() {
+        if !is_possible && self.relations.schema().is_model() {
             // Only the cluster knows a store's older models.
             is_possible = match classify(&self.sync.client, std::slice::from_ref(&update)).await {
                 Err(error) if is_about_rows(&error) => false,
@@ -238,17 +161,27 @@ impl Session<'_> {
         Ok(is_possible.then_some(update))
     }
 
-    async fn announce(&mut self) -> anyhow::Result<()> {
-        self.commit("UPDATE portcullis.sync_state SET writer = holder, writer_step = step").await?;
+    /// Returns the most updates that the cluster takes in one write.
+    async fn classify_and_announce(&mut self, changes: &mut [Change]) -> anyhow::Result<usize> {
+        let updates: Vec<Update> = changes.iter().filter_map(|change| change.update.clone()).collect();
+        let sync = self.sync;
+        let announcement = self.update_sql("writer = holder, writer_step = step");
+        let (classified, announced) = tokio::join!(classify(&sync.client, &updates), self.commit(&announcement));
+        announced?;
         self.state.writer = Some(self.state.holder.clone());
         self.state.writer_step = self.state.step;
-        Ok(())
+        let (impacts, updates_max) = classified?;
+        for (change, impact) in changes.iter_mut().filter(|change| change.update.is_some()).zip(impacts) {
+            change.impact = impact;
+        }
+        Ok(updates_max)
     }
 
     /// Suppresses the rows that would give a deactivated subject access.
-    async fn suppress_deactivated(&mut self, plan: &Plan) -> anyhow::Result<()> {
+    async fn suppress_deactivated(&mut self, changes: &[Change]) -> anyhow::Result<()> {
         let mut rows: BTreeMap<String, Vec<Relationship>> = BTreeMap::new();
-        for (update, impact) in plan.updates.iter().zip(&plan.impacts) {
+        for Change { update, impact, .. } in changes {
+            let Some(update) = update else { continue };
             let subject = update.relationship().subject.to_string();
             let may_give = !matches!(update, Update::Delete(_)) && matches!(impact, Impact::Gives | Impact::Both);
             if may_give && self.history.deactivated.contains(&subject) {
@@ -270,53 +203,36 @@ impl Session<'_> {
     }
 
     /// Returns why a change that may take access cannot be written, if there is one.
-    async fn write_in_order(
-        &self,
-        batch: &Batch,
-        keys: &[&[Entry]],
-        plan: &mut Plan,
-    ) -> anyhow::Result<Option<String>> {
-        let whole = Limit { updates: plan.updates_max, ..self.step() };
-        let [takes, both, gives] = [Impact::Takes, Impact::Both, Impact::Gives]
-            .map(|impact| with_impact(&plan.updates, &plan.impacts, impact));
-        if batch.is_complete() && !batch.needs_repair && plan.blocker(keys).is_none() {
-            let mut all = [&takes[..], &both[..], &gives[..]].concat();
-            if self.sync.faults.has(Fault::SyncUnordered) {
-                all.sort_unstable();
-                self.write_each(plan, all).await?;
-                return Ok(plan.blocker(keys));
+    async fn write_steps(&self, plan: &mut Plan, mut situation: Situation) -> anyhow::Result<Option<String>> {
+        if self.sync.faults.has(Fault::SyncUnordered)
+            && Unread::is_complete(situation.unread)
+            && !situation.needs_repair
+        {
+            let all = (0..plan.changes.len()).filter(|at| plan.changes[*at].update.is_some()).collect();
+            self.write_each(plan, all).await?;
+        }
+        loop {
+            match next_step(&plan.changes, &situation) {
+                Step::All(write) => _ = self.write(plan, &write).await?,
+                Step::Each(positions) => self.write_each(plan, positions).await?,
+                Step::Middle(writes) => {
+                    for write in writes {
+                        if let Some(error) = self.write(plan, &write).await? {
+                            plan.refuse(&write, &error);
+                            break;
+                        }
+                    }
+                }
+                Step::Hold(reason) => return Ok(Some(reason)),
+                Step::Done => return Ok(None),
             }
-            let atomic = if self.sync.step.is_some() { self.step() } else { whole };
-            if atomic.split(&plan.updates, all.clone()).len() == 1 && self.write(plan, &all).await?.is_none() {
-                return Ok(None);
-            }
+            situation.all_at_once = None;
         }
-        self.write_each(plan, takes).await?;
-        if batch.needs_repair || batch.unread == Some(Unread::Anything) {
-            return Ok(None);
-        }
-        if plan.blocker(keys).is_some() {
-            return Ok(plan.blocker(keys));
-        }
-        let middle = whole.split(&plan.updates, both);
-        if (middle.len() > 1 || !batch.is_complete()) && !batch.may_split {
-            return Ok(Some(TOO_LARGE.to_owned()));
-        }
-        for write in middle {
-            if let Some(error) = self.write(plan, &write).await? {
-                plan.refuse(&write, &error);
-                return Ok(plan.blocker(keys));
-            }
-        }
-        if batch.is_complete() {
-            self.write_each(plan, gives).await?;
-        }
-        Ok(None)
     }
 
     /// Writes updates whose order does not matter, and finds the refused ones by bisection.
     async fn write_each(&self, plan: &mut Plan, positions: Vec<usize>) -> anyhow::Result<()> {
-        let mut writes = self.step().split(&plan.updates, positions);
+        let mut writes = self.step().pack(singly(&positions), |at| plan.changes[at].update.as_ref());
         writes.reverse();
         while let Some(mut write) = writes.pop() {
             let Some(error) = self.write(plan, &write).await? else { continue };
@@ -325,7 +241,7 @@ impl Session<'_> {
                 writes.push(write);
                 continue;
             }
-            if lacks_room(&error) && plan.impacts[write[0]] == Impact::Gives {
+            if lacks_room(&error) && plan.changes[write[0]].impact == Impact::Gives {
                 write.extend(writes.drain(..).flatten());
             }
             plan.refuse(&write, &error);
@@ -342,7 +258,7 @@ impl Session<'_> {
             preconditions: if self.sync.faults.has(Fault::SyncNoFence) { Vec::new() } else { vec![self.fence.clone()] },
             ..Default::default()
         };
-        let updates = positions.iter().map(|at| wire_update(&plan.updates[*at])).collect();
+        let updates = positions.iter().filter_map(|at| plan.changes[*at].update.as_ref()).map(wire_update).collect();
         let request = v1::WriteRelationshipsRequest { tenant: String::new(), updates, options: Some(options) };
         match self.sync.client.write_relationships(request).await {
             Err(error) if lacks_room(&error) || is_about_rows(&error) => {
@@ -352,9 +268,8 @@ impl Session<'_> {
             written => plan.written = written?.position.unwrap_or_default().revision,
         }
         for at in positions {
-            let outcome = &mut plan.outcomes[plan.keys[*at]];
-            outcome.may_take = false;
-            outcome.gives = false;
+            plan.changes[*at].update = None;
+            plan.changes[*at].impact = Impact::None;
         }
         self.sync.activity.updates.fetch_add(positions.len() as u64, Relaxed);
         Ok(None)
@@ -380,100 +295,11 @@ pub(crate) fn is_about_rows(error: &portcullis_client::Error) -> bool {
     matches!(error.kind(), Kind::Invalid | Kind::Refused | Kind::NotFound) && !ABOUT_THE_CALL.contains(&error.reason())
 }
 
-fn settle_sql(settled: &[(&[Entry], &Outcome)]) -> String {
-    let mut groups: BTreeMap<(&str, &Outcome), Vec<i64>> = BTreeMap::new();
-    for &(entries, outcome) in settled {
-        for entry in entries {
-            groups.entry((entry.queue.as_str(), outcome)).or_default().push(entry.id);
-        }
-    }
-    let groups = groups.into_iter().map(|((source, outcome), ids)| {
-        serde_json::json!({ "source": source, "ids": ids, "target": outcome.queue(), "why": outcome.refusal })
-    });
-    format!(
-        "SELECT count(portcullis.settle(source, ids, target, why)) \
-         FROM json_to_recordset({}) AS (source text, ids bigint[], target text, why text);",
-        literal(&groups.collect::<serde_json::Value>().to_string())
-    )
-}
-
-impl Retry {
-    pub(crate) fn new() -> Self {
-        Self { at: Instant::now(), delay: RETRY_MIN, after: FIRST_ID }
-    }
-
-    fn schedule(&mut self, batch: &Batch, has_progressed: bool) {
-        let retried = batch.entries.iter().filter(|entry| entry.queue == "refused").map(|entry| entry.id);
-        let has_more = batch.more_refused;
-        self.after = retried.max().filter(|_| has_more).unwrap_or(FIRST_ID);
-        self.delay = if has_progressed { RETRY_MIN } else { (self.delay * 2).min(RETRY_MAX) };
-        self.at = Instant::now() + if has_progressed && has_more { Duration::ZERO } else { self.delay };
-    }
-}
-
-impl Batch {
-    /// Returns whether it has every change of its snapshot that may take access.
-    fn is_complete(&self) -> bool {
-        matches!(self.unread, None | Some(Unread::Insertions))
-    }
-}
-
-impl Entry {
-    fn key(&self) -> [&str; 3] {
-        [&self.resource, &self.relation, &self.subject]
-    }
-
-    /// Returns its relation even if an id is invalid, because such a row may still be meant as a ban.
-    fn owned(&self) -> Option<OwnedRelation> {
-        format!("{}#{}", self.resource.split_once(':')?.0, self.relation).parse().ok()
-    }
-
-    /// Parses each column by itself, so that none can supply a part of another.
-    fn relationship(&self) -> anyhow::Result<Relationship> {
-        Ok(Relationship {
-            resource: self.resource.parse()?,
-            relation: self.relation.parse()?,
-            subject: self.subject.parse()?,
-        })
-    }
-}
-
-impl Row {
-    fn qualifier(&self) -> anyhow::Result<Qualifier> {
-        let caveat = match &self.caveat {
-            Some(name) => {
-                Some(CaveatUse { name: name.parse()?, context: self.context.as_deref().unwrap_or("{}").parse()? })
-            }
-            None => None,
-        };
-        Ok(Qualifier { caveat, expires: self.expires_ms.map(Timestamp) })
-    }
-}
-
-impl Outcome {
-    fn queue(&self) -> Option<&'static str> {
-        if self.may_take {
-            Some("middle")
-        } else if self.refusal.is_some() {
-            Some("refused")
-        } else {
-            self.gives.then_some("gives")
-        }
-    }
-}
-
 impl Plan {
     fn refuse(&mut self, positions: &[usize], error: &portcullis_client::Error) {
         for at in positions {
-            self.outcomes[self.keys[*at]].refusal = Some(error.to_string());
+            self.changes[*at].update = None;
+            self.changes[*at].refusal = Some(error.to_string());
         }
-    }
-
-    fn blocker(&self, keys: &[&[Entry]]) -> Option<String> {
-        self.outcomes.iter().zip(keys).find_map(|(outcome, entries)| {
-            let why = outcome.refusal.as_ref().filter(|_| outcome.may_take)?;
-            let [resource, relation, subject] = entries[0].key();
-            Some(format!("`{resource}#{relation}@{subject}` may take access, and must be corrected first: {why}"))
-        })
     }
 }

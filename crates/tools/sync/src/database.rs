@@ -4,17 +4,20 @@
 //! statement is prepared.
 
 use std::fmt::Display;
+use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 pub(crate) use portcullis_broker::postgres_literal as literal;
-use portcullis_broker::{SecretFile, postgres_tls};
+use portcullis_broker::{Identity, SecretFile, postgres_tls};
 use portcullis_http_client::is_loopback;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -28,7 +31,10 @@ const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCA
 
 /// The address of a database, and the credentials for it.
 pub struct Database {
-    config: Config,
+    /// One for each host.
+    configs: Vec<Config>,
+    /// The host that is tried first. It is the last one that answered, because waiting for a silent host would cost the lease.
+    preferred: AtomicUsize,
     password: Option<SecretFile>,
     tls: MakeRustlsConnect,
 }
@@ -48,6 +54,9 @@ impl Database {
         default_password: Option<String>,
         ca_file: Option<&Path>,
     ) -> anyhow::Result<Self> {
+        // Any holder of a public certificate could pose as the database, so only a given authority may vouch without the host.
+        let is_verify_ca = url.rsplit_once("sslmode=").is_some_and(|(_, mode)| mode.starts_with("verify-ca"));
+        let identity = if is_verify_ca && ca_file.is_some() { Identity::AnyHost } else { Identity::Host };
         // The parser lacks these modes, and the certificate is always verified.
         let url = url.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
         // The parser's error may quote a part of the password.
@@ -74,34 +83,93 @@ impl Database {
             config.password(password);
         }
         let password = password_file.map(|path| SecretFile::new("--database-password-file", path)).transpose()?;
-        Ok(Self { config, password, tls: MakeRustlsConnect::new(postgres_tls(uses_tls, ca_file)?) })
+        let tls = MakeRustlsConnect::new(postgres_tls(uses_tls, ca_file, identity)?);
+        let configs = for_each_host(&config)?;
+        let is_random = config.get_load_balance_hosts() == LoadBalanceHosts::Random;
+        let first = if is_random { usize::from(RandomState::new().hash_one(()).to_le_bytes()[0]) } else { 0 };
+        Ok(Self { configs, preferred: first.into(), password, tls })
     }
 
+    /// Tries each host in turn. As in libpq, `connect_timeout` covers the whole start-up with one host.
     pub(crate) async fn connect(&self) -> anyhow::Result<Connection> {
-        let mut config = self.config.clone();
-        if let Some(password) = &self.password {
-            config.password(password.read()?);
-        }
-        let connected = timeout(CONNECT_TIMEOUT, Box::pin(config.connect(self.tls.clone()))).await;
-        let connected = connected.with_context(|| format!("the database at `{}` does not answer", self.address()))?;
-        let (client, connection) =
-            connected.with_context(|| format!("cannot connect to the database at `{}`", self.address()))?;
-        let mut task = JoinSet::new();
-        // The client's calls report a failure of the connection.
-        task.spawn(async move { drop(connection.await) });
-        Ok(Connection { client, timeout: MESSAGE_TIMEOUT, _task: task })
-    }
-
-    fn address(&self) -> String {
-        let hosts = self.config.get_hosts().iter().enumerate().map(|(at, host)| {
-            let ports = self.config.get_ports();
-            let port = ports.get(at).or(ports.first()).unwrap_or(&DEFAULT_PORT);
-            match host {
-                Host::Tcp(name) => format!("{name}:{port}"),
-                Host::Unix(folder) => format!("{}:{port}", folder.display()),
+        let first = self.preferred.load(Relaxed);
+        let mut failures = Vec::new();
+        for at in (0..self.configs.len()).map(|tried| (first + tried) % self.configs.len()) {
+            let mut config = self.configs[at].clone();
+            if let Some(password) = &self.password {
+                config.password(password.read()?);
             }
-        });
-        hosts.collect::<Vec<_>>().join(",")
+            let patience = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
+            let address = address(&config);
+            match timeout(patience, Box::pin(config.connect(self.tls.clone()))).await {
+                Ok(Ok((client, connection))) => {
+                    self.preferred.store(at, Relaxed);
+                    let mut task = JoinSet::new();
+                    // The client's calls report a failure of the connection.
+                    task.spawn(async move { drop(connection.await) });
+                    return Ok(Connection { client, timeout: MESSAGE_TIMEOUT, _task: task });
+                }
+                Ok(Err(error)) => {
+                    failures.push(format!("cannot connect to the database at `{address}`: {:#}", anyhow!(error)))
+                }
+                Err(_) => failures.push(format!("the database at `{address}` does not answer")),
+            }
+        }
+        Err(anyhow!(failures.join("; ")))
+    }
+}
+
+/// Returns a configuration for each host. A [`Config`] cannot drop a host, so every other setting is copied.
+fn for_each_host(all: &Config) -> anyhow::Result<Vec<Config>> {
+    let (hosts, addresses, ports) = (all.get_hosts(), all.get_hostaddrs(), all.get_ports());
+    ensure!(
+        (ports.len() <= 1 || ports.len() == hosts.len()) && [0, hosts.len()].contains(&addresses.len()),
+        "`--database` has {} hosts: give one port or one for each, and a `hostaddr` for each or none",
+        hosts.len()
+    );
+    let mut common = Config::new();
+    common.ssl_mode(all.get_ssl_mode()).ssl_negotiation(all.get_ssl_negotiation());
+    common.keepalives(all.get_keepalives()).keepalives_idle(all.get_keepalives_idle());
+    common.target_session_attrs(all.get_target_session_attrs()).channel_binding(all.get_channel_binding());
+    common.load_balance_hosts(all.get_load_balance_hosts());
+    macro_rules! copy {
+        ($($set:ident = $value:expr),*) => {$(
+            if let Some(value) = $value {
+                common.$set(value);
+            }
+        )*};
+    }
+    copy!(
+        user = all.get_user(),
+        password = all.get_password(),
+        dbname = all.get_dbname(),
+        options = all.get_options(),
+        application_name = all.get_application_name(),
+        connect_timeout = all.get_connect_timeout().copied(),
+        tcp_user_timeout = all.get_tcp_user_timeout().copied(),
+        keepalives_interval = all.get_keepalives_interval(),
+        keepalives_retries = all.get_keepalives_retries()
+    );
+    let one = |(at, host): (usize, &Host)| {
+        let mut config = common.clone();
+        match host {
+            Host::Tcp(name) => config.host(name),
+            Host::Unix(folder) => config.host_path(folder),
+        };
+        if let Some(address) = addresses.get(at) {
+            config.hostaddr(*address);
+        }
+        config.port(*ports.get(at).or(ports.first()).unwrap_or(&DEFAULT_PORT));
+        config
+    };
+    Ok(hosts.iter().enumerate().map(one).collect())
+}
+
+fn address(config: &Config) -> String {
+    let port = config.get_ports()[0];
+    match &config.get_hosts()[0] {
+        Host::Tcp(name) => format!("{name}:{port}"),
+        Host::Unix(folder) => format!("{}:{port}", folder.display()),
     }
 }
 

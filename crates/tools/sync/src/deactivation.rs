@@ -11,10 +11,9 @@ use portcullis_model::{Relationship, Token, Tuple};
 
 use crate::Synchronizer;
 use crate::database::literal;
+use crate::remote::at_exact;
 use crate::session::Session;
 
-/// The reason of a row whose relationship another writer deleted from a deactivated subject. `portcullis.undecided` compares it too.
-pub(crate) const OFFBOARDED: &str = "its subject was offboarded";
 const REASON: &str = "its subject was deactivated";
 
 impl Synchronizer {
@@ -40,6 +39,20 @@ impl Session<'_> {
             Err(error) if error.reason() == "DEACTIVATION_NOT_FOUND" => Ok(false),
             found => Ok(found?.deactivation.is_some()),
         }
+    }
+
+    /// Notes that a subject is active again since `at`. An erasure ends a deactivation too, and the watch then names a pseudonym.
+    pub(crate) async fn reactivated(&mut self, named: &str, at: &str, token: &str) -> anyhow::Result<()> {
+        let subjects = if self.history.deactivated.contains(named) {
+            vec![named.to_owned()]
+        } else {
+            self.history.deactivated.difference(&self.sync.deactivated(Some(token)).await?).cloned().collect()
+        };
+        for subject in subjects {
+            self.suppress_queued(&subject, at, token).await?;
+            self.history.set_deactivated(subject, false);
+        }
+        Ok(())
     }
 
     /// Applies [`Self::suppress`] to the subject's rows that were queued before a time.
@@ -89,8 +102,4 @@ impl Session<'_> {
             request.page_token = page.next_page_token;
         }
     }
-}
-
-fn at_exact(token: &str) -> v1::Consistency {
-    v1::Consistency { mode: Some(v1::consistency::Mode::AtExact(token.to_owned())) }
 }

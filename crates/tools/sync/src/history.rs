@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use v1::change::Change;
 
 use crate::database::{array, literal, nullable};
-use crate::deactivation::OFFBOARDED;
 use crate::session::Session;
 
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(100);
@@ -78,6 +77,17 @@ impl History {
         self.affected.as_ref().is_none_or(|keys| !keys.is_empty() && keys.contains(&key.map(str::to_owned)))
     }
 
+    pub(crate) fn set_deactivated(&mut self, subject: String, is_deactivated: bool) {
+        let name = literal(&subject);
+        self.findings
+            .push(format!("UPDATE portcullis.drift SET is_deactivated = {is_deactivated} WHERE subject = {name};"));
+        if is_deactivated {
+            self.deactivated.insert(subject);
+        } else {
+            self.deactivated.remove(&subject);
+        }
+    }
+
     fn affect(&mut self, key: [String; 3]) {
         self.affected.take_if(|affected| affected.len() >= AFFECTED_MAX);
         if let Some(affected) = &mut self.affected {
@@ -100,7 +110,9 @@ impl Session<'_> {
             }
             let token = self.sync.position().await?.token;
             self.store_findings().await?;
-            self.commit(&format!("UPDATE portcullis.sync_state SET watched = {}", literal(&token))).await?;
+            // The tenant has answered, so its name is right.
+            let bound = format!("tenant = {}, watched = {}", literal(self.sync.tenant.as_str()), literal(&token));
+            self.commit(&self.update_sql(&bound)).await?;
             self.state.watched = Some(token);
         }
         let fenced = self.acquire_fence().await?;
@@ -117,7 +129,7 @@ impl Session<'_> {
         }
         // `init --print` cannot test this. Ending the session would also stop the removals in other relations.
         let unownable = self.relations.unownable(&self.sync.client, &self.state.new_relations).await?;
-        if let Some(why) = unownable.values().next() {
+        if let Some(why) = self.relations.first_conflict(self.database, &unownable).await? {
             self.history.require_repair(why);
         }
         for relation in self.state.new_relations.clone() {
@@ -129,13 +141,16 @@ impl Session<'_> {
         }
         self.store_findings().await?;
         self.store_relations().await?;
+        let cluster = literal(&self.sync.client.cluster_id().await?);
         let sql = format!(
             "UPDATE portcullis.relations SET is_new = (name = ANY ({})) WHERE is_new; \
-             UPDATE portcullis.sync_state SET cluster = {}, fence_created = {created}, {}",
+             UPDATE portcullis.drift SET is_deactivated = NOT is_deactivated \
+             WHERE is_deactivated <> (subject = ANY ({})); {}",
             array(unownable.keys()),
-            literal(&self.sync.client.cluster_id().await?),
-            self.watched_sql()
+            array(&self.history.deactivated),
+            self.update_sql(&format!("cluster = {cluster}, fence_created = {created}, {}", self.watched_sql()))
         );
+        self.state.new_relations = unownable.into_keys().collect();
         self.commit(&sql).await
     }
 
@@ -151,7 +166,7 @@ impl Session<'_> {
         self.store_findings().await?;
         if self.history.stored.elapsed() > STORE_EVERY {
             self.history.stored = Instant::now();
-            self.commit_lazily(&format!("UPDATE portcullis.sync_state SET {}", self.watched_sql())).await?;
+            self.commit_lazily(&self.update_sql(&self.watched_sql())).await?;
         }
         Ok(())
     }
@@ -178,16 +193,14 @@ impl Session<'_> {
 
     pub(crate) fn record_drift(&mut self, relationship: &Relationship, action: &str, reason: &str) {
         let Relationship { resource, relation, subject } = relationship;
-        let impact = self.relations.impact(relationship);
-        let gives = impact != Some(Impact::Takes);
-        let takes = impact != Some(Impact::Gives);
+        let gives = self.relations.impact(relationship) != Some(Impact::Takes);
         let columns = [resource.to_string(), relation.to_string(), subject.to_string()];
+        let is_deactivated = self.history.deactivated.contains(&columns[2]);
         let key = array(&columns);
         self.history.affect(columns);
         let reason = literal(reason);
-        self.history
-            .findings
-            .push(format!("SELECT portcullis.record_drift({key}, '{action}', {reason}, {gives}, {takes});"));
+        let note = format!("SELECT portcullis.note_drift({key}, '{action}', {reason}, {gives}, {is_deactivated});");
+        self.history.findings.push(note);
     }
 
     pub(crate) async fn store_findings(&mut self) -> anyhow::Result<()> {
@@ -263,7 +276,7 @@ impl Session<'_> {
                     let reason = format!("it was {action} by `{}` at revision {}", actor.caller, position.revision);
                     let subject = relationship.subject.to_string();
                     if is_removed && self.history.deactivated.contains(&subject) {
-                        self.record_drift(&relationship, action, OFFBOARDED);
+                        self.record_drift(&relationship, action, "its subject was offboarded");
                         leaving.insert(subject);
                     } else {
                         self.record_drift(&relationship, action, &reason);
@@ -271,19 +284,20 @@ impl Session<'_> {
                 }
                 Change::Lock(lock) if lock.id.starts_with(DEACTIVATION) => {
                     leaving.insert(lock.target.clone());
-                    self.history.deactivated.insert(lock.target);
+                    self.history.set_deactivated(lock.target, true);
                 }
                 Change::LockDeleted(id) if id.starts_with(DEACTIVATION) => {
-                    let subject = &id[DEACTIVATION.len()..];
-                    self.suppress_queued(subject, &at.to_string(), &position.token).await?;
-                    self.history.deactivated.remove(subject);
-                    self.history.findings.push(format!(
-                        "SELECT portcullis.queue_undecided({}, NULL, {});",
-                        self.relations.taking(),
-                        literal(subject)
-                    ));
+                    self.reactivated(&id[DEACTIVATION.len()..], &at.to_string(), &position.token).await?;
                 }
-                Change::Schema(_) | Change::Lock(_) | Change::LockDeleted(_) => {
+                Change::Lock(lock) => {
+                    // It may cover the containers of links that were taken only to give access.
+                    if lock.target.parse().is_ok_and(|target| self.relations.may_cover_links(&target)) {
+                        self.history.affected = None;
+                        self.history.findings.push(self.reexamine_links_sql());
+                    }
+                    self.refresh_relations().await?;
+                }
+                Change::Schema(_) | Change::LockDeleted(_) => {
                     self.refresh_relations().await?;
                 }
                 _ => {}

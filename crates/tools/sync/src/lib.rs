@@ -7,8 +7,8 @@
 //! shown from the tenant's history, the state is `needs_repair` until an operator has compared everything (`history`, `repair`).
 //!
 //! INVARIANT (order): what only takes access is written at any time. Anything else is written only with or after every change of
-//! the same database snapshot that may take access. So each revision allows at most what one committed state did, wherever a
-//! process stops (`batch`). In `needs_repair`, or while such a change is refused, only the first kind is left, and `wait` fails.
+//! the same database snapshot that may take access. So a check allows at most what it did in a committed state, wherever a
+//! process stops (`step`). In `needs_repair`, or while such a change is refused, only the first kind is left, and `wait` fails.
 //!
 //! INVARIANT (fencing): a session becomes the database's holder, acquires a fencing token, and only then reads. It changes the tenant
 //! only with that token, and the database only as its holder. The lease merely keeps processes from competing (`session`).
@@ -19,11 +19,15 @@ mod batch;
 mod database;
 mod deactivation;
 mod history;
+mod links;
 mod monitor;
 pub mod order;
+mod queue;
 mod relations;
+pub mod remote;
 mod repair;
 mod session;
+mod step;
 
 use std::sync::Arc;
 
@@ -39,7 +43,7 @@ use crate::relations::Relations;
 pub use crate::repair::{Difference, Example, Repair};
 
 /// Increase it in each release that changes the files in `sql`.
-const SQL_VERSION: u32 = 1;
+const SQL_VERSION: u32 = 2;
 
 /// A database and the tenant that follows it.
 pub struct Synchronizer {
@@ -66,18 +70,28 @@ pub fn installation_sql(relations: &[OwnedRelation]) -> String {
 }
 
 impl Synchronizer {
-    /// Installs the tables, if the tenant lets them own the relations. Returns all the relations that they now own.
-    pub async fn init(&self, owned: &[OwnedRelation]) -> anyhow::Result<Vec<OwnedRelation>> {
-        let relations = Relations::read(&self.client, owned.to_vec()).await?;
-        if let Some((_, why)) = relations.unownable(&self.client, owned).await?.pop_first() {
+    /// Installs the tables, if the tenant lets them own the added relations. Returns all the relations that they now own.
+    pub async fn init(&self, added: &[OwnedRelation], rebind: bool) -> anyhow::Result<Vec<OwnedRelation>> {
+        const OWNED: &str = "SELECT to_json(ARRAY(SELECT name FROM portcullis.relations ORDER BY name))";
+        let database = self.database.connect().await?;
+        let is_installed = database.query("SELECT to_json(to_regclass('portcullis.relations') IS NOT NULL)").await?;
+        anyhow::ensure!(
+            is_installed || !rebind,
+            "the database feeds no tenant yet: run `sync init` without `--rebind`"
+        );
+        let owned: Vec<OwnedRelation> = if is_installed { database.query(OWNED).await? } else { Vec::new() };
+        // A relation that is owned already must not keep the tables from being upgraded.
+        let new: Vec<OwnedRelation> = added.iter().filter(|one| !owned.contains(one)).cloned().collect();
+        let relations = Relations::read(self, [&owned, added].concat(), &new, None).await?;
+        if let Some((_, why)) = relations.unownable(&self.client, &new).await?.pop_first() {
             anyhow::bail!(why);
         }
-        let sql = format!(
-            "{} {} SELECT portcullis.bind_tenant({}); SELECT json_agg(name ORDER BY name) FROM portcullis.relations",
-            installation_sql(owned),
-            relations.schema_sql(),
-            literal(self.tenant.as_str())
-        );
-        self.database.connect().await?.query(&sql).await
+        let tenant = literal(self.tenant.as_str());
+        let bind = if rebind {
+            format!("SELECT portcullis.rebind({tenant}, {})", literal(&self.client.cluster_id().await?))
+        } else {
+            format!("SELECT portcullis.require_tenant({tenant}); UPDATE portcullis.sync_state SET tenant = {tenant}")
+        };
+        database.query(&format!("{} {} {bind}; {OWNED}", installation_sql(added), relations.schema_sql())).await
     }
 }

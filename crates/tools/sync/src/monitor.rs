@@ -32,7 +32,7 @@ pub struct Activity {
 #[serde(rename_all = "camelCase")]
 pub struct Status {
     pub state: State,
-    /// Why only removals are written.
+    /// Why `wait` fails.
     pub reason: Option<String>,
     pub tenant: Option<String>,
     /// Whether any process is working.
@@ -45,7 +45,7 @@ pub struct Status {
     pub oldest_seconds: f64,
     pub drift: u64,
     pub suppressed: u64,
-    /// The first 20.
+    /// The first 20, and as many rows through which a ban may miss somebody.
     pub held_rows: Vec<HeldRow>,
 }
 
@@ -153,7 +153,11 @@ impl Activity {
             let needs_repair = status.state == State::NeedsRepair;
             metrics.extend([
                 ("needs_repair", "Whether only removals are written until a repair.", flag(needs_repair)),
-                ("blocked", "Whether a possible ban is held.", flag(status.reason.is_some() && !needs_repair)),
+                (
+                    "blocked",
+                    "Whether a possible ban is held or suppressed.",
+                    flag(status.reason.is_some() && !needs_repair),
+                ),
                 ("queued_changes", "Changes in the queue, including held ones.", status.queued.to_string()),
                 ("held_changes", "Changes that cannot be written.", status.held.to_string()),
                 ("oldest_change_age_seconds", "Age of the oldest change not held.", status.oldest_seconds.to_string()),

@@ -4,10 +4,12 @@
 //! state does. Those that only give access come last, so checks allow at most what the new state does. The rest lead from one case to
 //! the other, and must be one write. A run that stops after any write has therefore done no harm, and can be planned again.
 
+use std::collections::BTreeMap;
+
 use portcullis_client::{Client, v1};
 use portcullis_machine::Impact;
 use portcullis_machine::command::Update;
-use portcullis_model::limit;
+use portcullis_model::{Subject, limit};
 use portcullis_wire::Message;
 use v1::relationship_update::Operation;
 
@@ -55,21 +57,39 @@ pub fn with_impact(updates: &[Update], impacts: &[Impact], impact: Impact) -> Ve
     positions
 }
 
+/// Groups the positions of updates by their subjects.
+pub fn by_subject<'a>(updates: impl IntoIterator<Item = (usize, &'a Update)>) -> Vec<Vec<usize>> {
+    let mut groups: BTreeMap<&Subject, Vec<usize>> = BTreeMap::new();
+    for (at, update) in updates {
+        groups.entry(&update.relationship().subject).or_default().push(at);
+    }
+    groups.into_values().collect()
+}
+
 impl Limit {
     /// Fills as few writes as possible with the updates at these positions.
     pub fn split(self, updates: &[Update], positions: impl IntoIterator<Item = usize>) -> Vec<Vec<usize>> {
+        self.pack(positions.into_iter().map(|at| vec![at]), |at| updates.get(at))
+    }
+
+    /// Like [`Self::split`], and keeps each group of positions in one write.
+    pub fn pack<'a>(
+        self,
+        groups: impl IntoIterator<Item = Vec<usize>>,
+        update_at: impl Fn(usize) -> Option<&'a Update>,
+    ) -> Vec<Vec<usize>> {
         let mut writes: Vec<Vec<usize>> = Vec::new();
         let mut used = 0;
-        for at in positions {
-            let alone =
-                v1::WriteRelationshipsRequest { updates: vec![wire_update(&updates[at])], ..Default::default() };
-            let bytes = alone.encoded_len();
+        for group in groups {
+            let updates = group.iter().filter_map(|at| update_at(*at)).map(wire_update).collect();
+            let bytes = v1::WriteRelationshipsRequest { updates, ..Default::default() }.encoded_len();
             used += bytes;
-            if let Some(last) = writes.last_mut().filter(|last| last.len() < self.updates && used <= self.bytes) {
-                last.push(at);
-            } else {
-                writes.push(vec![at]);
-                used = bytes;
+            match writes.last_mut() {
+                Some(last) if last.len() + group.len() <= self.updates && used <= self.bytes => last.extend(group),
+                Some(_) | None => {
+                    writes.push(group);
+                    used = bytes;
+                }
             }
         }
         writes

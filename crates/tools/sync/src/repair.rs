@@ -12,8 +12,8 @@ use portcullis_client::v1;
 use portcullis_model::Tuple;
 use serde::{Deserialize, Serialize};
 
-use crate::database::{Connection, array, literal, nullable};
-use crate::relations::{OwnedRelation, Relations};
+use crate::database::{Connection, literal, nullable};
+use crate::relations::{OwnedRelation, Relations, written_by_scim};
 use crate::session::{LEASE, RESTART_DELAY};
 use crate::{Status, Synchronizer};
 
@@ -38,8 +38,11 @@ pub struct Difference {
     pub delete: u64,
     /// The rows that stay absent.
     pub suppressed: u64,
-    /// The suppressed rows that may be bans. They stay held, so the repair could not finish.
+    /// The suppressed rows through which a ban may miss somebody. They stay absent too, and `wait` fails.
     pub undecided: u64,
+    /// The relationships without a row that stay, because SCIM writes their relation.
+    #[serde(default)]
+    pub provisioned: u64,
     /// Every difference that may lift a ban, and the first 100 others of each action.
     pub examples: Vec<Example>,
 }
@@ -65,22 +68,18 @@ impl Synchronizer {
             RETURNING json_build_array(comparison, portcullis.server_started())";
         let [id, server] = database.query::<[String; 2]>(begin).await?.map(|text| literal(&text));
         let result = async {
-            let owned = database.query("SELECT json_agg(name) FROM portcullis.relations").await?;
-            let relations = Relations::read(&self.client, owned).await?;
-            let new: Vec<OwnedRelation> =
-                database.query("SELECT to_json(ARRAY(SELECT name FROM portcullis.relations WHERE is_new))").await?;
-            if let Some((_, why)) = relations.unownable(&self.client, &new).await?.pop_first() {
+            let names = "SELECT to_json(ARRAY(SELECT name FROM portcullis.relations";
+            let new: Vec<OwnedRelation> = database.query(&format!("{names} WHERE is_new))")).await?;
+            let relations = Relations::read(self, database.query(&format!("{names}))")).await?, &new, None).await?;
+            let unownable = relations.unownable(&self.client, &new).await?;
+            if let Some(why) = relations.first_conflict(&database, &unownable).await? {
                 bail!("{why}; to drop it with its rows, run `CALL portcullis.drop_relation('TYPE#RELATION')`");
             }
             self.copy_tenant(&database, &relations, &id).await?;
-            let deactivated = array(self.deactivated(None).await?);
-            let summary = format!("SELECT portcullis.summary({id}, {revive}, {}, {deactivated})", relations.taking());
-            if confirm(&database.query(&summary).await?)? {
-                database
-                    .execute(&format!(
-                        "SELECT portcullis.repair({id}, {server}, {revive}, {allow_split}, {deactivated})"
-                    ))
-                    .await?;
+            let provisioned = self.leave_out_provisioned(&database, &id).await?;
+            let summary = format!("SELECT portcullis.summary({id}, {revive}, {})", relations.taking());
+            if confirm(&Difference { provisioned, ..database.query(&summary).await? })? {
+                database.execute(&format!("SELECT portcullis.repair({id}, {server}, {revive}, {allow_split})")).await?;
             }
             anyhow::Ok(())
         }
@@ -105,12 +104,24 @@ impl Synchronizer {
             database.status().await
         });
         // The repair has interrupted that process. Taking its lease would interrupt it again at the end.
-        // One that seemed absent may have been about to start again.
+        // A process that restarts after an error looks absent for a moment, so even then there is a short wait.
         let patience = if has_process { LEASE } else { RESTART_DELAY * 2 };
         if let Ok(status) = tokio::time::timeout(patience, &mut drained).await {
             return status;
         }
         self.run(drained).await
+    }
+
+    /// Takes the relationships that only SCIM can have written out of the comparison, and returns their number.
+    async fn leave_out_provisioned(&self, database: &Connection, id: &str) -> anyhow::Result<u64> {
+        let Some(relation) = written_by_scim(&self.client).await? else { return Ok(0) };
+        let sql = format!(
+            "WITH kept AS (DELETE FROM portcullis.compared c WHERE comparison = {id} AND {} AND NOT EXISTS (\
+               SELECT FROM portcullis.desired r WHERE (r.resource, r.relation, r.subject) = (c.resource, c.relation, c.subject)\
+             ) RETURNING 1) SELECT count(*) FROM kept",
+            relation.condition()
+        );
+        database.query(&sql).await
     }
 
     async fn copy_tenant(&self, database: &Connection, relations: &Relations, id: &str) -> anyhow::Result<()> {

@@ -1,18 +1,19 @@
 //! A session: the time from taking the lease until the first error.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use portcullis_client::v1;
 use portcullis_machine::Impact;
-use portcullis_model::Token;
+use portcullis_model::{Object, Token};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
-use crate::batch::Retry;
-use crate::database::{Connection, array, literal};
+use crate::database::{Connection, literal};
 use crate::history::History;
+use crate::queue::Retry;
 use crate::relations::{OwnedRelation, Relations};
 use crate::{SQL_VERSION, Synchronizer};
 
@@ -32,6 +33,8 @@ pub(crate) struct Session<'a> {
     pub(crate) history: History,
     pub(crate) retry: Retry,
     pub(crate) fence: v1::Precondition,
+    /// The containers that a queued link places inside a lock.
+    pub(crate) entering_locks: BTreeSet<Object>,
 }
 
 /// The row of `portcullis.sync_state`, which describes the fields.
@@ -98,9 +101,10 @@ impl Synchronizer {
     /// Returns true once the active process has read the history up to now, and false if there is none.
     async fn await_process(&self) -> anyhow::Result<bool> {
         let database = self.database.connect().await?;
-        let begin = format!("SELECT portcullis.bind_tenant({}); SELECT to_json(now())", literal(self.tenant.as_str()));
+        let begin =
+            format!("SELECT portcullis.require_tenant({}); SELECT to_json(now())", literal(self.tenant.as_str()));
         let sql = format!(
-            "SELECT json_build_array(watched, cluster, watched_at > {}) FROM portcullis.sync_state s \
+            "SELECT json_build_array(watched, cluster, watched_at > {}) FROM portcullis.state() s \
              WHERE portcullis.is_active(s)",
             literal(&database.query::<String>(&begin).await?)
         );
@@ -148,7 +152,7 @@ impl Synchronizer {
         };
         let holder = holder.insert(state.holder.clone());
         let work = async {
-            let relations = Relations::read(&self.client, state.relations.clone()).await?;
+            let relations = Relations::read(self, state.relations.clone(), &state.new_relations, None).await?;
             let mut session = Session {
                 sync: self,
                 database: &database,
@@ -157,6 +161,7 @@ impl Synchronizer {
                 relations,
                 retry: Retry::new(),
                 fence: v1::Precondition::default(),
+                entering_locks: BTreeSet::new(),
             };
             session.resume().await?;
             match purpose {
@@ -225,6 +230,14 @@ impl Session<'_> {
         format!("sync-{}", self.state.installation)
     }
 
+    /// Returns the statement that changes the state. It names the row, because the table may be full of dead versions.
+    pub(crate) fn update_sql(&self, assignments: &str) -> String {
+        format!(
+            "UPDATE portcullis.sync_state SET {assignments} WHERE installation = {};",
+            literal(&self.state.installation)
+        )
+    }
+
     /// Runs statements durably, unless the session has been replaced or the database has lost an earlier step.
     pub(crate) async fn commit(&mut self, statements: &str) -> anyhow::Result<()> {
         // The application may have made asynchronous commits the default.
@@ -249,7 +262,9 @@ impl Session<'_> {
 
     /// Reads the schema and the relations' impacts again, and returns whether they have changed.
     pub(crate) async fn refresh_relations(&mut self) -> anyhow::Result<bool> {
-        let new = Relations::read(&self.sync.client, self.state.relations.clone()).await?;
+        let new =
+            Relations::read(self.sync, self.state.relations.clone(), &self.state.new_relations, Some(&self.relations))
+                .await?;
         let is_changed = new.version != self.relations.version || new.impacts != self.relations.impacts;
         self.relations = new;
         if is_changed {
@@ -272,14 +287,11 @@ impl Session<'_> {
         self.retry = Retry::new();
         let impacts = [Impact::Gives, Impact::Takes].map(|of| self.relations.array(|impact| impact == of)).concat();
         let sql = format!(
-            "{} SELECT portcullis.reclassify({}); SELECT portcullis.recheck_limited({}, {}); \
-             SELECT portcullis.queue_undecided({}, {}, NULL)",
+            "{} SELECT portcullis.reclassify({}); SELECT portcullis.recheck_limited({})",
             self.relations.schema_sql(),
-            literal(&impacts),
-            self.relations.array(|impact| impact != Impact::Takes),
-            self.relations.taking(),
-            self.relations.taking(),
-            array(&self.history.deactivated)
+            // A new schema may change which links a lock follows.
+            literal(&format!("{impacts}{}", self.relations.version)),
+            self.relations.banning(),
         );
         self.commit(&sql).await
     }

@@ -91,7 +91,7 @@ impl LockReach {
     }
 
     /// Returns the locks on objects inside which a relationship places its resource.
-    pub(crate) fn around<S: GraphSource>(&self, state: &S, link: &Relationship) -> Read<Vec<&Lock>> {
+    pub fn around<S: GraphSource>(&self, state: &S, link: &Relationship) -> Read<Vec<&Lock>> {
         match object_of(&link.subject) {
             Some(parent) if is_container_link(&self.schemas, link) => {
                 self.remembered((parent.clone(), None), || self.above(state, parent))

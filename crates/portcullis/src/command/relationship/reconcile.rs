@@ -91,7 +91,7 @@ pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) ->
         if deleted > 0 {
             let deletions = changes.iter().filter(|change| change.action == Action::Delete);
             let named = deletions.map(|change| change.tuple.relationship.clone()).collect();
-            unlocked::warn(client, first.as_ref(), Deleted::Named(named)).await;
+            unlocked::warn(client, global, first.as_ref(), Deleted::Named(named)).await;
         }
         written?;
     } else if !changes.is_empty() {

@@ -49,7 +49,8 @@ impl Connection {
         config.dbname(database.as_deref().unwrap_or("postgres")).application_name("portcullis broker");
         config.connect_timeout(CONNECT_TIMEOUT).ssl_mode(if uses_tls { SslMode::Require } else { SslMode::Disable });
         let password = password_file.as_deref().map(|path| SecretFile::new("password-file", path)).transpose()?;
-        let tls = MakeRustlsConnect::new(postgres_tls::config(uses_tls, ca_file.as_deref())?);
+        let tls =
+            MakeRustlsConnect::new(postgres_tls::config(uses_tls, ca_file.as_deref(), postgres_tls::Identity::Host)?);
         Ok(Self { config, password, tls, open: None, runtime: Handle::current() })
     }
 
