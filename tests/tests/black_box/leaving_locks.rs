@@ -75,7 +75,7 @@ async fn an_offboarding_warns_of_restricting_links_or_keeps_them() -> anyhow::Re
         assert_has(&listed, "relationship,folder:b#team@group:g");
     }
     assert_eq!(office.allowed("eve", "view folder:a").await?, "");
-    assert_has(&office.run("offboard group:g").await?.stderr, "relationship touch");
+    assert_has(&office.run("offboard group:g").await?.stderr, "audit show");
     assert_eq!(office.allowed("eve", "view folder:a").await?, "eve");
     office.cluster.finish()
 }
@@ -89,10 +89,35 @@ async fn a_reconcile_at_its_quota_removes_a_leaver_but_no_mover() -> anyhow::Res
     std::fs::write(file.path(), wanted.concat())?;
     // While a group is locked, each of these changes may both give and take access.
     office.must("relationship touch group:a#member@user:leaver group:a#member@user:mover").await?;
-    office.must("tenant quota default --relationships 2; lock add group:x#member --reason r").await?;
+    office.must("tenant quota default --relationships 2; lock add group:a#member --reason r").await?;
     let refused = office.run(&format!("relationship reconcile {} --filter group", file.path().display())).await?;
     assert_has(&refused.stderr, "quota");
     assert_eq!(office.must("relationship read group").await?.trim(), "group:a#member@user:mover");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reconcile_at_its_quota_removes_a_leaver_beside_new_nesting() -> anyhow::Result<()> {
+    let office = Office::with_schema(&SCHEMA.replace(" - author->member", "")).await?;
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(file.path(), ["b", "c", "d"].map(|id| format!("group:a#member@group:{id}#member\n")).concat())?;
+    office.must("relationship touch group:a#member@user:leaver group:x#member@user:locked").await?;
+    office.must("tenant quota default --relationships 2; lock add group:x#member --reason r").await?;
+    let refused = office.run(&format!("relationship reconcile {} --filter group", file.path().display())).await?;
+    assert_has(&refused.stderr, "quota");
+    assert_eq!(office.must("relationship read group").await?.trim(), "group:x#member@user:locked");
+    office.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undo_does_not_count_an_addition_that_is_deleted_again() -> anyhow::Result<()> {
+    let office = Office::with_schema(SCHEMA).await?;
+    let row = "group:eng#member@user:eve";
+    let undo = office.mistake(&format!("relationship create {row}")).await?;
+    office.must(&format!("relationship delete {row}; relationship create {row}")).await?;
+    let undo = format!("{undo} --require-complete --allow-partial");
+    assert_eq!(office.run(&undo).await?.status, Some(1));
+    office.must(&format!("relationship delete {row}; {undo}")).await?;
     office.cluster.finish()
 }
 
@@ -114,7 +139,7 @@ async fn undo_leaves_out_only_what_would_leave_a_later_lock() -> anyhow::Result<
     ] {
         let undo = office.mistake(&format!("relationship {mistake}")).await?;
         office.must(&format!("lock add {target} --id later --reason r")).await?;
-        let ran = office.run(&format!("{undo} --require-complete --allow-partial")).await?;
+        let ran = office.run(&format!("{undo} --require-complete")).await?;
         assert_has(&ran.stdout, &format!("0 already undone, {left_out} left out"));
         assert_eq!(
             (ran.status, ran.stderr.contains("incomplete")),

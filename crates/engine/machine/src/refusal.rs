@@ -329,7 +329,7 @@ pub enum Refusal {
     Configuration(crate::configuration::Refusal),
     #[error(
         "lock `{id}` applies through `{link}`, so this change could lift a part of it: delete the contents first, and \
-         remove the lock last"
+         remove the lock last, or lock by name what must stay covered"
     )]
     LockPath { id: LockId, link: Box<Relationship> },
     #[error(

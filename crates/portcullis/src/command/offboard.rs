@@ -31,7 +31,7 @@ pub(crate) struct Offboard {
     /// Leave the subject's API keys, tokens and certificates valid, because it stays in other tenants.
     #[arg(long, conflicts_with = "all_tenants")]
     keep_credentials: bool,
-    /// Keep, and list, the links through which a ban or a later lock reaches others, such as `project:apollo#parent@org:acme`.
+    /// Keep, and list, the links through which a ban, or a later lock on the subject, reaches others, such as `project:apollo#parent@org:acme`.
     #[arg(long)]
     keep_links: bool,
     #[command(flatten)]
@@ -167,6 +167,13 @@ async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<S
     let client = client.for_tenant(tenant);
     let (object_type, id) = object.split_once(':')?;
     let question = "others have access through the subject";
+    let schema = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
+    let schema = schema.and_then(|read| compile(&read.schema).ok());
+    let only_bans = |link: &Relationship| {
+        schema.as_ref().is_some_and(|it| it.takes_away(&link.resource.object_type, link.relation.as_str()))
+    };
+    let gives =
+        |stored: &&String| !stored.split('[').next().and_then(|it| it.parse().ok()).as_ref().is_some_and(only_bans);
     let usersets =
         v1::SubjectFilter { subject_type: object_type.to_owned(), subject_id: id.to_owned(), relation: None };
     for filter in [
@@ -177,14 +184,14 @@ async fn access_through(client: &Client, tenant: &str, object: &str) -> Option<S
             ..Default::default()
         },
     ] {
-        let request = v1::ReadRelationshipsRequest { filter: Some(filter), page_size: 1, ..Default::default() };
-        if let Some(found) = or_unknown(client.read_relationships(request).await, question).relationships.first() {
+        let request = v1::ReadRelationshipsRequest { filter: Some(filter), page_size: 1_000, ..Default::default() };
+        if let Some(found) =
+            or_unknown(client.read_relationships(request).await, question).relationships.iter().find(gives)
+        {
             return Some(format!("`{found}`"));
         }
     }
     // Without a schema, only `member` can have a grant.
-    let schema = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
-    let schema = schema.and_then(|read| compile(&read.schema).ok());
     let definition = schema.as_ref().and_then(|schema| schema.definition(&object_type.parse().ok()?));
     let names: BTreeSet<&str> =
         definition.into_iter().flat_map(Definition::members).map(Member::name).chain(["member"]).collect();
@@ -230,11 +237,14 @@ async fn warn_about_links(
     let (verb, remedy) = if request.dry_run {
         ("would be", "pass --keep-links to keep them")
     } else {
-        ("were", "write them again with `relationship touch`, and pass --keep-links next time")
+        (
+            "were",
+            "write them again with the caveats and expirations that `audit show` prints, and pass --keep-links next time",
+        )
     };
     output::warnings(&[format!(
-        "links such as `{example}` {verb} deleted in tenant `{}`. Without them, neither a ban nor a later lock reaches others through \
-         `{}`, so they may gain or keep access: {remedy}",
+        "links such as `{example}` {verb} deleted in tenant `{}`. Without them, neither a ban through `{}` nor a \
+         later lock on it reaches others, so they may gain or keep access: {remedy}",
         response.tenant, request.subject
     )]);
     true
@@ -264,8 +274,9 @@ async fn report_kept(
         }
     } else {
         eprintln!(
-            "warning: relationships such as `{example}` remain, because a lock applies through them. Offboarding does not \
-             close what the subject contains: delete those objects before you remove the lock"
+            "warning: relationships such as `{example}` remain in tenant `{}`, because a lock applies through them. Offboarding \
+             does not close what the subject contains: delete those objects before you remove the lock",
+            response.tenant
         );
     }
 }

@@ -65,9 +65,9 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     let access = rehearse(client, global, &mut history).await.context(UNCHANGED)?;
     let planned: Vec<usize> = (0..history.items.len()).filter(|at| history.items[*at].is_planned()).collect();
     print_plan(global.output, &history, &access, dry_run);
-    let is_incomplete = history.warn_of_additions(client, global).await.context(UNCHANGED)?;
+    let is_incomplete = history.warn_of_additions();
     if !allow_partial {
-        history.check_left_out(client, global).await.context(UNCHANGED)?;
+        history.check_left_out(client, global, &access).await.context(UNCHANGED)?;
     }
     if !(dry_run || yes || planned.is_empty()) {
         confirm()?;
@@ -199,7 +199,7 @@ async fn write(
     let mut conflicts = Vec::new();
     let newly_left_out = history.left_out().into_iter().filter(|at| left_out.binary_search(at).is_err());
     let affected: BTreeSet<usize> = planned.iter().copied().chain(newly_left_out).collect();
-    for Item { step, status, doubt } in affected.into_iter().map(|at| &history.items[at]) {
+    for Item { step, status, doubt, .. } in affected.into_iter().map(|at| &history.items[at]) {
         if let (Status::LeftOut(why), _) | (_, Some(why)) = (status, doubt) {
             conflicts.push(format!("{} {step}: {why}", step.action()));
         }

@@ -1,19 +1,27 @@
 //! Writes updates of relationships, so that no revision on the way allows what neither end state allows.
 //! [`portcullis_sync::order`] explains the order.
 
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, bail, ensure};
 use portcullis_cli::{Global, values};
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_machine::command::{Update, WriteRelationships};
+use portcullis_machine::membership::LockReach;
 use portcullis_machine::{Command, Impact};
 use portcullis_model::{Relationship, Subject, TenantId, limit};
 use portcullis_schema::{Schema, is_container_link};
 use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, by_subject, lacks_room, wire_update, with_impact};
+use portcullis_sync::remote::{self, Remote};
 use portcullis_wire::Message;
 
 use super::configuration::{self, sandbox::Sandbox};
 use super::request::may_be_unknown_method;
 use super::tenant_copy::{COPIED_MAX, TenantCopy, check_quotas};
+
+/// A deletion that is not judged within this time waits for the whole change.
+const LOCK_SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct UpdatePlan<'a> {
     client: &'a Client,
@@ -111,8 +119,12 @@ pub(super) async fn write_removals(
             result => return result,
         }
     }
-    // Users who only leave groups can get their end state now, if each update concerns only its own subject.
     let schemas = super::schema::all_stored(client, global).await?;
+    let (unlocked, both) = split_by_locks(client, &schemas, both).await?;
+    for write in batch.split(&unlocked, 0..unlocked.len()) {
+        send(&select(&unlocked, &write)).await?;
+    }
+    // Users who only leave groups can get their end state now, if each update concerns only its own subject.
     let is_personal = |link: &Relationship| {
         let is_followed = |schema: &Schema| schema.is_followed(&link.resource.object_type, link.relation.as_str());
         matches!(link.subject, Subject::Object(_))
@@ -127,6 +139,30 @@ pub(super) async fn write_removals(
         }
     }
     Ok(())
+}
+
+/// Returns the deletions that lift no ban, and through which no lock passes, and then the other updates. The classifier judges by the
+/// kinds of locks alone, so one lock makes it suspect every deletion of that kind.
+async fn split_by_locks(
+    client: &Client,
+    schemas: &[Schema],
+    updates: Vec<Update>,
+) -> anyhow::Result<(Vec<Update>, Vec<Update>)> {
+    let locks = Arc::new(remote::locks(client).await?.into_iter().collect());
+    let schemas = schemas.to_vec();
+    let state = Remote::new(client.clone(), schemas.clone(), None, Instant::now() + LOCK_SEARCH_TIMEOUT);
+    tokio::task::spawn_blocking(move || {
+        let reach = LockReach::new(&state, &TenantId::default_tenant(), locks, &[])?;
+        let is_unlocked = |update: &Update| reach.through(&state, update.relationship()).is_ok_and(|it| it.is_empty());
+        Ok(updates.into_iter().partition(|update| lifts_no_ban(&schemas, update) && is_unlocked(update)))
+    })
+    .await?
+}
+
+/// Returns whether an update is a deletion from a relation that no permission subtracts.
+pub(super) fn lifts_no_ban(schemas: &[Schema], update: &Update) -> bool {
+    let Update::Delete(link) = update else { return false };
+    !schemas.iter().any(|schema| schema.takes_away(&link.resource.object_type, link.relation.as_str()))
 }
 
 fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {

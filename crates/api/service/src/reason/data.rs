@@ -104,7 +104,7 @@ reasons! {
             "Lock a relation, a subject or an object instead.";
         WOULD_LIFT_LOCK: FailedPrecondition,
             "Deleting the object, or dropping the container from the schema, could free others from a lock.",
-            "Delete the contents first, and remove the lock last. The message names a relationship through which the lock applies.";
+            "Delete the contents first, and remove the lock last, or lock by name what must stay covered. The message names a relationship through which the lock applies.";
         SCHEMA_NOT_FOUND: NotFound,
             "The tenant has no schema.",
             "Write one with `schema write`.";

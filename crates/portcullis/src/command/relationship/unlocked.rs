@@ -1,5 +1,6 @@
 //! Warns when a deletion has taken something out of a lock. It compares the revisions around the write, so it delays no removal.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,26 +21,23 @@ pub(super) enum Deleted {
     Matching(TupleFilter),
 }
 
-/// Prints the warning about a change that began with the write at `position`.
+/// Prints a warning for each lock, about a change that began with the write at `position`.
 pub(super) async fn warn(client: &Client, global: &Global, position: Option<&v1::Position>, deleted: Deleted) {
     let Some(token) = position.and_then(|position| position.token.parse().ok()) else { return };
     let found = timeout(TIMEOUT, Box::pin(find(client, global, token, deleted))).await;
-    match found.unwrap_or_else(|_| Err(anyhow::anyhow!("the search took too long"))) {
-        Ok(warning) => output::warnings(warning.as_slice()),
-        Err(why) => {
-            output::warnings(&[format!("cannot tell whether the deletion took anything out of a lock: {why:#}")])
-        }
+    if let Err(why) = found.unwrap_or_else(|_| Err(anyhow::anyhow!("the search took too long"))) {
+        output::warnings(&[format!("cannot tell what the deletion took out of a lock: {why:#}")]);
     }
 }
 
-async fn find(client: &Client, global: &Global, written: Token, deleted: Deleted) -> anyhow::Result<Option<String>> {
+async fn find(client: &Client, global: &Global, written: Token, deleted: Deleted) -> anyhow::Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     // A refused call would be recorded against the caller.
     let caller = client.who_am_i(v1::WhoAmIRequest::default()).await?;
     let locks =
         if caller.rights.iter().any(|right| right == "read") { remote::locks(client).await? } else { Vec::new() };
     if locks.is_empty() {
-        return Ok(None);
+        return Ok(());
     }
     let schemas = crate::command::schema::all_stored(client, global).await?;
     let earlier = Token { revision: Revision(written.revision.0.saturating_sub(1)), ..written };
@@ -47,6 +45,7 @@ async fn find(client: &Client, global: &Global, written: Token, deleted: Deleted
     let after = Remote::new(client.clone(), schemas, None, deadline);
     let search = move || {
         let tenant = TenantId::default_tenant();
+        let mut silent: BTreeSet<_> = locks.iter().map(|lock| lock.id.clone()).collect();
         let reach = LockReach::new(&before, &tenant, Arc::new(locks.into_iter().collect()), &[])?;
         let graph = Graph::new(&after, &tenant, Clock { reading: values::now(), error_ms: 0 })?;
         let links = match deleted {
@@ -54,17 +53,19 @@ async fn find(client: &Client, global: &Global, written: Token, deleted: Deleted
             Deleted::Matching(filter) => before.links_of(&tenant, &filter, usize::MAX, &|_| true)?,
         };
         for link in links {
-            if let Some((lock, left)) = reach.left_by(&before, &Update::Delete(link.clone()), &graph)?
+            if !silent.is_empty()
+                && let Some((lock, left)) = reach.left_by(&before, &Update::Delete(link.clone()), &graph)?
                 && after.qualifier_of(&tenant, &link)?.is_none()
+                && silent.remove(&lock.id)
             {
-                return Ok(Some(format!(
-                    "lock `{}` may no longer cover `{left}`, because `{link}` is deleted, and others may have left a lock too: to hold \
+                output::warnings(&[format!(
+                    "lock `{}` may no longer cover `{left}`, because `{link}` is deleted, and others may have left it too: to hold \
                      something wherever it goes, lock it by name",
                     lock.id
-                )));
+                )]);
             }
         }
-        Ok(None)
+        Ok(())
     };
     tokio::task::spawn_blocking(search).await?
 }

@@ -25,8 +25,9 @@ use serde_json::Value;
 use v1::read_records_request::From;
 
 use super::record::{Record, grant_filter, parse, text, update_to};
+use crate::command::configuration::{self, Comparison};
 use crate::command::pages::all_pages;
-use crate::command::{audit, configuration, grants, tenant_group, update_plan};
+use crate::command::{audit, grants, schema, tenant_group, update_plan};
 
 /// Number of grants that are read at a time.
 const LOOKUPS_MAX: usize = 16;
@@ -58,6 +59,8 @@ pub(super) struct Item {
     pub(super) step: Step,
     pub(super) status: Status,
     pub(super) doubt: Option<String>,
+    /// Whether a later change has deleted the relationship, or ended the grant's copy.
+    is_gone: bool,
 }
 
 pub(super) enum Step {
@@ -138,7 +141,12 @@ impl History {
 
     /// Names each step that is left out although it may take access, and fails if the plan may also give access. A plan that passes
     /// allows no more than the present state does, or no more than the whole undo would.
-    pub(super) async fn check_left_out(&self, client: &Client, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn check_left_out(
+        &self,
+        client: &Client,
+        global: &Global,
+        access: &Comparison,
+    ) -> anyhow::Result<()> {
         let is_missing =
             |item: &&Item| matches!(item.status, Status::LeftOut(_)) && !item.step.update().is_some_and(has_expired);
         let missing: Vec<&Step> = self.items.iter().filter(is_missing).map(|item| &item.step).collect();
@@ -156,8 +164,18 @@ impl History {
         }
         output::warnings(&warnings);
         let planned: Vec<&Step> = self.items.iter().filter(|item| item.is_planned()).map(|item| &item.step).collect();
+        // While there is a lock, many deletions count as giving access. The rehearsal shows whether they do.
+        let gives_nothing = access.incomplete.is_none()
+            && access.not_compared.is_empty()
+            && access.conditional == 0
+            && access.changes.iter().all(|change| change.after < change.before);
+        let schemas = schema::all_stored(client, global).await?;
+        let is_safe = |(step, impact): (&&Step, Impact)| {
+            matches!(impact, Impact::Takes | Impact::None)
+                || (gives_nothing && step.update().is_some_and(|it| update_plan::lifts_no_ban(&schemas, it)))
+        };
         ensure!(
-            impacts(client, global, &planned).await?.iter().all(|it| matches!(it, Impact::Takes | Impact::None)),
+            planned.iter().zip(impacts(client, global, &planned).await?).all(is_safe),
             "without the changes in the warnings, the others may bypass a ban or a lock: make those that you want with \
              `relationship touch` or `relationship delete`, and run it again with --allow-partial"
         );
@@ -165,25 +183,19 @@ impl History {
     }
 
     /// Warns of the relationships and grants that the mistake added or extended, and that stay. Returns whether there are any.
-    pub(super) async fn warn_of_additions(&self, client: &Client, global: &Global) -> anyhow::Result<bool> {
+    pub(super) fn warn_of_additions(&self) -> bool {
         let is_addition = |step: &&Step| {
             !step.restores() || step.update().is_some_and(|update| self.narrowed.contains(update.relationship()))
         };
-        let added: Vec<&Step> =
-            self.left_out().into_iter().map(|at| &self.items[at].step).filter(is_addition).collect();
-        let impacts = impacts(client, global, &added).await?;
-        // A later change may have deleted it.
-        let stays = |(step, impact): &(&&Step, Impact)| {
-            *impact != Impact::None && !(step.restores() && *impact == Impact::Gives)
-        };
-        let staying: Vec<_> = added.iter().zip(impacts).filter(stays).collect();
-        let Some((example, _)) = staying.first() else { return Ok(false) };
+        let left_out = self.left_out().into_iter().map(|at| &self.items[at]).filter(|item| !item.is_gone);
+        let staying: Vec<&Step> = left_out.map(|item| &item.step).filter(is_addition).collect();
+        let Some(example) = staying.first() else { return false };
         output::warnings(&[format!(
             "the undo is incomplete, because {} of the mistake's additions stay in place, such as `{example}`: remove them yourself \
              once that is safe",
             staying.len()
         )]);
-        Ok(true)
+        true
     }
 
     async fn add_items(&mut self, client: &Client, record: &Record) -> anyhow::Result<()> {
@@ -234,7 +246,8 @@ impl History {
         });
         steps.extend(lookups.buffered(LOOKUPS_MAX).try_collect::<Vec<_>>().await?);
         steps.extend(others);
-        self.items = steps.into_iter().map(|step| Item { step, status: Status::Planned, doubt: None }).collect();
+        self.items =
+            steps.into_iter().map(|step| Item { step, status: Status::Planned, doubt: None, is_gone: false }).collect();
         Ok(())
     }
 
@@ -272,6 +285,7 @@ impl History {
             ("relationship", _) => {
                 let update = update_to(change, "after")?;
                 if let Some(item) = self.item_of(&update) {
+                    item.is_gone = after.is_null();
                     if item.step.update() == Some(&update) {
                         item.settle(Status::Undone(record.revision));
                     } else if record.command != "ExpireRelationships" {
@@ -291,8 +305,11 @@ impl History {
                 for item in &mut self.items[self.positions.len()..] {
                     let status = match &item.step {
                         Step::Revoke(grant) if grant.id == changed && has_ended => Status::Undone(record.revision),
-                        Step::Revoke(grant) if is_new && is_copy(changed, &grant.id) => {
-                            item.status = Status::LeftOut(format!("{by} restored it as {changed}: revoke that"));
+                        Step::Revoke(grant) if is_copy(changed, &grant.id) => {
+                            item.is_gone = has_ended;
+                            if is_new {
+                                item.status = Status::LeftOut(format!("{by} restored it as {changed}: revoke that"));
+                            }
                             continue;
                         }
                         Step::Grant { id, .. } if id == changed => Status::Undone(record.revision),

@@ -28,7 +28,7 @@ pub(super) fn compare(history: &mut History, state: &impl State, tenant: &Tenant
             if let Some(update) = item.step.update()
                 && let Some((lock, left)) = reach.left_by(state, update, &after)?
             {
-                item.status = Status::LeftOut(format!("it would take {left} out of the later lock {}", lock.id));
+                item.status = Status::LeftOut(format!("it might take {left} out of the later lock {}", lock.id));
                 is_settled = false;
             }
         }
