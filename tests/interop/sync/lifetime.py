@@ -15,6 +15,7 @@ from sync.scenarios import ANN, BAN, BOB, CY, EVE, MEMBER, STAFF_BAN
 RENAMED = SCHEMA.replace("relation owner", "relation reader: user\nrelation owner")
 RENAME = "UPDATE portcullis.relationships SET relation = 'reader' WHERE relation = 'viewer'"
 NESTED = SCHEMA.replace("definition folder {", "definition folder {\nrelation parent: folder")
+UNBANNED = SCHEMA.replace("banned: user | group#member", "banned: user").replace("user }", "user | group#member }")
 LONG = "repeat('x', 1000) || n"
 
 
@@ -23,13 +24,15 @@ class Upgrade(Case):
         self.create_tenant()
         self.psql((Path(__file__).parents[2] / "releases/80c24293/sync-init.txt").read_text(), "sync")
         self.admit_application()
-        self.commit(EVE, MEMBER, BOB + REFUSED)
+        limited = MEMBER.replace("staff", "eng")
+        self.commit(EVE, MEMBER, limited, BOB + REFUSED)
         held = "the row may be a ban, and is suppressed because it was deleted"
         self.psql(
             f"""SELECT portcullis.begin_session('{self.name}', false);
             UPDATE portcullis.lease SET until = '-infinity';
             SELECT portcullis.record_drift('{{doc:plan,viewer,user:eve}}', 'deleted', 'it was deleted', true, false);
             SELECT portcullis.record_drift('{{group:staff,member,user:eve}}', 'deleted', 'it was deleted', true, true);
+            INSERT INTO portcullis.drift VALUES ('group:eng', 'member', 'user:eve', true, 'it was limited by revision 1');
             UPDATE portcullis.changes SET queue = 'middle', refusal = '{held}' WHERE relation = 'member';
             UPDATE portcullis.changes SET queue = 'refused', refusal = 'invalid' WHERE subject = 'user:bob';
             UPDATE portcullis.sync_state SET blocked = '{held}';""",
@@ -37,12 +40,12 @@ class Upgrade(Case):
         )
         self.commit(ANN)
         self.assertIn("sync init", self.attempt("status").stderr)
-        self.sync(INIT)
+        self.sync("init")
         self.start()
         self.assertRegex(self.outcome(CY), f"^PC003.*{MEMBER}")
         self.becomes(state="held", held=1, suppressed=2)
         self.apply(f"-{MEMBER}", BOB)
-        self.assert_stored(ANN, BOB, CY)
+        self.assert_stored(ANN, BOB, CY, limited)
 
 
 class Lifetime(Case):
@@ -53,6 +56,12 @@ class Lifetime(Case):
             f"INSERT INTO portcullis.relationships SELECT {resource}, '{relation}', {subject} "
             "FROM generate_series(1, 4500) n"
         )
+
+    def assert_written_before(self, links, viewer):
+        self.apply()
+        log = self.cli("audit tail --records -o json -n 100").splitlines()
+        written = [min(at for at, line in enumerate(log) if row in line) for row in [viewer, *links]]
+        self.assertLess(max(written[1:]), written[0])
 
     def test_a_backlog_of_members_drains(self):
         process = self.begin(STAFF_BAN)
@@ -72,6 +81,55 @@ class Lifetime(Case):
         self.sql("DELETE FROM portcullis.relationships")
         self.apply()
 
+    def test_a_backlog_of_nested_members_drains_while_another_group_is_locked(self):
+        self.create_tenant()
+        self.write_schema(UNBANNED)
+        self.cli("lock add group:other#member --reason=leak")
+        process = self.begin(MEMBER)
+        self.backlog(process, "'group:staff'", "member", f"'user:' || {LONG}")
+        self.commit("group:all#member@group:staff#member", f"-{MEMBER}")
+        process.start()
+        self.apply()
+        self.assertEqual(len(self.stored()), 4501)
+
+    def test_a_member_of_a_group_that_enters_a_lock_precedes_the_viewers(self):
+        self.create_tenant()
+        self.write_schema(UNBANNED)
+        self.cli("lock add group:all#member --reason=leak")
+        self.terminate(self.begin())
+        others = [f"group:a{number}#member@user:bob" for number in range(30)]
+        links = [MEMBER, "group:all#member@group:staff#member"]
+        self.commit(links[0], EVE, *others, links[1])
+        self.start(PORTCULLIS_SYNC_STEP="1")
+        self.assert_written_before(links, EVE)
+
+    def test_suppression_follows_a_row_that_moves_twice_behind_a_held_ban(self):
+        self.begin(MEMBER)
+        self.commit(BAN + REFUSED)
+        self.becomes(state="held")
+        for group in "bc":
+            self.sql(f"UPDATE portcullis.relationships SET resource = 'group:{group}' WHERE relation = 'member'")
+        self.assertRegex(self.outcome(), "^PC003")
+        self.cli(f"relationship delete {MEMBER}")
+        self.becomes(suppressed=1)
+        self.assertRegex(self.outcome(f"-{BAN}"), "^PC003.*group:c")
+        self.assert_stored()
+
+    def test_a_relation_is_handed_over_with_its_relationships(self):
+        self.begin(STAFF_BAN, MEMBER)
+        self.sql("CALL portcullis.drop_relation('group#member', keep_relationships => true)")
+        self.apply(EVE)
+        self.assert_stored(STAFF_BAN, MEMBER, EVE)
+
+    def test_a_new_relation_with_rows_is_not_dropped_while_no_process_runs(self):
+        self.create_tenant()
+        self.write_schema(RENAMED)
+        self.terminate(self.begin(ANN))
+        self.psql(self.sync("init --relation=doc#reader --print"), "sync")
+        self.sql(RENAME)
+        with self.assertRaisesRegex(psycopg.Error, "rows or queued changes"):
+            self.sql("CALL portcullis.drop_relation('doc#reader')")
+
     def test_a_link_into_a_folder_that_enters_a_lock_precedes_the_viewers(self):
         self.create_tenant()
         self.write_schema(NESTED)
@@ -82,10 +140,7 @@ class Lifetime(Case):
         others = [f"doc:a{number}#parent@folder:free" for number in range(30)]
         self.commit(links[0], ANN, *others, *links[1:])
         self.start(PORTCULLIS_SYNC_STEP="1")
-        self.apply()
-        log = self.cli("audit tail --records -o json -n 100").splitlines()
-        written = [min(at for at, line in enumerate(log) if row in line) for row in [ANN, *links]]
-        self.assertLess(max(written[1:]), written[0])
+        self.assert_written_before(links, ANN)
 
     def test_suppression_follows_a_renamed_row_unless_it_only_bans(self):
         self.create_tenant()
@@ -195,6 +250,7 @@ class Lifetime(Case):
 
     def test_a_restore_of_the_data_alone_is_named(self):
         self.terminate(self.begin(ANN))
+        self.commit(BOB)
         dump = self.server.tool("pg_dump", "--data-only", self.name)
         self.sql("DROP SCHEMA portcullis CASCADE")
         self.psql(self.sync(f"{INIT} --print"), "sync")

@@ -23,12 +23,12 @@ const STEP_VARIABLE: &str = "PORTCULLIS_SYNC_STEP";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create the table `portcullis.relationships` in a database, or add relations to it.
+    /// Create the table `portcullis.relationships` in a database, upgrade it, or add relations to it.
     Init {
         #[command(flatten)]
         database: DatabaseFlags,
         /// Relation that the table owns, such as `document#viewer`; repeat for several.
-        #[arg(long, value_name = "TYPE#RELATION", required_unless_present = "rebind")]
+        #[arg(long, value_name = "TYPE#RELATION")]
         relation: Vec<OwnedRelation>,
         /// Print the SQL for a migration tool, and contact nothing.
         #[arg(long)]
@@ -118,6 +118,9 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         }
         Command::Status(database) => {
             let status = database.open()?.status().await?;
+            if let Some(fed) = status.tenant.as_ref().filter(|fed| global.has_tenant_flag && **fed != global.tenant) {
+                output::warnings(&[format!("the database feeds tenant `{fed}`, not `{}`", global.tenant)]);
+            }
             output::line(if global.output == Output::Json {
                 serde_json::to_string(&status)?
             } else {
@@ -197,7 +200,7 @@ async fn repair(global: &Global, flags: &RepairFlags) -> anyhow::Result<ExitCode
         }
         if *provisioned > 0 {
             output::warnings(&[format!(
-                "{provisioned} memberships have no row, and stay because SCIM writes their relation: drop that relation from the table"
+                "{provisioned} memberships have no row, and stay because SCIM writes their relation: call `portcullis.drop_relation` with `keep_relationships => true`"
             )]);
         }
         is_same = add + change + delete + undecided == 0;

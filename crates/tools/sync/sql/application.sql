@@ -50,6 +50,11 @@ ALTER TABLE portcullis.relations ENABLE ALWAYS TRIGGER skip_known;
 --   refused        only gives access, and is retried
 -- The sync process adds entries with negative ids, so that calls of `wait` that have already begun include them.
 CREATE SEQUENCE IF NOT EXISTS portcullis.change_ids;
+-- A restore of the data brings the old entries, and fires the trigger before it sets the sequence. A newer database has higher ids.
+DO $$
+BEGIN
+  PERFORM setval('portcullis.change_ids', (extract(epoch FROM now()) * 1000000)::bigint) FROM portcullis.change_ids WHERE NOT is_called;
+END $$;
 CREATE TABLE IF NOT EXISTS portcullis.changes (
   id bigint DEFAULT nextval('portcullis.change_ids'),
   ticket xid8 NOT NULL DEFAULT pg_current_xact_id(),
@@ -65,6 +70,7 @@ CREATE INDEX IF NOT EXISTS changes_refused ON portcullis.changes (resource, rela
 -- The resource and the relation to which an UPDATE has moved the subject's row. A suppression follows it there.
 ALTER TABLE portcullis.changes ADD COLUMN IF NOT EXISTS moved_to text[];
 CREATE INDEX IF NOT EXISTS changes_moved ON portcullis.changes (resource, relation, subject) WHERE moved_to IS NOT NULL;
+CREATE INDEX IF NOT EXISTS changes_moved_to ON portcullis.changes (moved_to, subject) WHERE moved_to IS NOT NULL;
 
 -- Differences that only a repair undoes. A suppressed row counts as absent.
 CREATE TABLE IF NOT EXISTS portcullis.drift (
@@ -173,7 +179,8 @@ UPDATE portcullis.sync_state SET holder = NULL, watched_at = NULL, comparison = 
 -- The first version of this script identified the database by the server's identifier.
 UPDATE portcullis.sync_state SET database_identity = portcullis.database_identity()
 WHERE database_identity = regexp_replace(portcullis.database_identity(), '^[^/]*', (pg_control_system()).system_identifier::text);
--- It also held the rows that another writer had limited. Examining such an entry now would delete the relationship.
+-- It also suppressed and held the rows that another writer had limited, whose relationships would now be deleted.
+UPDATE portcullis.drift SET suppressed = false WHERE suppressed AND reason LIKE 'it was limited %';
 DELETE FROM portcullis.changes WHERE id < 0 AND refusal LIKE 'the row may be a ban, and is suppressed because it was limited %';
 UPDATE portcullis.sync_state SET database_identity = ''
 WHERE (tenant IS NOT NULL OR EXISTS (SELECT FROM portcullis.relationships)) AND NOT portcullis.is_capturing();
@@ -317,7 +324,7 @@ BEGIN
     SELECT resource, relation, subject, coalesce(refusal, restriction) AS reason
     FROM portcullis.changes WHERE queue IN ('middle', 'gives', 'refused') AND ticket = own
     UNION ALL
-    SELECT resource, relation, subject, reason || ': delete the row'
+    SELECT resource, relation, subject, reason || ': delete the row, and call `wait` before you add it again'
     FROM portcullis.suppressed_writes w JOIN portcullis.drift USING (resource, relation, subject) WHERE w.ticket = own AND suppressed
   ) held LIMIT 1;
   IF code IS NULL AND restriction IS NULL THEN
@@ -361,12 +368,16 @@ END $$;
 CREATE OR REPLACE PROCEDURE portcullis.wait(ticket text, timeout text DEFAULT '5s')
 LANGUAGE plpgsql AS $$
 BEGIN
-  CALL portcullis.wait(ticket::xid8, timeout::interval);
+  CALL portcullis.wait(ticket, timeout::interval);
 END $$;
 
 CREATE OR REPLACE PROCEDURE portcullis.wait(ticket text, timeout interval)
 LANGUAGE plpgsql AS $$
 BEGIN
+  -- PostgreSQL 15 casts any text.
+  IF ticket !~ '^[0-9]+$' THEN
+    RAISE '`%` is not a ticket: pass the result of portcullis.ticket()', ticket USING ERRCODE = 'PC004';
+  END IF;
   CALL portcullis.wait(ticket::xid8, timeout);
 END $$;
 

@@ -2,6 +2,7 @@
 -- The queue's size changes faster than its statistics, so the functions that read it fix their plans.
 
 -- The first version of this script had these.
+DROP PROCEDURE IF EXISTS portcullis.drop_relation(text);
 DROP FUNCTION IF EXISTS portcullis.bind_tenant, portcullis.queue_undecided, portcullis.undecided,
   portcullis.record_drift, portcullis.recheck_limited(text[], text[]),
   portcullis.differences(uuid, boolean, text[]), portcullis.summary(uuid, boolean, text[], text[]),
@@ -68,13 +69,18 @@ END $$;
 -- Forgets the tenant's history. The suppressed rows stay so.
 CREATE OR REPLACE FUNCTION portcullis.rebind(given text, of_cluster text) RETURNS void
 LANGUAGE plpgsql AS $$
+DECLARE
+  earlier portcullis.sync_state := portcullis.state();
 BEGIN
   IF EXISTS (SELECT FROM portcullis.sync_state WHERE tenant = given AND coalesce(cluster, of_cluster) = of_cluster) THEN
     RAISE 'the database already feeds tenant `%`: give `--rebind` another tenant or cluster', given;
+  ELSIF portcullis.is_active(earlier) AND earlier.needs_repair IS NULL THEN
+    RAISE 'a process is feeding tenant `%` from this database, so it seems to be no copy: check `--database`, or stop `sync run` first',
+      earlier.tenant;
   END IF;
   DELETE FROM portcullis.sync_state;
-  INSERT INTO portcullis.sync_state (tenant, cluster) VALUES (given, of_cluster);
-  PERFORM portcullis.require_repair('the database was pointed at another tenant');
+  INSERT INTO portcullis.sync_state (tenant, cluster, impacts) VALUES (given, of_cluster, '');
+  PERFORM portcullis.require_repair(concat('the database was pointed at another tenant', ' than `' || earlier.tenant || '`'));
 END $$;
 
 -- Begins every transaction in which a session changes something.
@@ -193,7 +199,17 @@ LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
   done portcullis.changes;
+  passed text[];
 BEGIN
+  -- A row that has moved twice must still be found from its first key, whose entry may stay.
+  IF target IS NULL AND EXISTS (SELECT FROM portcullis.changes WHERE moved_to IS NOT NULL) THEN
+    FOR done IN SELECT * FROM portcullis.changes WHERE queue = source AND id = ANY (ids) ORDER BY id LOOP
+      CONTINUE WHEN done.moved_to IS NULL;
+      passed := ARRAY[done.resource, done.relation];
+      UPDATE portcullis.changes SET moved_to = done.moved_to
+      WHERE moved_to IS NOT NULL AND moved_to = passed AND subject = done.subject AND id < done.id;
+    END LOOP;
+  END IF;
   IF target IS NOT NULL THEN
     UPDATE portcullis.changes SET queue = target, refusal = why
     WHERE queue = source AND id = ANY (ids) AND (queue, refusal) IS DISTINCT FROM (target, why);
@@ -390,24 +406,25 @@ BEGIN
   UPDATE portcullis.relations SET is_new = false WHERE is_new AND subjects IS DISTINCT FROM '{}';
 END $$;
 
--- Gives up a relation, and changes nothing in the tenant. The rows of one that `run` has not accepted go with it. Their deletions must not
--- be sent, because they would remove another writer's relationships.
-CREATE OR REPLACE PROCEDURE portcullis.drop_relation(dropped text) LANGUAGE plpgsql AS $$
+-- Gives up a relation, and changes nothing in the tenant. Its rows go with it if the caller says so, or if `run` has refused it.
+CREATE OR REPLACE PROCEDURE portcullis.drop_relation(dropped text, keep_relationships boolean DEFAULT false) LANGUAGE plpgsql AS $$
 DECLARE
-  was_new boolean;
+  owned portcullis.relations;
 BEGIN
   LOCK TABLE portcullis.relationships IN EXCLUSIVE MODE;
   -- A running process starts again, and so reads the relations.
   UPDATE portcullis.sync_state SET holder = NULL, watched_at = NULL, comparison = NULL;
-  DELETE FROM portcullis.relations WHERE name = dropped RETURNING is_new INTO was_new;
+  DELETE FROM portcullis.relations WHERE name = dropped RETURNING * INTO owned;
   IF NOT FOUND THEN
     RAISE '`%` cannot be dropped, because it is not synchronised: `portcullis sync status` lists the relations', dropped;
-  ELSIF was_new THEN
-    DELETE FROM portcullis.desired WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
-    DELETE FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
-  ELSIF EXISTS (SELECT FROM portcullis.desired WHERE split_part(resource, ':', 1) || '#' || relation = dropped)
-      OR EXISTS (SELECT FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped) THEN
-    RAISE '`%` cannot be dropped while it has rows or queued changes: delete its rows, and call `portcullis.wait` first', dropped;
+  ELSIF (NOT owned.is_new AND EXISTS (SELECT FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped))
+      OR ((keep_relationships OR (owned.is_new AND owned.subjects IS NOT NULL AND (portcullis.state()).needs_repair IS NOT NULL)) IS NOT TRUE
+        AND EXISTS (SELECT FROM portcullis.desired WHERE split_part(resource, ':', 1) || '#' || relation = dropped)) THEN
+    RAISE '`%` cannot be dropped while it has rows or queued changes: delete its rows, and call `portcullis.wait` first. To hand its '
+      'relationships to another writer, such as SCIM, pass `keep_relationships => true` instead of deleting the rows', dropped;
   END IF;
+  -- These deletions must not be sent, because they would remove another writer's relationships.
+  DELETE FROM portcullis.desired WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
+  DELETE FROM portcullis.changes WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
   DELETE FROM portcullis.drift WHERE split_part(resource, ':', 1) || '#' || relation = dropped;
 END $$;

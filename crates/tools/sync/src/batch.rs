@@ -15,6 +15,7 @@ use portcullis_model::{Relationship, Tuple};
 
 use crate::database::nullable;
 use crate::history::Announcement;
+use crate::links::{Entering, Narrowed};
 use crate::order::{BATCH, Limit, classify, lacks_room, wire_update};
 use crate::queue::{Batch, Entry, Retry, settle_sql};
 use crate::session::Session;
@@ -61,7 +62,8 @@ impl Session<'_> {
             return Ok(true);
         }
         let updates_max = self.classify_and_announce(&mut plan.changes).await?;
-        if !self.narrow_links(&mut plan.changes).await? {
+        let narrowed = self.narrow_links(&mut plan.changes).await?;
+        if narrowed == Narrowed::Outdated {
             return Ok(true);
         }
         // What has happened since the read, such as an offboarding, must not be overwritten.
@@ -70,7 +72,7 @@ impl Session<'_> {
         if self.history.affected.is_none() {
             return Ok(true);
         }
-        let mut unread = batch.unread;
+        let mut unread = if narrowed == Narrowed::All { batch.unread } else { Some(Unread::Anything) };
         for (entries, change) in keys.iter().zip(&mut plan.changes) {
             if self.history.is_affected(entries[0].key()) {
                 unread = Some(Unread::Anything);
@@ -94,7 +96,7 @@ impl Session<'_> {
         settled.retain(|(entries, _)| !self.history.is_affected(entries[0].key()));
         let is_partial = blocked.is_none() && (!Unread::is_complete(unread) || settled.len() < keys.len());
         if !is_partial && blocked.is_none() && !batch.needs_repair {
-            self.entering_locks.clear();
+            self.entering = Entering::default();
         }
         let state = self.update_sql(&format!(
             "blocked = {}, is_partial = {is_partial}, may_split = may_split AND {is_partial}, {}",

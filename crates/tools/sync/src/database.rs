@@ -110,7 +110,7 @@ impl Database {
                     return Ok(Connection { client, timeout: MESSAGE_TIMEOUT, _task: task });
                 }
                 Ok(Err(error)) => {
-                    failures.push(format!("cannot connect to the database at `{address}`: {:#}", anyhow!(error)))
+                    failures.push(format!("cannot connect to the database at `{address}`: {:#}", anyhow!(error)));
                 }
                 Err(_) => failures.push(format!("the database at `{address}` does not answer")),
             }
@@ -197,8 +197,8 @@ impl Connection {
                 anyhow!("{}: run `portcullis sync init`", refusal.message())
             }
             Some(refusal) if *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE => anyhow!(
-                "{}: connect as the sync user, which needs `CREATE` on the database for `init`, and must own the schema \
-                 `portcullis` or have `ALL` on it and its contents, without row-level security",
+                "{}: `init` needs `CREATE` on the database, and must connect as the owner of the schema `portcullis`. Other \
+                 commands need the sync user, with `ALL` on its contents and without row-level security",
                 refusal.message()
             ),
             Some(refusal) if *refusal.code() == SqlState::LOCK_NOT_AVAILABLE => {

@@ -290,7 +290,7 @@ impl Session<'_> {
                     self.reactivated(&id[DEACTIVATION.len()..], &at.to_string(), &position.token).await?;
                 }
                 Change::Lock(lock) => {
-                    // It may cover the containers of links that were taken only to give access.
+                    // It may pass through rows that were taken only to give access.
                     if lock.target.parse().is_ok_and(|target| self.relations.may_cover_links(&target)) {
                         self.history.affected = None;
                         self.history.findings.push(self.reexamine_links_sql());

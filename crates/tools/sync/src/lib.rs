@@ -76,8 +76,8 @@ impl Synchronizer {
         let database = self.database.connect().await?;
         let is_installed = database.query("SELECT to_json(to_regclass('portcullis.relations') IS NOT NULL)").await?;
         anyhow::ensure!(
-            is_installed || !rebind,
-            "the database feeds no tenant yet: run `sync init` without `--rebind`"
+            is_installed || !(rebind || added.is_empty()),
+            "the database feeds no tenant yet: run `sync init` with `--relation`, and without `--rebind`"
         );
         let owned: Vec<OwnedRelation> = if is_installed { database.query(OWNED).await? } else { Vec::new() };
         // A relation that is owned already must not keep the tables from being upgraded.

@@ -9,7 +9,7 @@ use portcullis_client::{Client, v1};
 use portcullis_machine::Impact;
 use portcullis_machine::command::Update;
 use portcullis_model::{CaveatUse, Qualifier, RelationName, Relationship, Subject, Timestamp, Token, Tuple, TypeName};
-use portcullis_schema::{AllowedSubject, Schema, SubjectKind, is_container_link};
+use portcullis_schema::{AllowedSubject, Schema, SubjectKind};
 use serde::Deserialize;
 
 use crate::database::{Connection, array, literal};
@@ -166,19 +166,15 @@ impl Relations {
         self.subtracted.contains(&row.into())
     }
 
-    pub(crate) fn is_container(&self, row: &Relationship) -> bool {
-        is_container_link(&self.schemas, row)
-    }
-
     pub(crate) fn can_contain(&self, of: &TypeName) -> bool {
         self.containers.contains(of)
     }
 
-    /// Returns whether a lock on the target may pass through a link to a container.
+    /// Returns whether a lock on the target may pass through a row.
     pub(crate) fn may_cover_links(&self, target: &Subject) -> bool {
         match target {
             Subject::Object(object) => self.can_contain(&object.object_type),
-            Subject::Userset { .. } | Subject::Wildcard(_) => !self.read_by([target]).is_disjoint(&self.followed),
+            Subject::Userset { .. } | Subject::Wildcard(_) => true,
         }
     }
 

@@ -1,18 +1,18 @@
 //! A session: the time from taking the lease until the first error.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use portcullis_client::v1;
 use portcullis_machine::Impact;
-use portcullis_model::{Object, Token};
+use portcullis_model::Token;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use crate::database::{Connection, literal};
 use crate::history::History;
+use crate::links::Entering;
 use crate::queue::Retry;
 use crate::relations::{OwnedRelation, Relations};
 use crate::{SQL_VERSION, Synchronizer};
@@ -33,8 +33,7 @@ pub(crate) struct Session<'a> {
     pub(crate) history: History,
     pub(crate) retry: Retry,
     pub(crate) fence: v1::Precondition,
-    /// The containers that a queued link places inside a lock.
-    pub(crate) entering_locks: BTreeSet<Object>,
+    pub(crate) entering: Entering,
 }
 
 /// The row of `portcullis.sync_state`, which describes the fields.
@@ -161,7 +160,7 @@ impl Synchronizer {
                 relations,
                 retry: Retry::new(),
                 fence: v1::Precondition::default(),
-                entering_locks: BTreeSet::new(),
+                entering: Entering::default(),
             };
             session.resume().await?;
             match purpose {
