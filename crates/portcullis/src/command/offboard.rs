@@ -19,6 +19,7 @@ use crate::args::Write;
 
 /// `portcullis offboard`.
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct Offboard {
     /// Subject, such as `user:eve`.
     subject: Object,

@@ -30,6 +30,7 @@ const UNCHANGED: &str = "nothing was written";
 
 /// `portcullis undo`.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct Flags {
     /// Revision of the change: the number after `revision` in `audit tail`.
     revision: u64,

@@ -21,7 +21,7 @@ use super::request::may_be_unknown_method;
 use super::tenant_copy::{COPIED_MAX, TenantCopy, check_quotas};
 
 /// A deletion that is not judged within this time waits for the whole change.
-const LOCK_SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+const LOCK_SEARCH_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) struct UpdatePlan<'a> {
     client: &'a Client,

@@ -5,6 +5,7 @@
 //! deletions all ask here. A search that reaches its limit counts every lock.
 
 use std::cell::RefCell;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -158,10 +159,11 @@ impl LockReach {
 
     fn remembered(&self, question: Question, search: impl FnOnce() -> Read<Vec<usize>>) -> Read<Vec<&Lock>> {
         let mut known = self.known.borrow_mut();
-        if !known.contains_key(&question) {
-            known.insert(question.clone(), search()?);
-        }
-        Ok(known[&question].iter().map(|position| &self.locks[*position]).collect())
+        let positions = match known.entry(question) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => unknown.insert(search()?),
+        };
+        Ok(positions.iter().map(|position| &self.locks[*position]).collect())
     }
 
     fn above<S: GraphSource>(&self, state: &S, object: &Object) -> Read<Vec<usize>> {

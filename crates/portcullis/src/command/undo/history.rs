@@ -438,7 +438,6 @@ impl Step {
         if let Self::Grant { old, .. } = self { Some(old.as_ref()) } else { None }
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "only relationships and grants are restored")]
     fn is_selected(&self, touch: &Touch, labels: [Option<&Label>; 2]) -> bool {
         fn or_empty(value: Option<&impl ToString>) -> String {
             value.map(ToString::to_string).unwrap_or_default()
