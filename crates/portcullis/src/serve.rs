@@ -326,7 +326,7 @@ fn config(
         watcher_patience: Duration::from_secs(settings.watcher_patience_s.value),
         timing: if settings.wide_area.value { Timing::WAN } else { Timing::LAN },
         snapshot_every: settings.snapshot_every.value.max(1),
-        databases: memory.databases,
+        databases: memory.databases.clone(),
     })
 }
 

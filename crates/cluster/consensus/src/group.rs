@@ -121,6 +121,7 @@ pub struct Group {
     pub(crate) log_sizes: Arc<LogSizes>,
     pub(crate) retained_bytes_max: AtomicU64,
     pub(crate) tables: SstFiles,
+    pub(crate) reader: portcullis_storage::state::Reader,
     pub(crate) snapshot_counts: Arc<SnapshotCounts>,
 }
 
@@ -150,6 +151,7 @@ impl Group {
             let speculator = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
             let overtaker = Arc::new(Overtaker::new(Arc::clone(&leases), store.reader()));
             let receiver = Receiver::new(store.inbox(), Arc::clone(&leases));
+            let reader = store.reader();
             let machine = StateMachine::new(store, published, Arc::clone(&leases))?;
             let snapshot_counts = Arc::clone(&machine.snapshot_counts);
             let tables = log.tables();
@@ -193,6 +195,7 @@ impl Group {
                 log_sizes,
                 retained_bytes_max: retention::RETAINED_BYTES_MAX.into(),
                 tables,
+                reader,
                 snapshot_counts,
             });
             tokio::spawn(retention::purge_periodically(Arc::downgrade(&group), options.snapshot_every));

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::followers::Follower;
 use crate::group::Group;
+use crate::snapshot::run_blocking;
 
 /// The size of the log up to which it is kept for a member.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 2 * 1_024 * 1_024 * 1_024;
@@ -22,6 +23,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_mins(10);
 const PURGE_EVERY: Duration = Duration::from_millis(100);
 /// The smallest purge. Each costs a sync and a range deletion.
 const PURGE_ENTRIES_MIN: u64 = 1_024;
+const FLUSHED_INLINE_BYTES_MAX: u64 = 48 * 1_024 * 1_024;
 
 impl Group {
     /// Keeps no more log for a member than the disk has left to spare.
@@ -35,6 +37,23 @@ impl Group {
         let is_outrun = |follower: &mut Follower| follower.catch_up.as_ref().is_some_and(|catch_up| catch_up.is_outrun);
         let members = metrics.replication.into_iter().flatten().map(|(id, _)| id);
         members.filter(|id| self.followers.with(metrics.current_term, *id, is_outrun)).map(NodeId).collect()
+    }
+
+    /// A snapshot holds up `apply` while it flushes the state's write buffer, so a large one is flushed just before.
+    async fn flush_before_snapshot(&self, every: u64) {
+        let [applied, snapshot] = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            [metrics.last_applied, metrics.snapshot].map(|id| id.map_or(0, |id| id.index))
+        };
+        if applied.saturating_sub(snapshot) >= every - every / 10
+            && self.reader.stats().memtable_bytes > Some(FLUSHED_INLINE_BYTES_MAX)
+        {
+            let reader = self.reader.clone();
+            // The snapshot reports a failure.
+            _ = run_blocking(move || reader.flush()).await;
+            _ = self.raft.trigger().snapshot().await;
+        }
     }
 
     /// Returns the last entry to purge, if enough can be, and gives up on the members that are too far before it.
@@ -72,6 +91,7 @@ pub(crate) async fn purge_periodically(group: Weak<Group>, kept: u64) {
     loop {
         tokio::time::sleep(PURGE_EVERY).await;
         let Some(group) = group.upgrade() else { return };
+        group.flush_before_snapshot(kept).await;
         if let Some(upto) = group.plan_purge(kept)
             && group.raft.trigger().purge_log(upto).await.is_err()
         {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use portcullis_consensus::Timing;
 use portcullis_model::{GroupId, NodeId, Region};
+use portcullis_storage::pool::Pool;
 use portcullis_storage::{OPENING_THREADS, ROOT_GROUP, log, state};
 
 /// A node's configuration. Values are validated when they are parsed.
@@ -44,7 +45,7 @@ pub struct Config {
 }
 
 /// Resource settings of a node's databases. Writes go to a buffer before they are merged into tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Databases {
     /// The write buffer size of the log, in bytes.
     pub log_buffer_bytes: usize,
@@ -54,8 +55,8 @@ pub struct Databases {
     pub log_tail_bytes: usize,
     /// The number of operations that may wait for the log's writer. Their memory is allocated at the start.
     pub log_queue_max: usize,
-    /// The block cache size of the state, in bytes.
-    pub state_cache_bytes: usize,
+    /// The block cache, and the limit of all write buffers. All replicas share it.
+    pub pool: Pool,
     /// The memory of the lookups that are kept between their pages, in bytes.
     pub lookup_cache_bytes: usize,
     /// Disk space preallocated for a write-ahead log, in bytes; capped at the write buffer size.
@@ -68,22 +69,21 @@ pub struct Databases {
 
 impl Databases {
     /// Returns the settings of one replica. A node may host many shards besides the root, so each gets a share.
-    pub(crate) fn of(self, group: GroupId) -> Self {
+    pub(crate) fn of(&self, group: GroupId) -> Self {
         const SHARE: usize = 4;
         const QUEUE_SHARE: usize = 16;
         const WAL_BYTES_MAX: u64 = 1_024 * 1_024;
         if group == ROOT_GROUP {
-            return self;
+            return self.clone();
         }
         Self {
             log_buffer_bytes: self.log_buffer_bytes / SHARE,
             state_buffer_bytes: self.state_buffer_bytes / SHARE,
             log_tail_bytes: self.log_tail_bytes / SHARE,
-            state_cache_bytes: self.state_cache_bytes / SHARE,
             lookup_cache_bytes: self.lookup_cache_bytes / SHARE,
             log_queue_max: self.log_queue_max / QUEUE_SHARE,
             wal_bytes: self.wal_bytes.min(WAL_BYTES_MAX),
-            ..self
+            ..self.clone()
         }
     }
 }
@@ -97,7 +97,7 @@ impl Default for Databases {
             state_buffer_bytes: state.write_buffer_bytes,
             log_tail_bytes: log.tail_bytes,
             log_queue_max: log.queue_max,
-            state_cache_bytes: state.block_cache_bytes,
+            pool: state.pool,
             lookup_cache_bytes: 128 * 1_024 * 1_024,
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,

@@ -47,6 +47,7 @@ pub use node::{Lease, MemberStatus, Node};
 pub use portcullis_consensus::Part;
 pub use portcullis_model::Contextual;
 pub use portcullis_storage::ROOT_GROUP;
+pub use portcullis_storage::pool::{Pool, PoolLimits};
 pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError, TupleChange};
 pub use portcullis_storage::state::{Erased, ErasureCount, ErasureSubscription, RequestsByAge};
 pub use portcullis_storage::stats::Stats as DatabaseStats;

@@ -285,6 +285,7 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
         writing: writing.clone(),
         faults,
         write_buffer_bytes: log_buffer_bytes,
+        pool: databases.pool.clone(),
         tail_bytes: databases.log_tail_bytes,
         queue_max: databases.log_queue_max,
         wal_bytes,
@@ -301,7 +302,7 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
         write_buffer_bytes: state_buffer_bytes,
-        block_cache_bytes: databases.state_cache_bytes,
+        pool: databases.pool,
         wal_bytes,
         opening_threads,
         points: points.clone(),

@@ -13,6 +13,7 @@ pub mod codec;
 #[cfg(any(test, feature = "test-support"))]
 pub mod golden;
 pub mod log;
+pub mod pool;
 pub mod resident;
 mod rocks;
 pub mod sst;

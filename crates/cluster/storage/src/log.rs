@@ -38,6 +38,7 @@ use tail::Tail;
 use writer::{Operation, Writer};
 
 use crate::OPENING_THREADS;
+use crate::pool::{Membership, Pool};
 use crate::sst::SstFiles;
 use crate::stats::LogStats;
 
@@ -77,6 +78,7 @@ pub struct Options {
     pub tail_bytes: usize,
     /// The size of the write buffer that is flushed to SST files, in bytes.
     pub write_buffer_bytes: usize,
+    pub pool: Pool,
     /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
     pub wal_bytes: u64,
     /// The number of threads that open SST files.
@@ -95,6 +97,7 @@ impl Default for Options {
         Self {
             tail_bytes: 64 * 1_024 * 1_024,
             write_buffer_bytes: 16 * 1_024 * 1_024,
+            pool: Pool::default(),
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             queue_max: 65_536,
@@ -118,6 +121,7 @@ pub struct Log {
 /// State shared between callers and the writer.
 struct Shared {
     rows: Rows,
+    membership: Membership,
     /// The log as callers see it. Updated when an operation is submitted, before it is durable.
     view: RwLock<View>,
     incarnation: u64,
@@ -235,7 +239,7 @@ impl Log {
     }
 
     pub fn stats(&self) -> LogStats {
-        LogStats::new(&self.shared.rows.db)
+        LogStats::new(&self.shared.rows.db, &self.shared.membership.pool)
     }
 
     pub fn adopter(&self) -> ClusterBinder {

@@ -2,6 +2,8 @@
 
 use rocksdb::{DB, DBRawIteratorWithThreadMode, Options, ReadOptions};
 
+use crate::pool::Pool;
+
 /// The size and number of a database's diagnostic `LOG` files.
 const LOG_FILE_BYTES: usize = 1_024 * 1_024;
 const LOG_FILES: usize = 4;
@@ -13,14 +15,14 @@ const RANGE_DELETIONS_MAX: u32 = 256;
 pub(crate) type Iterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
 /// Returns the options with which every database starts.
-pub(crate) fn options(opening_threads: u16) -> Options {
+pub(crate) fn options(opening_threads: u16, pool: &Pool) -> Options {
     // The bindings have no setter for this option.
     let mut rocks = Options::default()
         .get_options_from_string(format!("memtable_max_range_deletions={RANGE_DELETIONS_MAX}"))
         .expect("INVARIANT: the pinned RocksDB knows the option");
     rocks.set_paranoid_checks(true);
     rocks.set_max_file_opening_threads(opening_threads.into());
-    rocks.set_max_background_jobs(2);
+    rocks.set_max_background_jobs(pool.background_jobs().into());
     rocks.set_max_log_file_size(LOG_FILE_BYTES);
     rocks.set_keep_log_file_num(LOG_FILES);
     // The metrics have these figures, which would push errors out of the `LOG` files.

@@ -6,11 +6,9 @@ use std::sync::Weak;
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
 
-use crate::stats::Stats;
-
 /// Compacts every SST file to drop overwritten and deleted data. The database remains readable and writable meanwhile.
 pub(crate) fn rewrite(db: &DB) -> io::Result<()> {
-    let errors = Stats::of(db).background_errors;
+    let errors = background_errors(db);
     db.flush().map_err(io::Error::other)?;
     let old = names(db)?;
     let mut options = CompactOptions::default();
@@ -18,11 +16,15 @@ pub(crate) fn rewrite(db: &DB) -> io::Result<()> {
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     // RocksDB's C API discards the status of a compaction, so only its effects tell whether it succeeded.
     db.compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
-    if Stats::of(db).background_errors != errors || !old.is_disjoint(&names(db)?) {
+    if background_errors(db) != errors || !old.is_disjoint(&names(db)?) {
         let log = db.path().join("LOG");
         return Err(io::Error::other(format!("the compaction did not complete: see `{}`", log.display())));
     }
     Ok(())
+}
+
+fn background_errors(db: &DB) -> Option<u64> {
+    db.property_int_value("rocksdb.background-errors").ok().flatten()
 }
 
 fn names(db: &DB) -> io::Result<BTreeSet<String>> {

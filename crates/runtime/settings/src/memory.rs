@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
-use portcullis_node::Databases;
+use anyhow::{Context, ensure};
+use portcullis_node::{Databases, Pool, PoolLimits};
 
 use crate::Setting;
 
@@ -46,10 +46,31 @@ pub fn plan(budget_mib: &Setting<u64>) -> anyhow::Result<Plan> {
         tracing::warn!(problem, "this node may hang or be killed under load");
     }
     let limit = share.map(|share| share.bytes);
-    Ok(Plan {
-        budget_bytes: budget_bytes(budget_mib, limit),
-        databases: limit.map_or_else(Databases::default, databases),
-    })
+    let of_machine = machine_bytes().map(|bytes| bytes / u64::from(nodes.unwrap_or(1).max(1)));
+    let memory_mib = limit.into_iter().chain(of_machine).min().map_or(0, |bytes| bytes / MIB);
+    let memory_mib = usize::try_from(memory_mib).ok().filter(|mib| *mib > 0).unwrap_or(FULL_SIZE_LIMIT_MIB);
+    let limits = pool_limits(memory_mib, std::thread::available_parallelism().map_or(1, usize::from));
+    let pool = Pool::start(limits).context("cannot start a thread")?;
+    let databases = Databases { pool, ..limit.map_or_else(Databases::default, databases) };
+    Ok(Plan { budget_bytes: budget_bytes(budget_mib, limit), databases })
+}
+
+fn machine_bytes() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.split_whitespace().next()?;
+    kib.parse::<u64>().ok()?.checked_mul(1_024)
+}
+
+/// Buffers get a sixteenth of a large memory, and the cache an eighth of that.
+fn pool_limits(memory_mib: usize, cores: usize) -> PoolLimits {
+    const MIB: usize = 1_024 * 1_024;
+    let least = PoolLimits::default();
+    let scaled = |bytes: usize| bytes / FULL_SIZE_LIMIT_MIB * memory_mib.min(FULL_SIZE_LIMIT_MIB);
+    PoolLimits {
+        cache_bytes: scaled(least.cache_bytes).max((memory_mib / 128).min(1_024) * MIB),
+        buffer_bytes: scaled(least.buffer_bytes).max(memory_mib / 16 * MIB),
+        background_jobs: u16::try_from(cores / 2).unwrap_or(u16::MAX).clamp(least.background_jobs, 8),
+    }
 }
 
 /// Returns the part of this process's memory limit that each of `nodes` may use. Fails if no node can start with it.
@@ -82,7 +103,6 @@ fn databases(limit_bytes: u64) -> Databases {
         log_buffer_bytes: scaled(full.log_buffer_bytes),
         state_buffer_bytes: scaled(full.state_buffer_bytes),
         log_tail_bytes: scaled(full.log_tail_bytes),
-        state_cache_bytes: scaled(full.state_cache_bytes),
         lookup_cache_bytes: scaled(full.lookup_cache_bytes),
         ..full
     }
@@ -184,17 +204,20 @@ mod tests {
 
     #[test]
     fn caches_and_write_buffers_shrink_under_a_small_limit() {
-        let Databases {
-            log_buffer_bytes,
-            state_buffer_bytes,
-            log_tail_bytes,
-            state_cache_bytes,
-            lookup_cache_bytes,
-            ..
-        } = databases(256 * MIB);
-        let sizes = [log_buffer_bytes, state_buffer_bytes, log_tail_bytes, state_cache_bytes, lookup_cache_bytes];
-        assert_eq!(sizes.map(|bytes| bytes >> 20), [4, 8, 16, 8, 32]);
-        assert_eq!([1_024 * MIB, u64::MAX].map(databases), [Databases::default(); 2]);
+        let sizes = |limit| {
+            let Databases { log_buffer_bytes, state_buffer_bytes, log_tail_bytes, lookup_cache_bytes, .. } =
+                databases(limit);
+            [log_buffer_bytes, state_buffer_bytes, log_tail_bytes, lookup_cache_bytes].map(|bytes| bytes >> 20)
+        };
+        assert_eq!(sizes(256 * MIB), [4, 8, 16, 32]);
+        assert_eq!([1_024 * MIB, u64::MAX].map(sizes), [[16, 32, 64, 128]; 2]);
+    }
+
+    #[test]
+    fn the_pool_follows_the_memory_and_the_cores() {
+        let limits = [(256, 1), (1_024, 2), (8_192, 8), (262_144, 64)].map(|(mib, cores)| pool_limits(mib, cores));
+        let sizes = limits.map(|it| (it.cache_bytes >> 20, it.buffer_bytes >> 20, it.background_jobs));
+        assert_eq!(sizes, [(8, 24, 2), (32, 96, 2), (64, 512, 4), (1_024, 16_384, 8)]);
     }
 
     #[test]

@@ -338,7 +338,9 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
 async fn check_health(node: &Arc<Node>) -> Seen {
     let free_bytes = free_bytes(&node.process.config.data_dir);
     if let Some(free_bytes) = free_bytes {
-        node.group.limit_retained_log(free_bytes.saturating_sub(node.process.config.disk_reserve_bytes));
+        let spare_bytes = free_bytes.saturating_sub(node.process.config.disk_reserve_bytes);
+        node.group.limit_retained_log(spare_bytes);
+        node.process.config.databases.pool.limit_growth(spare_bytes);
     }
     let wall_error = node.process.clock.wall_error();
     let status = node.group_status();

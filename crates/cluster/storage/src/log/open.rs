@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
 use portcullis_fault::{Fault, Point};
-use rocksdb::{BlockBasedOptions, Cache, DB, DBRecoveryMode, Options as RocksOptions, WriteBatch, WriteOptions};
+use rocksdb::{BlockBasedOptions, DB, DBRecoveryMode, Options as RocksOptions, WriteBatch, WriteOptions};
 
 use super::acked::{Acked, AckedFile, Found};
 use super::identity::{self, ClusterBinder, Identity, Malformed, Owner};
@@ -17,9 +17,6 @@ use crate::wal::{self, CorruptRecord};
 
 /// The remedy that errors suggest for a corrupt store.
 const REMEDY: &str = "move the node's data folder aside and let it join again as a learner under a new node id";
-
-/// Recent entries are read from memory, and older ones once and in order, so a larger cache would save nothing.
-const BLOCK_CACHE_BYTES: usize = 4 * 1_024 * 1_024;
 
 /// Drops only an incomplete last record. `ACKED` shows whether that record was acknowledged.
 const RECOVERY: DBRecoveryMode = DBRecoveryMode::TolerateCorruptedTailRecords;
@@ -101,6 +98,7 @@ impl Log {
         options.points.pass(Point::LogOpenNumbered);
         let tail = Tail::new(contents.bounds, options.tail_bytes);
         let shared = Arc::new(Shared {
+            membership: options.pool.join(&rows.db, options.write_buffer_bytes, false),
             rows,
             view: RwLock::new(View { tail, vote: contents.vote }),
             incarnation,
@@ -229,14 +227,14 @@ fn put_incarnation(rows: &Rows, incarnation: u64) -> Result<(), ContentsError> {
 }
 
 fn rocks_options(is_new: bool, recovery: DBRecoveryMode, options: &Options) -> RocksOptions {
-    let mut rocks = crate::rocks::options(options.opening_threads);
+    let mut rocks = crate::rocks::options(options.opening_threads, &options.pool);
     // Never recreate a log that has acknowledged a write.
     rocks.create_if_missing(is_new);
     rocks.set_wal_recovery_mode(recovery);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     wal::limit_preallocation(&mut rocks, options.wal_bytes);
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    table.set_block_cache(options.pool.cache());
     rocks.set_block_based_table_factory(&table);
     rocks
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 
 use portcullis_fault::{Fault, Faults};
 use rocksdb::DB;
@@ -11,8 +11,10 @@ use rocksdb::DB;
 use super::folder::Removal;
 use super::gaps::Gaps;
 use super::keys::Key;
+use super::open::Options;
 use super::pending::Pending;
 use super::scan::Scan;
+use crate::pool::Membership;
 use crate::stats::Stats;
 
 const POISONED: &str = "INVARIANT: nothing panics while writing or holding the gaps";
@@ -21,7 +23,8 @@ const POISONED: &str = "INVARIANT: nothing panics while writing or holding the g
 pub(super) struct Database {
     // Field order matters: the database must be closed before its directory is deleted.
     /// INVARIANT: only [`Self::write`] adds rows.
-    pub(super) rocks: DB,
+    pub(super) rocks: Arc<DB>,
+    membership: Membership,
     removal: Removal,
     gaps: RwLock<Gaps>,
     /// Held from the moment when a write splits the gaps until RocksDB has it.
@@ -38,14 +41,16 @@ pub(super) struct Database {
 }
 
 impl Database {
-    pub(super) fn new(rocks: DB, path: PathBuf, faults: Faults) -> Self {
+    pub(super) fn new(rocks: DB, path: PathBuf, options: &Options) -> Self {
+        let rocks = Arc::new(rocks);
         Self {
+            membership: options.pool.join(&rocks, options.write_buffer_bytes, true),
             rocks,
             removal: Removal::new(path, false),
             gaps: RwLock::default(),
             writing: Mutex::default(),
             examining: Mutex::default(),
-            faults,
+            faults: options.faults,
             rows_read: AtomicU64::new(0),
             tombstones_skipped: AtomicU64::new(0),
             open_dumps: AtomicUsize::new(0),
@@ -124,7 +129,7 @@ impl Database {
         Stats {
             rows_read: self.rows_read.load(Ordering::Relaxed),
             tombstones_skipped: self.tombstones_skipped.load(Ordering::Relaxed),
-            ..Stats::of(&self.rocks)
+            ..Stats::of(&self.rocks, &self.membership.pool)
         }
     }
 

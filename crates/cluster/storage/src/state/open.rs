@@ -11,7 +11,7 @@ use portcullis_fault::{Faults, Points};
 use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_model::{GroupId, Revision};
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions,
+    BlockBasedIndexType, BlockBasedOptions, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions,
 };
 
 use super::database::Database;
@@ -28,6 +28,7 @@ use super::table::Global;
 use super::tables::cluster::{APPLIED, MEMBERSHIP, STATE_HASH};
 use crate::OPENING_THREADS;
 use crate::log::LogId;
+use crate::pool::{FRESH_TABLES, Pool};
 use crate::resident::Resident;
 use crate::wal::{self, CorruptRecord};
 
@@ -38,8 +39,6 @@ const MEMTABLE_BLOOM_RATIO: f64 = 0.05;
 /// The Zstandard level for the bottommost SST files, which use RocksDB's default window.
 const ZSTD_LEVEL: i32 = 1;
 const ZSTD_WINDOW_DEFAULT: i32 = -14;
-/// The number of level 0 files that triggers a compaction.
-const FRESH_TABLES: i32 = 8;
 /// A file is compacted at once if this share of its rows are tombstones. A run of tombstones must not suffice: every file has one
 /// once idempotency records are evicted, and compacting them all rewrites the whole history again and again.
 const MASS_DELETION_SHARE: f64 = 0.5;
@@ -49,9 +48,9 @@ const BLOCK_HASH_RATIO: f64 = 0.75;
 #[derive(Clone, Debug)]
 pub struct Options {
     pub group: GroupId,
-    /// Memory for rows that are not yet on disk, in bytes.
+    /// Memory for rows that are not yet on disk, in bytes. The pool may change it.
     pub write_buffer_bytes: usize,
-    pub block_cache_bytes: usize,
+    pub pool: Pool,
     /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
     pub wal_bytes: u64,
     /// The number of threads that open SST files.
@@ -72,7 +71,7 @@ impl Options {
         Self {
             group,
             write_buffer_bytes: 32 * 1_024 * 1_024,
-            block_cache_bytes: 32 * 1_024 * 1_024,
+            pool: Pool::default(),
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             memory_budget_bytes: u64::MAX,
@@ -178,7 +177,7 @@ impl Loaded {
         }
         let db = DB::open(&rocks_options(options), path)
             .map_err(|source| OpenError::RocksDb { path: path.to_owned(), source })?;
-        let copy = Database::new(db, path.to_owned(), options.faults);
+        let copy = Database::new(db, path.to_owned(), options);
         let reads = Reads::stored(Arc::new(copy), Keys { group: options.group });
         Self::load(reads, options.memory_budget_bytes, progress)
             .map_err(|source| OpenError::Store { path: path.to_owned(), source })
@@ -217,7 +216,7 @@ fn cut_damaged_wals(path: &Path) -> io::Result<Option<CorruptRecord>> {
 }
 
 pub(super) fn rocks_options(options: &Options) -> RocksOptions {
-    let mut rocks = crate::rocks::options(options.opening_threads);
+    let mut rocks = crate::rocks::options(options.opening_threads, &options.pool);
     rocks.create_if_missing(true);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     wal::limit_preallocation(&mut rocks, options.wal_bytes);
@@ -229,14 +228,14 @@ pub(super) fn rocks_options(options: &Options) -> RocksOptions {
     rocks.set_bottommost_compression_options(ZSTD_WINDOW_DEFAULT, ZSTD_LEVEL, 0, 0, true);
     // Each level 0 compaction rewrites the whole next level, so it pays to accumulate several files. Meanwhile, checks
     // on a spilled tenant must consult each of them. All other checks read from memory.
-    rocks.set_level_zero_file_num_compaction_trigger(FRESH_TABLES);
+    rocks.set_level_zero_file_num_compaction_trigger(FRESH_TABLES.into());
     rocks.add_compact_on_deletion_collector_factory(0, 0, MASS_DELETION_SHARE);
     // Most of a command's reads are for rows that do not exist yet, because IDs must be new.
     rocks.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     rocks.set_memtable_whole_key_filtering(true);
     let mut table = BlockBasedOptions::default();
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    table.set_block_cache(&Cache::new_lru_cache(options.block_cache_bytes));
+    table.set_block_cache(options.pool.cache());
     // Indexes and filters grow with the history, so they share the cache's limit. Partitions keep a miss cheap.
     table.set_cache_index_and_filter_blocks(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);

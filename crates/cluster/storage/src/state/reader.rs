@@ -156,6 +156,11 @@ impl Reader {
         self.reads().db.stats()
     }
 
+    /// Writes the buffered rows to an SST file, while the store goes on. Blocks until done.
+    pub fn flush(&self) -> Result<(), StoreError> {
+        Ok(self.reads().db.rocks.flush()?)
+    }
+
     /// Returns the number of rows and the retention of each table, by its name. Reads the whole state.
     pub fn rows_by_table(&self) -> Result<BTreeMap<&'static str, (u64, super::Retention)>, StoreError> {
         let reads = self.reads();

@@ -83,7 +83,7 @@ impl Snapshot {
     /// Opens a checkpoint and takes ownership of its directory.
     pub(super) fn open(header: Header, keys: Keys, path: &Path, options: &Options) -> Result<Self, StoreError> {
         let folder = Removal::new(path.to_owned(), true);
-        let mut rocks = rocks_options(&Options { block_cache_bytes: CACHE_BYTES, ..options.clone() });
+        let mut rocks = rocks_options(&Options { pool: crate::pool::Pool::fixed(CACHE_BYTES), ..options.clone() });
         rocks.create_if_missing(false);
         let db = DB::open_for_read_only(&rocks, path, false)?;
         Ok(Self { header, frozen: Arc::new(Frozen { db, keys, _folder: folder }) })

@@ -1,6 +1,5 @@
 //! Compares scans that jump over gaps with RocksDB's own iterators.
 
-use portcullis_fault::Faults;
 use rocksdb::{DB, IteratorMode, Snapshot};
 
 use super::*;
@@ -17,7 +16,11 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 fn database(folder: &TempDir) -> Database {
-    Database::new(DB::open_default(folder.path()).unwrap(), folder.path().to_owned(), Faults::default())
+    Database::new(
+        DB::open_default(folder.path()).unwrap(),
+        folder.path().to_owned(),
+        &crate::state::Options::new(portcullis_model::GroupId::FIRST),
+    )
 }
 
 /// Deletes a run of rows or a prefix, or writes a few rows.
