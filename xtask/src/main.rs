@@ -8,6 +8,7 @@ mod bench;
 mod build;
 mod cache;
 mod cargo;
+mod counts;
 mod demo;
 mod deny;
 mod differential;
@@ -131,6 +132,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         }
         ["test", args @ ..] => return test::run(&root, args),
         ["lint", args @ ..] => return lint::run(&root, args),
+        ["bench", "counts", args @ ..] => counts::run(&cargo()?, args)?,
         ["bench", args @ ..] => bench::run(&cargo()?, args)?,
         ["failover", faults @ ..] => interop::stock_clients::bench(&cargo()?, faults)?,
         ["interop"] => interop::run(&root, None)?,

@@ -148,6 +148,7 @@ fn all_steps<'a>(options: &Options<'_>, plans: &'a [Plan]) -> Vec<Step<'a>> {
         Step::check("slow", Tier::Full, |run| subprocess::finish(run.built.black_box(&[SLOW])?)),
         Step::check("mutants", Tier::Full, |run| run.simulate("--mutants")),
         Step::check("age-mutants", Tier::Full, |run| run.simulate("--age --mutants")),
+        Step::new("counts", Tier::Full, |run| crate::counts::check(run.cargo)),
         Step::check("no-hooks", Tier::Full, |run| run.without_hooks()),
         Step::check("package", Tier::Full, |run| run.package()),
     ]);
