@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 use portcullis_eval::{NodeKey, ObjectKey, RelationKey, Snapshot, TypeKey};
-use portcullis_model::{RelationName, Relationship, SubjectFilter, Tuple, TupleFilter};
+use portcullis_model::{RelationName, Relationship, SubjectFilter, Tuple, TupleFilter, TypeName, Which};
 
 use super::TenantIndex;
 use crate::resident::links::{Row, Side};
@@ -66,6 +66,19 @@ impl TenantIndex {
         }
         found.retain(|(_, id)| filter.resource_prefix.as_ref().is_none_or(|prefix| id.starts_with(prefix.as_str())));
         found
+    }
+
+    /// Returns false if the filter names an object that no relationship has. A spilled tenant may have any.
+    pub(crate) fn may_match(&self, filter: &TupleFilter) -> bool {
+        let has = |of: &TypeName, id: &str| self.type_named(of.as_str()).and_then(|of| self.find(of, id)).is_some();
+        let has_resource =
+            filter.resource_type.as_ref().zip(filter.resource_key.as_ref()).is_none_or(|(of, id)| has(of, id.as_str()));
+        let has_subject = filter.subject.as_ref().is_none_or(|subject| match &subject.which {
+            Some(Which::One(id)) => has(&subject.object_type, id.as_str()),
+            Some(Which::Wildcard) => self.wildcard(&subject.object_type).is_some(),
+            None => true,
+        });
+        self.is_spilled() || (has_resource && has_subject)
     }
 
     /// Returns the type and ID of each object that a relationship in memory, an active grant, a lock, a deactivation or a risk

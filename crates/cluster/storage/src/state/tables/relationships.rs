@@ -124,6 +124,10 @@ impl Reads {
         predicate: &dyn Fn(&Tuple) -> bool,
         ignores_ids: bool,
     ) -> Result<Vec<Tuple>, StoreError> {
+        // Opening an iterator costs as much as several writes to RocksDB.
+        if self.index_of(tenant).is_some_and(|index| !index.may_match(filter)) {
+            return Ok(Vec::new());
+        }
         let index = &|| self.index_of(tenant);
         let selection = Selection { rows: self, tenant, filter, predicate, ignores_ids, index };
         let mut tuples = selection.first(Order::of_commands(filter), &[], max)?;
