@@ -5,8 +5,8 @@
 //! evaluated and again when the rows are written. Each RocksDB lookup costs microseconds, even for a row that does not
 //! exist.
 //!
-//! INVARIANT: the cache matches RocksDB. Only the owner of the store reads through it, and updates it with every batch
-//! that it writes.
+//! INVARIANT: the cache matches RocksDB, except in rows that a pending write hides. Only the owner of the store reads
+//! through it, and updates it with every batch that it writes.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -18,7 +18,9 @@ use super::pending::{Known, Pending};
 use super::tables;
 use super::tables::audit::SALT;
 
-/// The size limit of the common rows, and that of a batch's rows, in bytes.
+/// The size limit of a batch's rows, which is enough for the largest deletion by filter.
+const PASSING_BYTES_MAX: usize = 16 * 1_024 * 1_024;
+/// The size limit of the common rows, in bytes.
 const BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// The size limit of the salts, which is enough for about 4,000 names.
 const SALT_BYTES_MAX: usize = 256 * 1_024;
@@ -36,7 +38,7 @@ struct Rows {
     /// when it is written.
     salts: Kept<SALT_BYTES_MAX>,
     /// Rows read since the last batch was written.
-    passing: Kept<BYTES_MAX>,
+    passing: Kept<PASSING_BYTES_MAX>,
 }
 
 /// Cached rows. `None` marks a row that is known not to exist. Beyond `MAX` bytes, all are dropped, and later reads

@@ -27,11 +27,14 @@ use scan::{Scan, ScanOutcome};
 
 use super::cursor::{Seekable, after_all};
 use super::reads::StoreError;
+use super::row_cache::RowCache;
 use super::tables::relationships::{TUPLE, place, qualifier};
 use crate::resident::TenantIndex;
 
 /// The number of misses after which a scan considers another strategy.
 const MISSES_MAX: usize = 1_000;
+/// With more frequent matches, the scan would visit nearly the same keys if the in-memory index guided it.
+const MISSES_PER_MATCH_MAX: usize = 4;
 /// The number of objects that the in-memory index examines in the time of one miss on disk.
 const OBJECTS_PER_MISS: usize = 32;
 /// The maximum number of matches that are collected in one order to be returned in the other.
@@ -49,6 +52,8 @@ pub(super) struct Selection<'a> {
     pub(super) ignores_ids: bool,
     /// Returns the tenant's in-memory index as of the same revision as `rows`, if there is one.
     pub(super) index: &'a dyn Fn() -> Option<Arc<TenantIndex>>,
+    /// Receives the matches, which a deletion would otherwise read again one by one.
+    pub(super) cache: Option<&'a RowCache>,
 }
 
 /// The first matches that a scan by subject has found so far, by their position in resource order.
@@ -86,7 +91,7 @@ impl Selection<'_> {
                 return Ok(std::mem::take(best).into_values().collect());
             }
             let misses = scan.steps - found.len();
-            if misses < MISSES_MAX || self.filter.resource_key.is_some() {
+            if misses < MISSES_MAX.max(MISSES_PER_MATCH_MAX * found.len()) || self.filter.resource_key.is_some() {
                 continue;
             }
             // A search of the index visits every object, so it pays only once the misses have cost as much.
@@ -196,7 +201,10 @@ impl Selection<'_> {
         }
         let key = TUPLE.key(self.rows.key_space(), self.tenant, &relationship);
         let qualifier = match order {
-            Order::Resource => qualifier(key.as_bytes(), value)?,
+            Order::Resource => {
+                self.cache.inspect(|cache| cache.put(&key, Some(value)));
+                qualifier(key.as_bytes(), value)?
+            }
             // At an earlier revision, the index also lists the relationships that were created later.
             Order::Subject => match self.rows.row(&key)? {
                 Some(value) => qualifier(key.as_bytes(), &value)?,

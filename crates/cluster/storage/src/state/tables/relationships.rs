@@ -87,7 +87,8 @@ impl<R: Source> TableReader<R> {
         max: usize,
     ) -> Result<Page<Tuple>, R::Error> {
         let mut items = self.rows.seekable(|rows| {
-            let selection = Selection { rows, tenant, filter, predicate: &|_| true, ignores_ids: false, index };
+            let selection =
+                Selection { rows, tenant, filter, predicate: &|_| true, ignores_ids: false, index, cache: None };
             selection.first(Order::Resource, &resume_after(after), max.saturating_add(1))
         })?;
         let has_more = items.len() > max;
@@ -129,7 +130,7 @@ impl Reads {
             return Ok(Vec::new());
         }
         let index = &|| self.index_of(tenant);
-        let selection = Selection { rows: self, tenant, filter, predicate, ignores_ids, index };
+        let selection = Selection { rows: self, tenant, filter, predicate, ignores_ids, index, cache: None };
         let mut tuples = selection.first(Order::of_commands(filter), &[], max)?;
         tuples.sort();
         Ok(tuples)
@@ -143,10 +144,12 @@ impl Reads {
         max: usize,
     ) -> Result<Vec<Relationship>, StoreError> {
         // A speculative state does not see all writes, because the replica changes beneath it.
-        let floors = self.ahead.as_ref().filter(|ahead| ahead.resident.is_some()).map(|ahead| &ahead.floors);
+        let owner = self.ahead.as_ref().filter(|ahead| ahead.resident.is_some());
+        let (floors, cache) = owner.map(|owner| (&owner.floors, &owner.hot)).unzip();
         let from = floors.map(|floors| floors.get(tenant, filter)).unwrap_or_default();
         let index = &|| self.index_of(tenant);
-        let selection = Selection { rows: self, tenant, filter, predicate: &|_| true, ignores_ids: false, index };
+        let selection =
+            Selection { rows: self, tenant, filter, predicate: &|_| true, ignores_ids: false, index, cache };
         let tuples = selection.first(Order::of_commands(filter), &from, max)?;
         let mut found: Vec<Relationship> = tuples.into_iter().map(|tuple| tuple.relationship).collect();
         let is_named = filter.resource_key.is_some() || filter.subject.as_ref().is_some_and(|one| one.which.is_some());
@@ -218,6 +221,9 @@ impl Reads {
                     return Ok(None);
                 }
                 Known::Unknown => {}
+            }
+            if let Known::Row(value) = ahead.hot.get(key) {
+                return Ok(Some(value));
             }
         }
         // The row is about to be replaced, so caching it would not pay.
