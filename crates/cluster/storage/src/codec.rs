@@ -47,6 +47,18 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes
 }
 
+/// Returns the length of a value's encoding.
+///
+/// # Panics
+///
+/// As [`encode`] does.
+pub fn encoded_len<T: Serialize>(value: &T) -> usize {
+    let mut counter = bincode::enc::write::SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut counter, standard())
+        .expect("INVARIANT: values of the model can be encoded");
+    VERSION_BYTES + counter.bytes_written
+}
+
 /// Appends the encoding of a value to `bytes`.
 pub(crate) fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
     bytes.push(VERSION);

@@ -147,7 +147,7 @@ impl CallContext {
         let deadline = Some(deadline);
         let import =
             Import { tenant, reason: None, metadata, key: None, ack: Ack::Everywhere, deadline, first: Arc::default() };
-        let writes = updates.map_ok(|updates| split_updates(&updates)).try_flatten();
+        let writes = updates.map_ok(split_updates).try_flatten();
         import.execute(self, writes).map_ok(|(count, _)| count).boxed()
     }
 }
@@ -160,8 +160,14 @@ fn key_of_write(key: &IdempotencyKey, sequence: u64) -> IdempotencyKey {
     })
 }
 
-fn split_updates(updates: &[Update]) -> impl futures::Stream<Item = Result<Vec<Update>, Error>> + use<> {
-    let batches: Vec<_> = updates.chunks(limit::UPDATES_MAX).map(|batch| Ok(batch.to_vec())).collect();
+fn split_updates(
+    updates: impl IntoIterator<Item = Update>,
+) -> stream::Iter<std::vec::IntoIter<Result<Vec<Update>, Error>>> {
+    let mut updates = updates.into_iter().peekable();
+    let mut batches = Vec::new();
+    while updates.peek().is_some() {
+        batches.push(Ok(updates.by_ref().take(limit::UPDATES_MAX).collect()));
+    }
     stream::iter(batches)
 }
 
@@ -201,7 +207,7 @@ pub(crate) async fn load(
         return validate(call, import.tenant, batches.boxed(), skips).await;
     }
     let node = Arc::clone(&call.node);
-    let writes = batches.map_ok(move |tuples| split_updates(&tuples.into_iter().map(update).collect::<Vec<_>>()));
+    let writes = batches.map_ok(move |tuples| split_updates(tuples.into_iter().map(update)));
     let written = import.execute(call, writes.try_flatten());
     let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
         let progress = written.map(|(count, written)| {
@@ -269,7 +275,11 @@ fn relationships_of(
 }
 
 fn tuples(texts: &[String]) -> Result<Vec<Tuple>, FieldError> {
-    texts.iter().enumerate().map(|(index, text)| wire::field(&format!("relationships[{index}]"), text)).collect()
+    // Only an error needs the name of its field.
+    let parse = |(index, text): (usize, &String)| {
+        text.parse().or_else(|_| wire::field(&format!("relationships[{index}]"), text))
+    };
+    texts.iter().enumerate().map(parse).collect()
 }
 
 pub(crate) async fn export(

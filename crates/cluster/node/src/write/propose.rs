@@ -477,7 +477,7 @@ impl<'n> Writes<'n> {
         let _span = Span::child("write.queue", Kind::Internal);
         let tenant = &write_request.tenant;
         let cost = write_request.cost();
-        let bytes = codec::encode(write_request).len();
+        let bytes = codec::encoded_len(write_request);
         let permits = |slot, budget| Permits { tenant: tenant.clone(), bytes, slot, budget };
         if cost.priority != Priority::Urgent {
             let deadline = Instant::now() + QUEUE_TIMEOUT;
