@@ -96,7 +96,13 @@ impl StateMachine {
         match entry.payload {
             EntryPayload::Blank => self.store.apply_blank(id).map(|()| None).map_err(io::Error::other),
             EntryPayload::Normal(proposal) => {
-                let applied = with_envelope(&proposal.command, |envelope| self.store.apply(id, envelope))?;
+                let envelope = envelope(&proposal.command)?;
+                let is_quick = proposal.command.len() < BLOCKING_BYTES
+                    && names_its_rows(&envelope.command, || self.store.has_strict_roles(&envelope.tenant))
+                    && !envelope.preconditions.iter().any(has_filter);
+                // During a long command this thread's other tasks move to another one, so that heartbeats and lease renewals continue.
+                let apply = || self.store.apply(id, envelope);
+                let applied = if is_quick { apply() } else { block_in_place(apply) };
                 let applied = applied.map_err(io::Error::other)?;
                 self.configured |= applied.change.effects.iter().any(configures);
                 self.is_large = applied.change.effects.len() >= LARGE_EFFECTS;
@@ -280,22 +286,12 @@ fn is_long(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.command.len() >= LONG_BYTES)
 }
 
-/// Decodes a command for `apply`. If that may take long, this thread's other tasks move to another one, so that heartbeats and lease
-/// renewals continue.
-fn with_envelope<T>(command: &[u8], apply: impl FnOnce(Envelope) -> T) -> io::Result<T> {
-    let envelope = envelope(command)?;
-    let is_quick = command.len() < BLOCKING_BYTES
-        && names_its_rows(&envelope.command)
-        && !envelope.preconditions.iter().any(has_filter);
-    Ok(if is_quick { apply(envelope) } else { block_in_place(|| apply(envelope)) })
-}
-
 /// Whether this is one of the frequent commands whose work follows their size.
-fn names_its_rows(command: &Command) -> bool {
+fn names_its_rows(command: &Command, has_strict_roles: impl FnOnce() -> bool) -> bool {
     // Ending a membership resolves the groups of everyone who holds a strict grant through it.
     let may_end_membership = |update: &Update| matches!(update, Update::Delete(_) | Update::TouchQualified(_));
     if let Command::WriteRelationships(write) | Command::WriteTuples(WriteTuples { write, .. }) = command {
-        return !write.updates.iter().any(may_end_membership);
+        return !(write.updates.iter().any(may_end_membership) && has_strict_roles());
     }
     !command.selects_removals() && matches!(command, Command::CreateGrant(_) | Command::RevokeGrants(_))
 }

@@ -10,7 +10,7 @@ use std::{fs, io};
 use arc_swap::ArcSwap;
 use portcullis_fault::{Fault, Point};
 use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, since};
-use portcullis_model::{Revision, Timestamp};
+use portcullis_model::{Revision, TenantId, Timestamp};
 use rocksdb::checkpoint::Checkpoint;
 
 use super::batch::Batch;
@@ -144,6 +144,11 @@ impl Store {
     /// A handle for readers, cheap to clone and usable on any thread.
     pub fn reader(&self) -> Reader {
         Reader { shared: Arc::clone(&self.shared), ahead: None }
+    }
+
+    /// Returns whether a tenant has a strict entitlement, as of the last applied entry.
+    pub fn has_strict_roles(&self, tenant: &TenantId) -> bool {
+        self.resident().tenant(tenant).is_some_and(|index| index.has_strict_roles())
     }
 
     /// Applies the command at `id`. Its effects are not visible until [`Store::publish`].
