@@ -62,7 +62,9 @@ pub(crate) async fn writes(args: &Args, other: &Path, report: &mut Report) -> Re
     let singles = clients.clone().map(writes::load);
     let [ours, theirs] = &singles;
     report.add(Row::latencies("A lone write, median", args.schedule().compare(ours, theirs, 1).await?, OTHER));
-    report.add(Row::rates("Single writes", args.schedule().compare(ours, theirs, CALLERS).await?, OTHER));
+    for (name, callers) in [("Single writes", CALLERS), ("Single writes, 256 callers", writes::MANY_CALLERS)] {
+        report.add(Row::rates(name, writes::schedule(args).compare(ours, theirs, callers).await?, OTHER));
+    }
     pair.settle().await?;
 
     let measure = async |loads: &[Load; 2], calls: usize| {

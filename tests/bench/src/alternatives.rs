@@ -37,7 +37,8 @@ pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
     drop((theirs, server));
 
     let server = Server::openfga(openfga).await?;
-    let theirs = load_openfga(&server, &relationships, &dataset).await?;
+    let theirs = load_openfga(&server.address, &relationships, &dataset).await?;
+    server.analyze()?;
     Ok(vec![
         first,
         Row::rates("`Check`, plain tenant, against OpenFGA", compare(&ours, &theirs, CALLERS).await?, OPENFGA),
@@ -80,19 +81,18 @@ async fn load_spicedb(
     Ok(checks::check_permissions(channels, dataset, |request, _| Ok(authorized(request))))
 }
 
-async fn load_openfga(
-    server: &Server,
+pub(crate) async fn load_openfga(
+    address: &str,
     relationships: &[authzed::Relationship],
     dataset: &Arc<Dataset>,
 ) -> Result<Load> {
-    let clients = connections(|| Ok(OpenFgaServiceClient::new(channel(&server.address)?)))?;
+    let clients = connections(|| Ok(OpenFgaServiceClient::new(channel(address)?)))?;
     let mut client = clients[0].clone();
     let (store_id, authorization_model_id) = create_store(&mut client).await?;
     for chunk in relationships.chunks(OPENFGA_WRITE_MAX) {
         let writes = fga::WriteRequestWrites { tuple_keys: chunk.iter().map(tuple).collect(), ..<_>::default() };
         client.write(fga::WriteRequest { store_id: store_id.clone(), writes: Some(writes), ..<_>::default() }).await?;
     }
-    server.analyze()?;
     let consistency = fga::ConsistencyPreference::HigherConsistency.into();
     let common = fga::CheckRequest { store_id, authorization_model_id, consistency, ..<_>::default() };
     let dataset = Arc::clone(dataset);

@@ -16,7 +16,7 @@ use crate::drive::{CALLERS, Load, channel, connections};
 use crate::process::Process;
 use crate::production::Source;
 use crate::report::{Report, Row};
-use crate::{Args, gateway, json};
+use crate::{Args, alternatives, gateway, json};
 
 /// The number of relationships in the dataset `docs`.
 pub(crate) const DOCS_SIZE: u32 = 153_000;
@@ -63,10 +63,13 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
 }
 
 /// Measures the other protocols, each with generated stubs or a plain HTTP client.
-pub(crate) async fn protocols(binary: &Path) -> Result<Vec<Row>> {
+pub(crate) async fn protocols(args: &Args) -> Result<Vec<Row>> {
+    let (binary, schedule) = (&args.portcullis, args.schedule());
     let issuer = gateway::Issuer::new()?;
     let cluster = Cluster::start(binary, 3, false, &[("PORTCULLIS_GATEWAY_USERS_FILE", &issuer.users_file())]).await?;
-    let dataset = Arc::new(cluster.load("docs", DOCS_SIZE)?);
+    let dataset = Arc::new(cluster.load("docs", args.docs_size()?)?);
+    let (_, relationships) = alternatives::export(&cluster, &dataset.tenant).await?;
+    let openfga = alternatives::load_openfga(&cluster.endpoint(FOLLOWER), &relationships, &dataset).await?;
     let (_empty, address) = Process::listening(binary, "empty-service").await?;
     let shared = Arc::clone(&dataset);
     let empty = Load::new(connections(|| channel(&address))?, move |channel, nth| {
@@ -77,10 +80,11 @@ pub(crate) async fn protocols(binary: &Path) -> Result<Vec<Row>> {
     let spicedb = check_permissions(channels.clone(), &dataset, in_tenant);
     let envoy = gateway::load(&cluster, channels, &dataset, &issuer)?;
     let mut rows = vec![
-        Row::rates("SpiceDB's `CheckPermission`", compare(&spicedb, &empty, CALLERS).await?, EMPTY),
-        Row::rates("Envoy's `ext_authz`", compare(&envoy, &empty, CALLERS).await?, EMPTY),
+        Row::rates("SpiceDB's `CheckPermission`", schedule.compare(&spicedb, &empty, CALLERS).await?, EMPTY),
+        Row::rates("OpenFGA's `Check`", schedule.compare(&openfga, &empty, CALLERS).await?, EMPTY),
+        Row::rates("Envoy's `ext_authz`", schedule.compare(&envoy, &empty, CALLERS).await?, EMPTY),
     ];
-    rows.extend(json::run(&cluster.http_endpoint(FOLLOWER), &dataset).await?);
+    rows.extend(json::run(&cluster.http_endpoint(FOLLOWER), &dataset, schedule).await?);
     Ok(rows)
 }
 
@@ -100,7 +104,7 @@ pub(crate) async fn large(binary: &Path) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-async fn empty(binary: &Path, dataset: &Arc<Dataset>) -> Result<(Process, Load)> {
+pub(crate) async fn empty(binary: &Path, dataset: &Arc<Dataset>) -> Result<(Process, Load)> {
     let (process, address) = Process::listening(binary, "empty-service").await?;
     let clients = connections(|| Ok(Client::new(Options::new([&address]))?.for_tenant(&dataset.tenant)))?;
     let dataset = Arc::clone(dataset);

@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 
 use crate::cluster::{Check, Dataset, parts};
-use crate::compare::compare;
+use crate::compare::Schedule;
 use crate::drive::{CALLERS, Load};
 use crate::process::Process;
 use crate::report::Row;
@@ -47,13 +47,17 @@ const PROTOCOLS: [Protocol; 2] = [
     },
 ];
 
-pub(crate) async fn run(address: &str, dataset: &Arc<Dataset>) -> Result<Vec<Row>> {
+pub(crate) async fn run(address: &str, dataset: &Arc<Dataset>, schedule: Schedule) -> Result<Vec<Row>> {
     let (_empty, empty) = Process::listening(&std::env::current_exe()?, SERVE_EMPTY).await?;
     let mut rows = Vec::new();
     for protocol in PROTOCOLS {
         let (checks, reference) =
             (load(address, dataset, protocol, true).await?, load(&empty, dataset, protocol, false).await?);
-        rows.push(Row::rates(protocol.name, compare(&checks, &reference, CALLERS).await?, "an empty HTTP handler"));
+        rows.push(Row::rates(
+            protocol.name,
+            schedule.compare(&checks, &reference, CALLERS).await?,
+            "an empty HTTP handler",
+        ));
     }
     Ok(rows)
 }

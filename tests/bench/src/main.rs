@@ -7,6 +7,7 @@
 mod against;
 mod aged;
 mod alternatives;
+mod bulk;
 mod checks;
 mod cluster;
 mod compare;
@@ -58,14 +59,13 @@ struct Args {
     /// The OpenFGA server, for `alternatives` and `writes`.
     #[arg(long)]
     openfga: Option<PathBuf>,
-    /// Another build, which is then the reference of `checks`, `lookups`, `writes` or `footprint`. The results are only printed.
+    /// Another build, which is then the reference of `checks`, `lookups`, `writes`, `bulk` or `footprint`. The results are only printed.
     #[arg(long, alias = "baseline", value_name = "BINARY")]
     against: Option<PathBuf>,
     /// The number of relationships in the tenant of `moves`.
     #[arg(long, default_value_t = 1_000_000)]
     move_size: u32,
-    /// Divides the sizes of `aged`, `join`, `stalls` and `sync`, and the sizes and rounds of `checks`, `lookups`, `mix`, `roles` and
-    /// `writes`, for a trial. The results are then only printed.
+    /// Divides the sizes and rounds of most groups, for a trial. The results are then only printed.
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     scale_down: NonZeroUsize,
     /// The folder with `benchmarks.md`. Without it, the results are only printed.
@@ -82,6 +82,7 @@ enum Group {
     Alternatives,
     Protocols,
     Writes,
+    Bulk,
     Mix,
     Roles,
     Watches,
@@ -119,10 +120,10 @@ impl Args {
         if self.groups.is_empty() {
             return Ok(if self.against.is_some() { COMPARED } else { Group::value_variants() });
         }
-        let is_compared = |group: &Group| COMPARED.contains(group) || *group == Group::Footprint;
+        let is_compared = |group: &Group| COMPARED.contains(group) || matches!(group, Group::Bulk | Group::Footprint);
         ensure!(
             self.against.is_none() || self.groups.iter().all(is_compared),
-            "`--against` compares only `checks`, `lookups`, `writes` and `footprint`; run other groups without it"
+            "`--against` compares only `checks`, `lookups`, `writes`, `bulk` and `footprint`; run other groups without it"
         );
         Ok(&self.groups)
     }
@@ -155,11 +156,12 @@ async fn measure(group: Group, args: &Args, report: &mut Report) -> Result<()> {
         (Group::Lookups, None) => Box::pin(lookups::run(args, report)).await?,
         (Group::Writes, Some(other)) => Box::pin(against::writes(args, other, report)).await?,
         (Group::Writes, None) => Box::pin(writes::run(args, report)).await?,
+        (Group::Bulk, _) => Box::pin(bulk::run(args, report)).await?,
         (Group::Mix, _) => Box::pin(mix::run(args, report)).await?,
         (Group::Roles, _) => Box::pin(roles::run(args, report)).await?,
         (Group::Containers, _) => report.add_all(containers::run(&args.portcullis).await?),
         (Group::Alternatives, _) => report.add_all(alternatives::run(args).await?),
-        (Group::Protocols, _) => report.add_all(checks::protocols(&args.portcullis).await?),
+        (Group::Protocols, _) => report.add_all(checks::protocols(args).await?),
         (Group::Watches, _) => report.add_all(watches::run(&args.portcullis).await?),
         (Group::Footprint, _) => report.add_all(footprint::run(args).await?),
         (Group::Large, _) => report.add_all(checks::large(&args.portcullis).await?),

@@ -1,6 +1,6 @@
 //! A mix of writes to the production tenant of a secured cluster, and checks beside it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -52,21 +52,26 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let mix = load(&writers, &source).await?;
 
     let checks = checks::single(connections(|| cluster.client(FOLLOWER, &dataset.tenant))?, &dataset);
-    checks.run(CALLERS, SLICE).await?;
-    let mut rates = Vec::new();
-    let beside = async || {
+    let (_empty, empty) = checks::empty(&args.portcullis, &dataset).await?;
+    tokio::try_join!(checks.run(CALLERS, SLICE), empty.run(CALLERS, SLICE))?;
+    let rates = RefCell::new(Vec::new());
+    // The writes use the same cores, so the reference runs beside them too.
+    let beside = async |load: &Load| {
         let has_ended = Cell::new(false);
         let checked = async {
-            let sample = checks.run(CALLERS, SLICE).await;
+            let sample = load.run(CALLERS, SLICE).await;
             has_ended.set(true);
             sample
         };
         let (sample, rate) = tokio::try_join!(checked, mix.pace(WRITES_PER_S, &has_ended))?;
-        rates.push(rate);
+        rates.borrow_mut().push(rate);
         anyhow::Ok(sample)
     };
-    let rounds = alternate(args.schedule().rounds, beside, async || checks.run(CALLERS, SLICE).await).await?;
-    let reference = format!("without the {:.0} writes a second", rates.iter().sum::<f64>() / rates.len() as f64);
+    let rounds =
+        alternate(args.schedule().rounds, async || beside(&checks).await, async || beside(&empty).await).await?;
+    let rates = rates.into_inner();
+    let reference =
+        format!("an empty gRPC service beside {:.0} a second", rates.iter().sum::<f64>() / rates.len() as f64);
     report.add(Row::rates("`Check` beside 200 mixed writes a second, secured", Rounds(rounds), &reference));
 
     let rounds = args.schedule().compare(&mix, &writes::load(writers), CALLERS).await?;

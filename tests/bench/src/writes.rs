@@ -11,6 +11,7 @@ use portcullis_client::v1::relationship_update::Operation::Touch;
 use tonic::transport::Channel;
 
 use crate::cluster::{self, Cluster};
+use crate::compare::Schedule;
 use crate::drive::{CALLERS, Load, channel, connections};
 use crate::process::{self, Process};
 use crate::production::Source;
@@ -19,7 +20,7 @@ use crate::servers::{OPENFGA, Server};
 use crate::{Args, alternatives};
 
 const ETCD: &str = "etcd";
-const MANY_CALLERS: usize = 256;
+pub(crate) const MANY_CALLERS: usize = 256;
 const BATCH: usize = 100;
 
 /// `etcdserverpb.PutRequest`.
@@ -64,7 +65,7 @@ struct Header {
 pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let openfga = args.openfga.as_deref().context("`writes` needs `--openfga`")?;
     let etcd = args.etcd.as_deref().context("`writes` needs `--etcd`")?;
-    let schedule = args.schedule();
+    let schedule = schedule(args);
     let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
     let tenant = cluster.load("docs", args.docs_size()?)?.tenant;
     let ours = load(connections(|| cluster.client(1, &tenant))?);
@@ -92,6 +93,11 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let rounds = schedule.compare(&ours, &theirs, CALLERS).await?;
     report.add(Row::rates("Writes of 100 relationships, plain tenant", rounds, ETCD));
     Ok(())
+}
+
+/// Returns twice the usual rounds, because the first compaction follows about 120,000 single writes.
+pub(crate) fn schedule(args: &Args) -> Schedule {
+    Schedule { rounds: 2 * args.schedule().rounds, ..args.schedule() }
 }
 
 /// The production tenant has a cluster of its own, because tenants that write to the same one limit each other's concurrency.
