@@ -21,7 +21,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The binary needs a glibc at least as new as this one's, 2.35. The image also takes its libraries from here.
     container: ubuntu:22.04
-    timeout-minutes: 240
+    timeout-minutes: 360
     defaults:
       run:
         shell: bash
@@ -40,8 +40,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install
-      - run: cargo --locked xtask dist --image
+      - run: rustup toolchain install && rustup component add llvm-tools
+      - run: cargo --locked xtask dist --pgo --image
         env:
           BUILDER: docker
       - uses: actions/upload-artifact@v4

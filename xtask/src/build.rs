@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cargo::Cargo;
-use crate::{files, subprocess};
+use crate::{files, subprocess, toolchain};
 
 /// The release profile plus debug symbols.
 const SYMBOLS_PROFILE: &str = "release-symbols";
@@ -23,9 +23,25 @@ pub(crate) fn portcullis(root: &Path) -> Result<PathBuf> {
 
 /// Builds `portcullis` with line tables, and returns the path of a stripped copy that has its symbols beside it.
 pub(crate) fn with_symbols(root: &Path) -> Result<PathBuf> {
-    let built = compile(root, SYMBOLS_PROFILE, "portcullis")?;
+    stripped(&compile(root, SYMBOLS_PROFILE, "portcullis")?)
+}
+
+/// Builds binaries with line tables and a further flag of the compiler, and returns their folder.
+pub(crate) fn with_flag(cargo: &Cargo, flag: &str, names: &[&str]) -> Result<PathBuf> {
+    let target = toolchain::target()?;
+    let flags = [toolchain::rustflags(cargo.root(), &target)?, vec![flag.to_owned()]].concat();
+    // With a target, the flags do not reach build scripts and macros.
+    let mut command = cargo.command(["build", "--locked", "--profile", SYMBOLS_PROFILE, "--target", &target]);
+    command.args(PACKAGES).args(names.iter().flat_map(|name| ["--bin", name]));
+    command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
+    subprocess::finish(command)?;
+    Ok(cargo.target().join(target).join(SYMBOLS_PROFILE))
+}
+
+/// Returns the path of a stripped copy of `portcullis` that has its symbols beside it.
+pub(crate) fn stripped(built: &Path) -> Result<PathBuf> {
     let stripped = built.with_file_name("stripped").join("portcullis");
-    split_symbols(&built, &stripped)?;
+    split_symbols(built, &stripped)?;
     Ok(stripped)
 }
 

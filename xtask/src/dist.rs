@@ -5,12 +5,13 @@
 //! `crates/portcullis/Cargo.toml`.
 
 mod notices;
+mod pgo;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use sha2::{Digest, Sha256};
 
 use crate::{build, cargo, files, subprocess, toolchain, tools, workspace};
@@ -45,6 +46,21 @@ impl Packages {
             println!("{}", path.display());
         }
     }
+}
+
+/// Builds the binary that the flags ask for, and packages it.
+pub(crate) fn command(root: &Path, flags: &[&str]) -> Result<Packages> {
+    let others: Vec<&str> = flags.iter().copied().filter(|flag| *flag != "--image").collect();
+    let binary = match others[..] {
+        [] => build::with_symbols(root)?,
+        ["--pgo"] => pgo::build(root)?,
+        ["--binary", binary] => binary.into(),
+        _ => bail!(
+            "unknown arguments `{}`; `dist` takes `--image`, and either `--pgo` or `--binary FILE`",
+            others.join(" ")
+        ),
+    };
+    run(root, &binary, flags.contains(&"--image"))
 }
 
 /// Packages a binary. Its debug symbols are either in the binary or in a file `BINARY.debug` beside it.

@@ -39,7 +39,6 @@ mod tools;
 mod tree;
 mod workspace;
 
-use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 
 use anyhow::Result;
@@ -53,9 +52,10 @@ usage: cargo xtask COMMAND
   demo [ARGS...]    make the test build of `portcullis`, run `portcullis demo ARGS...`, and print how to put it on the path
   install           build the fast release binary and copy it to ~/.cargo/bin
   build             build the release binaries; the last line printed is the path of `portcullis`
-  dist [--image] [--binary FILE]
+  dist [--image] [--pgo | --binary FILE]
                     write a tarball, a .deb, the Helm chart, debug symbols and checksums to target/dist
                     --image   add the container image, built by $BUILDER: buildah (the default), podman or docker
+                    --pgo     optimise the binary with a profile of the benchmarks, which takes a second build
   test [--changed | --full] [--step NAME,...] [--mirror] [FILTER...]
                     run the unit, documentation and black-box tests, a few seeds of each simulation, and one fault-injection run;
                     filters select tests by name
@@ -70,8 +70,10 @@ usage: cargo xtask COMMAND
   list              print the steps of `test`, and the suites of `interop` with what each needs
   bench [GROUP...] [--move-size N] [--scale-down N]
                     compare the release binary with its references: checks, alternatives, protocols, writes, watches,
-                    mix, roles, containers, lookups, footprint, large, shards, moves, aged, join, stalls, sync
-  bench --against BINARY [checks|lookups|writes|footprint]
+                    bulk, mix, roles, containers, lookups, footprint, large, shards, moves, aged, join, stalls, sync
+  bench counts [--record]
+                    count the instructions, allocations, gets and puts of fixed workloads, and compare them with their record
+  bench --against BINARY [checks|lookups|writes|bulk|footprint]
                     compare the release binary with another build, and print the ratios
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults
@@ -122,14 +124,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
         ["build"] => println!("{}", build::all(&root)?.display()),
         ["install"] => build::install(&root)?,
         ["demo", args @ ..] => return Ok(success_or_failure(demo::run(&cargo()?, args, heartbeat)?)),
-        ["dist"] | ["dist", "--image"] => {
-            dist::run(&root, &build::with_symbols(&root)?, args.contains(&"--image"))?.print();
-        }
-        ["dist", "--binary", binary]
-        | ["dist", "--image", "--binary", binary]
-        | ["dist", "--binary", binary, "--image"] => {
-            dist::run(&root, Path::new(binary), args.contains(&"--image"))?.print();
-        }
+        ["dist", flags @ ..] => dist::command(&root, flags)?.print(),
         ["test", args @ ..] => return test::run(&root, args),
         ["lint", args @ ..] => return lint::run(&root, args),
         ["bench", "counts", args @ ..] => counts::run(&cargo()?, args)?,

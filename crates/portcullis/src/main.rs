@@ -104,7 +104,12 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 /// closes a database, such as that of an interrupted backup, would then abort the process.
 fn exit_node(is_success: bool) -> ! {
     logging::flush();
-    signal_hook::low_level::exit(if is_success { 0 } else { output::FAILED.into() })
+    let code = if is_success { 0 } else { output::FAILED.into() };
+    // An instrumented binary writes its profile in such a handler.
+    if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+        std::process::exit(code);
+    }
+    signal_hook::low_level::exit(code)
 }
 
 fn runtime(name: &str) -> anyhow::Result<Runtime> {
