@@ -35,7 +35,7 @@ pub struct PoolLimits {
     pub cache_bytes: usize,
     /// The memory of all write buffers.
     pub buffer_bytes: usize,
-    /// The number of flushes and compactions that may run at once.
+    /// The number of compactions that may run at once.
     pub background_jobs: u16,
 }
 
@@ -46,7 +46,7 @@ pub struct Pool(Arc<Shared>);
 struct Shared {
     limits: PoolLimits,
     cache: Cache,
-    /// The size up to which the disk allows a buffer to grow.
+    /// The total size up to which the disk allows buffers to grow.
     grown_bytes_max: AtomicUsize,
     members: Mutex<Vec<Weak<Mutex<Option<Member>>>>>,
 }
@@ -74,7 +74,7 @@ struct Demand {
 
 impl Default for PoolLimits {
     fn default() -> Self {
-        Self { cache_bytes: 32 * MIB, buffer_bytes: 96 * MIB, background_jobs: 2 }
+        Self { cache_bytes: 32 * MIB, buffer_bytes: 96 * MIB, background_jobs: 1 }
     }
 }
 
@@ -116,7 +116,7 @@ impl Pool {
     /// Lets buffers grow only as far as the disk has room for their files. None grows before the first call.
     pub fn limit_growth(&self, spare_disk_bytes: u64) {
         let bytes = usize::try_from(spare_disk_bytes / DISK_PER_BUFFER).unwrap_or(usize::MAX);
-        self.0.grown_bytes_max.store(bytes.min(BUFFER_BYTES_MAX), Ordering::Relaxed);
+        self.0.grown_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn cache(&self) -> &Cache {
@@ -178,13 +178,20 @@ impl Member {
     }
 
     fn resize(&mut self, bytes: usize) -> Result<(), rocksdb::Error> {
-        if std::mem::replace(&mut self.bytes, bytes) == bytes {
+        let earlier = std::mem::replace(&mut self.bytes, bytes);
+        if earlier == bytes {
             return Ok(());
         }
-        // Level 0 is compacted once it exceeds this size, so the large files do not outlast the load either.
-        let base_level = (bytes * usize::from(FRESH_TABLES)).max(BASE_LEVEL_BYTES).to_string();
-        self.db.set_options(&[("write_buffer_size", &bytes.to_string()), ("max_bytes_for_level_base", &base_level)])?;
-        if self.db.property_int_value("rocksdb.cur-size-active-mem-table")? > Some(bytes as u64) {
+        self.db.set_options(&[
+            ("write_buffer_size", &bytes.to_string()),
+            // A buffer that is much smaller than one block counts as full after each write.
+            ("arena_block_size", &(bytes / 8).min(MIB).to_string()),
+            // Level 0 is compacted once it exceeds this size, so the large files do not outlast the load either.
+            ("max_bytes_for_level_base", &(bytes * usize::from(FRESH_TABLES)).max(BASE_LEVEL_BYTES).to_string()),
+        ])?;
+        // The write-ahead log of a grown buffer has reserved as much disk, even if it is nearly empty.
+        let was_grown = earlier > bytes.max(self.demand.usual_bytes);
+        if was_grown || self.db.property_int_value("rocksdb.cur-size-active-mem-table")? > Some(bytes as u64) {
             let mut options = FlushOptions::default();
             options.set_wait(false);
             self.db.flush_opt(&options)?;
@@ -200,6 +207,7 @@ fn sizes(demands: &[Demand], limit: usize, grown_max: usize) -> Vec<usize> {
     let quiet = usual(false).min(room - usual(true).min(room / 2));
     let busy = usual(true).min(room - quiet);
     let growing = demands.iter().filter(|it| it.is_busy && it.may_grow).count();
+    let grown_max = (grown_max / growing.max(1)).min(BUFFER_BYTES_MAX);
     let size = |&Demand { usual_bytes, may_grow, is_busy }: &Demand| {
         let share = usual_bytes as u128 * (if is_busy { busy } else { quiet }) as u128 / usual(is_busy).max(1) as u128;
         let extra = if is_busy && may_grow { (room - quiet - busy) / growing } else { 0 };
@@ -223,7 +231,7 @@ mod tests {
     fn sizes_mib(limit_mib: usize, shards: usize, busy: &[usize]) -> Vec<usize> {
         let usual = [32, 16].into_iter().chain([8, 4].repeat(shards));
         let demand = |(at, mib)| Demand { usual_bytes: mib * MIB, may_grow: at % 2 == 0, is_busy: busy.contains(&at) };
-        let sizes = sizes(&usual.enumerate().map(demand).collect::<Vec<_>>(), limit_mib * MIB, BUFFER_BYTES_MAX);
+        let sizes = sizes(&usual.enumerate().map(demand).collect::<Vec<_>>(), limit_mib * MIB, usize::MAX);
         assert!(sizes.iter().sum::<usize>() * BUFFERS_EACH <= limit_mib * MIB, "{sizes:?}");
         sizes.into_iter().map(|bytes| bytes / MIB).take(4).collect()
     }
@@ -235,6 +243,19 @@ mod tests {
         assert_eq!(sizes_mib(96, 0, &[0]), [32, 16]);
         assert_eq!(sizes_mib(512, 1, &[0, 2]), [128, 16, 96, 4]);
         assert_eq!(sizes_mib(96, 32, &[2, 3]), [2, 1, 8, 4]);
+    }
+
+    #[test]
+    fn the_smallest_buffer_holds_many_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let pool = Pool::new(PoolLimits { buffer_bytes: 0, ..PoolLimits::default() });
+        let db = Arc::new(DB::open_default(folder.path()).unwrap());
+        let _membership = pool.join(&db, 8 * MIB, true);
+        pool.adjust();
+        db.put([], []).unwrap();
+        db.flush().unwrap();
+        (0..20_u8).for_each(|key| db.put([key], [0; 2_000]).unwrap());
+        assert_eq!(db.property_int_value("rocksdb.num-entries-active-mem-table").unwrap(), Some(20));
     }
 
     #[test]

@@ -11,18 +11,22 @@ const LOG_FILES: usize = 4;
 const MANIFEST_BYTES: usize = 4 * 1_024 * 1_024;
 /// The number of range deletions that triggers a flush. The first read after each one sorts all those in the memtable.
 const RANGE_DELETIONS_MAX: u32 = 256;
+/// All databases share these threads. The flush of a grown buffer takes seconds, and must not hold up a Raft log or another shard.
+const FLUSH_THREADS: u32 = 4;
 
 pub(crate) type Iterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
 
 /// Returns the options with which every database starts.
 pub(crate) fn options(opening_threads: u16, pool: &Pool) -> Options {
-    // The bindings have no setter for this option.
-    let mut rocks = Options::default()
-        .get_options_from_string(format!("memtable_max_range_deletions={RANGE_DELETIONS_MAX}"))
-        .expect("INVARIANT: the pinned RocksDB knows the option");
+    // The bindings have no setters for these options, or only deprecated ones.
+    let options = format!(
+        "memtable_max_range_deletions={RANGE_DELETIONS_MAX};max_background_flushes={FLUSH_THREADS};max_background_compactions={}",
+        pool.background_jobs()
+    );
+    let mut rocks =
+        Options::default().get_options_from_string(options).expect("INVARIANT: the pinned RocksDB knows the options");
     rocks.set_paranoid_checks(true);
     rocks.set_max_file_opening_threads(opening_threads.into());
-    rocks.set_max_background_jobs(pool.background_jobs().into());
     rocks.set_max_log_file_size(LOG_FILE_BYTES);
     rocks.set_keep_log_file_num(LOG_FILES);
     // The metrics have these figures, which would push errors out of the `LOG` files.

@@ -50,6 +50,12 @@ pub fn plan(budget_mib: &Setting<u64>) -> anyhow::Result<Plan> {
     let memory_mib = limit.into_iter().chain(of_machine).min().map_or(0, |bytes| bytes / MIB);
     let memory_mib = usize::try_from(memory_mib).ok().filter(|mib| *mib > 0).unwrap_or(FULL_SIZE_LIMIT_MIB);
     let limits = pool_limits(memory_mib, std::thread::available_parallelism().map_or(1, usize::from));
+    tracing::info!(
+        cache_mib = limits.cache_bytes >> 20,
+        buffers_max_mib = limits.buffer_bytes >> 20,
+        compaction_threads = limits.background_jobs,
+        "RocksDB is sized to the node's memory and cores"
+    );
     let pool = Pool::start(limits).context("cannot start a thread")?;
     let databases = Databases { pool, ..limit.map_or_else(Databases::default, databases) };
     Ok(Plan { budget_bytes: budget_bytes(budget_mib, limit), databases })
@@ -148,7 +154,8 @@ fn limit_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         let inherited = statistics.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
         limits.extend(inherited.and_then(|text| text.parse::<u64>().ok()));
     }
-    limits.into_iter().min()
+    // Version 1 shows "no limit" as the largest number of whole pages.
+    limits.into_iter().min().filter(|bytes| *bytes < 1 << 62)
 }
 
 /// Returns the mount point and the folder of this process's group, if a line of `mountinfo` shows that group's memory
@@ -217,7 +224,7 @@ mod tests {
     fn the_pool_follows_the_memory_and_the_cores() {
         let limits = [(256, 1), (1_024, 2), (8_192, 8), (262_144, 64)].map(|(mib, cores)| pool_limits(mib, cores));
         let sizes = limits.map(|it| (it.cache_bytes >> 20, it.buffer_bytes >> 20, it.background_jobs));
-        assert_eq!(sizes, [(8, 24, 2), (32, 96, 2), (64, 512, 4), (1_024, 16_384, 8)]);
+        assert_eq!(sizes, [(8, 24, 1), (32, 96, 1), (64, 512, 4), (1_024, 16_384, 8)]);
     }
 
     #[test]
