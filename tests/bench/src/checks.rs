@@ -84,8 +84,34 @@ pub(crate) async fn protocols(args: &Args) -> Result<Vec<Row>> {
         Row::rates("OpenFGA's `Check`", schedule.compare(&openfga, &empty, CALLERS).await?, EMPTY),
         Row::rates("Envoy's `ext_authz`", schedule.compare(&envoy, &empty, CALLERS).await?, EMPTY),
     ];
+    rows.push(Row::rates(
+        "`Check` with a caveat",
+        schedule.compare(&caveated(&cluster).await?, &empty, CALLERS).await?,
+        EMPTY,
+    ));
     rows.extend(json::run(&cluster.http_endpoint(FOLLOWER), &dataset, schedule).await?);
     Ok(rows)
+}
+
+/// Returns checks of one relationship, whose caveat has stored and given parameters.
+async fn caveated(cluster: &Cluster) -> Result<Load> {
+    let clients = connections(|| cluster.client(FOLLOWER, "default"))?;
+    let schema = "caveat near(ip ipaddress, range string, hour int) { ip.in_cidr(range) && hour < 12 }
+        definition user {} definition document { relation viewer: user with near  permission view = viewer }";
+    clients[0].write_schema(v1::WriteSchemaRequest { schema: schema.to_owned(), ..<_>::default() }).await?;
+    let relationship = r#"document:plan#viewer@user:ann[near:{"range":"10.0.0.0/8"}]"#.to_owned();
+    crate::cluster::write(&clients[0], v1::relationship_update::Operation::Touch, vec![relationship]).await?;
+    Ok(Load::new(clients, |client, nth| async move {
+        let item = v1::CheckItem {
+            subject: "user:ann".to_owned(),
+            permission: "view".to_owned(),
+            resource: "document:plan".to_owned(),
+            context: format!(r#"{{"ip":"10.0.0.{}","hour":{}}}"#, nth % 256, nth % 24),
+        };
+        let answer = client.check(v1::CheckRequest { item: Some(item), ..<_>::default() }).await?;
+        anyhow::ensure!((answer.decision() == v1::Decision::Allow) == (nth % 24 < 12), "wrong decision for a caveat");
+        Ok(())
+    }))
 }
 
 /// Measures checks of large datasets, on one node.

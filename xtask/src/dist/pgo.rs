@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use crate::cargo::Cargo;
 use crate::{build, files, subprocess, toolchain, tools};
 
-/// Together they cover every API, TLS, locks, lookups, writes of each size, deletions and restarts.
+/// Together they cover every API for checks, TLS, caveats, locks, lookups, writes of each size, deletions and restarts.
 const TRAINING: &str = "--scale-down 10 checks protocols mix footprint";
 /// These groups otherwise need other products.
 const TRAINING_AGAINST_ITSELF: &str = "--scale-down 10 lookups writes bulk";
