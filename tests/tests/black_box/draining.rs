@@ -64,14 +64,17 @@ async fn clients_of_one_balanced_address_leave_a_node_that_is_cut_off() -> anyho
 
     run_in(&[("PORTCULLIS_ENDPOINT", dev.nodes[0].client.as_str())], &["dev", "partition", "3"]).await?.done();
     let have_left = async || Ok(answering().await.iter().all(|node| node.is_some_and(|node| node != 3)));
-    wait::until_true("both clients to reach another node", WAIT_TIMEOUT, have_left).await?;
+    // An idle connection would be closed without a response.
+    let closes = async || Ok(head_of_probe(&mut http).await?.contains("connection: close"));
+    futures::try_join!(
+        wait::until_true("both clients to reach another node", WAIT_TIMEOUT, have_left),
+        wait::until_true("the HTTP connection to be drained", WAIT_TIMEOUT, closes),
+    )?;
     assert_eq!(opened.load(Ordering::Relaxed), 4, "each client reconnects once");
 
     asking.unbounded_send(check)?;
     assert!(stream.next().await.is_some_and(|answer| answer.is_ok()), "the answer from before the cut");
     assert_eq!(stream.next().await.and_then(Result::err).map(|status| status.code()), Some(tonic::Code::Unavailable));
-    let closes = async || Ok(head_of_probe(&mut http).await?.contains("connection: close"));
-    wait::until_true("the HTTP connection to be drained", WAIT_TIMEOUT, closes).await?;
     let operator = Client::new(Options { timeout: WAIT_TIMEOUT, ..Options::new([&dev.nodes[2].client]) })?;
     operator.status(v1::StatusRequest {}).await?;
     Ok(())

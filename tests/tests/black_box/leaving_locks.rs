@@ -85,7 +85,7 @@ async fn a_reconcile_at_its_quota_removes_a_leaver_but_no_mover() -> anyhow::Res
     let office = Office::with_schema(&SCHEMA.replace(" - author->member", "")).await?;
     let file = tempfile::NamedTempFile::new()?;
     let wanted =
-        ["b#member@user:mover", "a#member@user:new1", "a#member@user:new2"].map(|row| format!("group:{row}\n"));
+        ["b#member@user:mover", "c#member@user:new1", "c#member@user:new2"].map(|row| format!("group:{row}\n"));
     std::fs::write(file.path(), wanted.concat())?;
     // While a group is locked, each of these changes may both give and take access.
     office.must("relationship touch group:a#member@user:leaver group:a#member@user:mover").await?;
@@ -139,7 +139,7 @@ async fn undo_leaves_out_only_what_would_leave_a_later_lock() -> anyhow::Result<
     ] {
         let undo = office.mistake(&format!("relationship {mistake}")).await?;
         office.must(&format!("lock add {target} --id later --reason r")).await?;
-        let ran = office.run(&format!("{undo} --require-complete")).await?;
+        let ran = office.run(&format!("{undo} --require-complete --allow-partial")).await?;
         assert_has(&ran.stdout, &format!("0 already undone, {left_out} left out"));
         assert_eq!(
             (ran.status, ran.stderr.contains("incomplete")),
