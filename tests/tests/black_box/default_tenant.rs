@@ -91,6 +91,7 @@ async fn the_default_tenant_is_listed_and_survives_rotation() -> anyhow::Result<
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let (root, key) = keys(&cluster).await?;
     let id = key.split('_').nth(1).unwrap_or_default();
+    run_by(&cluster, &key, &["key", "revoke", id, "--secret", "2"]).await?.assert_refused(&["has no secret 2"]);
     let next = run(&cluster, &key, &format!("key rotate {id}")).await?;
     run(&cluster, &next, &format!("key revoke {id} --secret 1")).await?;
     run(&cluster, &next, "role list").await?;

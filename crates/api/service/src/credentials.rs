@@ -95,8 +95,9 @@ impl Service {
     ) -> Result<v1::RevokeApiKeyResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         if let Some(early) = call.if_held_up(&TenantId::system()).await? {
-            // The write is refused if the key has got another secret since, so only a missing key needs the latest rows.
-            if Secrets::read(&early, wire::field("id", &message.id)?).await?.is_some() {
+            // The write is refused if the key has got another secret since, so only a missing one needs the latest rows.
+            let secrets = Secrets::read(&early, wire::field("id", &message.id)?).await?;
+            if secrets.is_some_and(|secrets| (message.secret as usize) < secrets.next) {
                 return early.replanning(|call| revoke(call, &message)).await;
             }
         }
@@ -184,7 +185,12 @@ async fn rotate(call: CallContext, message: &v1::RotateApiKeyRequest) -> Result<
 }
 
 async fn revoke(call: CallContext, message: &v1::RevokeApiKeyRequest) -> Result<v1::RevokeApiKeyResponse, Error> {
-    let (_, secrets) = authorize(&call, &message.id).await?;
+    let (id, secrets) = authorize(&call, &message.id).await?;
+    // A lost shard may know a later secret, which the write then reports.
+    if message.secret as usize >= secrets.next && call.node.shards().lost()?.is_none() {
+        let problem = format!("API key `{id}` has no secret {}: see `key list`", message.secret);
+        return Err(reason::API_KEY_NOT_FOUND.error(problem));
+    }
     let ids = secrets.to_revoke(&call.node, message.secret as usize)?;
     // A secret that is created meanwhile would stay valid.
     secrets.rely_on_no_rotation(&call);

@@ -38,7 +38,7 @@ reasons! {
             "The tenant `system` uses only grants, and cannot have a schema.",
             "Write the schema to another tenant.";
         API_KEY_NOT_FOUND: NotFound,
-            "The key never existed, or has no valid secret to rotate.",
+            "The key or its secret never existed, or it has no valid secret to rotate.",
             "Use a key ID from `key list`.";
         TOO_MANY_SECRETS: FailedPrecondition,
             "The key already has two valid secrets.",
