@@ -29,7 +29,9 @@ pub(crate) fn run_quick(cargo: &Cargo) -> Result<Outcome> {
             .flatten()
             .any(|it| it.path().join("bin/initdb").exists());
     let has_venv = toolchain::output(Command::new("python3").args(["-c", "import ensurepip, tomllib"])).is_ok();
-    if !(has_venv && tools::is_on_path("openssl") && (has_server || tools::is_on_path("micromamba"))) {
+    // Before version 3.2, it has no `--version`.
+    let has_openssl = toolchain::output(Command::new("openssl").arg("version")).is_ok();
+    if !(has_venv && has_openssl && (has_server || tools::is_on_path("micromamba"))) {
         return Ok(Outcome::Skipped(
             "it needs Python 3.11 with `venv`, openssl, and PostgreSQL or micromamba".to_owned(),
         ));
