@@ -6,6 +6,7 @@
 mod history;
 mod locks;
 mod record;
+mod step;
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -24,7 +25,8 @@ use super::pages::all_pages;
 use super::tenant_copy::check_grant_quotas;
 use super::update_plan::UpdatePlan;
 use crate::args::Annotations;
-use history::{History, Item, Status, Step};
+use history::{History, Item, Status};
+use step::Step;
 
 const UNCHANGED: &str = "nothing was written";
 
@@ -103,7 +105,7 @@ pub(super) async fn live_copies(client: &Client, id: &str) -> anyhow::Result<Vec
     let filter = Some(v1::GrantFilter { subject, role, scope, ..Default::default() });
     let request = v1::ListGrantsRequest { filter, active_only: true, ..Default::default() };
     let live: Vec<v1::Grant> = all_pages!(client.list_grants(request).grants)?;
-    Ok(live.into_iter().map(|grant| grant.id).filter(|live| history::is_copy(live, id)).collect())
+    Ok(live.into_iter().map(|grant| grant.id).filter(|live| step::is_copy(live, id)).collect())
 }
 
 /// Makes the writes on a copy of the tenant. A refused grant is left out. A refused relationship stops the undo, because it may be

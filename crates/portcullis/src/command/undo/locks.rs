@@ -11,7 +11,8 @@ use portcullis_machine::membership::{Graph, LockReach};
 use portcullis_machine::{Effect, Impact, State};
 use portcullis_model::{Clock, Subject, TenantId, Tuple};
 
-use super::history::{History, Item, Status, Step, impacts};
+use super::history::{History, Item, Status};
+use super::step::{Step, impacts};
 
 /// Compares each later lock's coverage on a copy of the tenant, with and without the plan.
 pub(super) fn compare(history: &mut History, state: &impl State, tenant: &TenantId) -> anyhow::Result<()> {
