@@ -35,7 +35,7 @@ var (
 
 	// These writes have options, but no stored outcome that a repetition could return. Most return a secret.
 	unkeyedWrites = set("CreateApiKey", "RotateApiKey", "CreateJoinToken", "CreateWebhook", "CreateSlackWebhook",
-		"RotateWebhookSecret", "RotateSigningKey", "RotateAuthority", "ImportAuthority", "EraseSubject")
+		"RotateWebhookSecret", "RotateSigningKey", "RotateAuthority", "ImportAuthority", "EraseSubject", "EraseSubjects", "PruneAuditLog")
 
 	removalPrefixes = []string{"Apply", "Delete", "Revoke", "Update", "Edit", "Replace", "Offboard"}
 	otherRemovals   = set("WriteSchema", "WriteRoutes", "RelinquishGrant", "RetractReview", "ReviewAccessRequest",

@@ -1004,6 +1004,14 @@ impl Client {
         get_replication_status: Cluster, GetReplicationStatusRequest => GetReplicationStatusResponse, call
     );
     method!(
+        /// Returns the members that are still loading their data.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
+        get_load_progress: Cluster, GetLoadProgressRequest => GetLoadProgressResponse, call
+    );
+    method!(
         /// Returns the hash of a node's state at a revision.
         ///
         /// # Errors

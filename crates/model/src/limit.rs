@@ -33,7 +33,7 @@ pub const ROLE_ENTRIES_MAX: usize = 1_000;
 /// Maximum number of grants or relationships that one call revokes or deletes by filter. Beyond this, the filter must
 /// be narrowed.
 pub const ENDED_BY_FILTER_MAX: usize = 100_000;
-/// Maximum number of concurrent locks in a tenant. A check examines every lock on a userset.
+/// Maximum number of locks in `system`. In other tenants, it limits the locks on permissions, and those from security events.
 pub const LOCKS_MAX: usize = 1_000;
 /// Default page size of a list, in items.
 pub const PAGE_DEFAULT: usize = 1_000;

@@ -326,6 +326,7 @@ fn config(
         watcher_patience: Duration::from_secs(settings.watcher_patience_s.value),
         timing: if settings.wide_area.value { Timing::WAN } else { Timing::LAN },
         snapshot_every: settings.snapshot_every.value.max(1),
+        log_retention: Duration::from_secs(settings.log_retention_s.value),
         databases: memory.databases.clone(),
     })
 }

@@ -12,6 +12,9 @@ replicas: 3
 # `guarded`: an update restarts a ready pod only while all pods are available. This installs admission policies, which needs
 # cluster-wide rights. `manual`: no policies, and a pod is updated when you delete it.
 updates: guarded
+# The pause between two restarts of an update. Raise it to the time in which a node loads its data. Below 10, a restarted node may
+# still stay out of elections, and a replaced one may not be promoted yet.
+minReadySeconds: 10
 # Replaces the names of the resources. The default is the release's name, with `-portcullis` unless it contains that.
 fullnameOverride: ""
 # The DNS suffix of this Kubernetes cluster.

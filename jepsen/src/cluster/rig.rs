@@ -145,6 +145,8 @@ impl Rig {
             libraries.push(shim.library().display().to_string());
             variables.extend(shim.variables(node));
         }
+        // The last release has no such flag.
+        variables.extend(self.snapshot_every.map(|_| ("PORTCULLIS_LOG_RETENTION_S", "0".to_owned())));
         variables.extend(self.plans.get(&node).map(|plans| (FAILPOINTS, (*plans).to_owned())));
         variables.extend(self.tripwires.as_ref().map(|wires| (FAILPOINTS, wires.folder(node).display().to_string())));
         if !libraries.is_empty() {

@@ -116,7 +116,7 @@ impl Scenario {
     /// Returns the environment variables that configure the nodes.
     pub fn environment(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::LeftBehind => &[("PORTCULLIS_SNAPSHOT_EVERY", "20")],
+            Self::LeftBehind => &[("PORTCULLIS_SNAPSHOT_EVERY", "20"), ("PORTCULLIS_LOG_RETENTION_S", "0")],
             // This lengthens elections relative to process startup.
             Self::Forgetful => &[("PORTCULLIS_WIDE_AREA", "true")],
             Self::Frozen

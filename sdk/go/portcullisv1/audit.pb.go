@@ -284,7 +284,7 @@ func (x *GetTreeHeadResponse) GetHead() *TreeHead {
 // The request for `Audit.ReadLeaves`.
 type ReadLeavesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The leaf to start at. Defaults to the first leaf.
+	// The leaf to start at. Defaults to the first that has not been pruned.
 	//
 	// Types that are valid to be assigned to From:
 	//
@@ -1269,6 +1269,216 @@ func (x *EraseSubjectResponse) GetPosition() *Position {
 	return nil
 }
 
+// The request for `Audit.EraseSubjects`.
+type EraseSubjectsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subjects to erase, at most 100. If one is in use, none is erased.
+	Subjects []string `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	// Write options, as in `EraseSubjectRequest`.
+	Options *WriteOptions `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
+	// The `next_cursor` of the previous call with the same subjects. Empty for the first call.
+	Cursor []byte `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// Whether to also erase the subjects' not-before times, as in `EraseSubjectRequest`.
+	ForgetNotBefore bool `protobuf:"varint,4,opt,name=forget_not_before,json=forgetNotBefore,proto3" json:"forget_not_before,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *EraseSubjectsRequest) Reset() {
+	*x = EraseSubjectsRequest{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseSubjectsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseSubjectsRequest) ProtoMessage() {}
+
+func (x *EraseSubjectsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseSubjectsRequest.ProtoReflect.Descriptor instead.
+func (*EraseSubjectsRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *EraseSubjectsRequest) GetSubjects() []string {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
+func (x *EraseSubjectsRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *EraseSubjectsRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *EraseSubjectsRequest) GetForgetNotBefore() bool {
+	if x != nil {
+		return x.ForgetNotBefore
+	}
+	return false
+}
+
+// The request for `Audit.PruneAuditLog`. Verify the export first, because the node sees only its range and root hash.
+type PruneAuditLogRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index of the first leaf to keep. The change records of all earlier leaves must have been pruned.
+	Before uint64 `protobuf:"varint,1,opt,name=before,proto3" json:"before,omitempty"`
+	// The index of the export's first leaf.
+	ExportFrom uint64 `protobuf:"varint,2,opt,name=export_from,json=exportFrom,proto3" json:"export_from,omitempty"`
+	// The tree size of the export's head.
+	ExportSize uint64 `protobuf:"varint,3,opt,name=export_size,json=exportSize,proto3" json:"export_size,omitempty"`
+	// The root hash of the export's head.
+	ExportRoot []byte `protobuf:"bytes,4,opt,name=export_root,json=exportRoot,proto3" json:"export_root,omitempty"`
+	// Write options, such as the reason. Do not set an idempotency key.
+	Options       *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneAuditLogRequest) Reset() {
+	*x = PruneAuditLogRequest{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneAuditLogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneAuditLogRequest) ProtoMessage() {}
+
+func (x *PruneAuditLogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneAuditLogRequest.ProtoReflect.Descriptor instead.
+func (*PruneAuditLogRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *PruneAuditLogRequest) GetBefore() uint64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
+func (x *PruneAuditLogRequest) GetExportFrom() uint64 {
+	if x != nil {
+		return x.ExportFrom
+	}
+	return 0
+}
+
+func (x *PruneAuditLogRequest) GetExportSize() uint64 {
+	if x != nil {
+		return x.ExportSize
+	}
+	return 0
+}
+
+func (x *PruneAuditLogRequest) GetExportRoot() []byte {
+	if x != nil {
+		return x.ExportRoot
+	}
+	return nil
+}
+
+func (x *PruneAuditLogRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// The response of `Audit.PruneAuditLog`.
+type PruneAuditLogResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index of the first leaf before this step.
+	FirstIndex uint64 `protobuf:"varint,1,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	// The log position of the step. Unset if nothing was left to do.
+	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneAuditLogResponse) Reset() {
+	*x = PruneAuditLogResponse{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneAuditLogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneAuditLogResponse) ProtoMessage() {}
+
+func (x *PruneAuditLogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneAuditLogResponse.ProtoReflect.Descriptor instead.
+func (*PruneAuditLogResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PruneAuditLogResponse) GetFirstIndex() uint64 {
+	if x != nil {
+		return x.FirstIndex
+	}
+	return 0
+}
+
+func (x *PruneAuditLogResponse) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
 // The request for `Audit.ProveInclusion`.
 type ProveInclusionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1284,7 +1494,7 @@ type ProveInclusionRequest struct {
 
 func (x *ProveInclusionRequest) Reset() {
 	*x = ProveInclusionRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1506,7 @@ func (x *ProveInclusionRequest) String() string {
 func (*ProveInclusionRequest) ProtoMessage() {}
 
 func (x *ProveInclusionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1519,7 @@ func (x *ProveInclusionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveInclusionRequest.ProtoReflect.Descriptor instead.
 func (*ProveInclusionRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ProveInclusionRequest) GetIndex() uint64 {
@@ -1350,7 +1560,7 @@ type ProveInclusionResponse struct {
 
 func (x *ProveInclusionResponse) Reset() {
 	*x = ProveInclusionResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1572,7 @@ func (x *ProveInclusionResponse) String() string {
 func (*ProveInclusionResponse) ProtoMessage() {}
 
 func (x *ProveInclusionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1585,7 @@ func (x *ProveInclusionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveInclusionResponse.ProtoReflect.Descriptor instead.
 func (*ProveInclusionResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ProveInclusionResponse) GetLeaf() string {
@@ -1421,7 +1631,7 @@ type ProveConsistencyRequest struct {
 
 func (x *ProveConsistencyRequest) Reset() {
 	*x = ProveConsistencyRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +1643,7 @@ func (x *ProveConsistencyRequest) String() string {
 func (*ProveConsistencyRequest) ProtoMessage() {}
 
 func (x *ProveConsistencyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +1656,7 @@ func (x *ProveConsistencyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveConsistencyRequest.ProtoReflect.Descriptor instead.
 func (*ProveConsistencyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{16}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ProveConsistencyRequest) GetFrom() uint64 {
@@ -1485,7 +1695,7 @@ type ProveConsistencyResponse struct {
 
 func (x *ProveConsistencyResponse) Reset() {
 	*x = ProveConsistencyResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +1707,7 @@ func (x *ProveConsistencyResponse) String() string {
 func (*ProveConsistencyResponse) ProtoMessage() {}
 
 func (x *ProveConsistencyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +1720,7 @@ func (x *ProveConsistencyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveConsistencyResponse.ProtoReflect.Descriptor instead.
 func (*ProveConsistencyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{17}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ProveConsistencyResponse) GetPath() [][]byte {
@@ -1545,7 +1755,7 @@ type ListSigningKeysRequest struct {
 
 func (x *ListSigningKeysRequest) Reset() {
 	*x = ListSigningKeysRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1767,7 @@ func (x *ListSigningKeysRequest) String() string {
 func (*ListSigningKeysRequest) ProtoMessage() {}
 
 func (x *ListSigningKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1780,7 @@ func (x *ListSigningKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSigningKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListSigningKeysRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{18}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListSigningKeysRequest) GetConsistency() *Consistency {
@@ -1591,7 +1801,7 @@ type ListSigningKeysResponse struct {
 
 func (x *ListSigningKeysResponse) Reset() {
 	*x = ListSigningKeysResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1813,7 @@ func (x *ListSigningKeysResponse) String() string {
 func (*ListSigningKeysResponse) ProtoMessage() {}
 
 func (x *ListSigningKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1826,7 @@ func (x *ListSigningKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSigningKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListSigningKeysResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{19}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListSigningKeysResponse) GetKeys() []*SigningKey {
@@ -1641,7 +1851,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +1863,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +1876,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{20}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SigningKey) GetKeyId() string {
@@ -1701,7 +1911,7 @@ type RotateSigningKeyRequest struct {
 
 func (x *RotateSigningKeyRequest) Reset() {
 	*x = RotateSigningKeyRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1713,7 +1923,7 @@ func (x *RotateSigningKeyRequest) String() string {
 func (*RotateSigningKeyRequest) ProtoMessage() {}
 
 func (x *RotateSigningKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1726,7 +1936,7 @@ func (x *RotateSigningKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSigningKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateSigningKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{21}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RotateSigningKeyRequest) GetOptions() *WriteOptions {
@@ -1749,7 +1959,7 @@ type RotateSigningKeyResponse struct {
 
 func (x *RotateSigningKeyResponse) Reset() {
 	*x = RotateSigningKeyResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1971,7 @@ func (x *RotateSigningKeyResponse) String() string {
 func (*RotateSigningKeyResponse) ProtoMessage() {}
 
 func (x *RotateSigningKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1984,7 @@ func (x *RotateSigningKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSigningKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateSigningKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{22}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RotateSigningKeyResponse) GetPublicKey() string {
@@ -1813,7 +2023,7 @@ type WitnessHeadRequest struct {
 
 func (x *WitnessHeadRequest) Reset() {
 	*x = WitnessHeadRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +2035,7 @@ func (x *WitnessHeadRequest) String() string {
 func (*WitnessHeadRequest) ProtoMessage() {}
 
 func (x *WitnessHeadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +2048,7 @@ func (x *WitnessHeadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessHeadRequest.ProtoReflect.Descriptor instead.
 func (*WitnessHeadRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{23}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WitnessHeadRequest) GetPublicKeys() []string {
@@ -1887,7 +2097,7 @@ type WitnessHeadResponse struct {
 
 func (x *WitnessHeadResponse) Reset() {
 	*x = WitnessHeadResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1899,7 +2109,7 @@ func (x *WitnessHeadResponse) String() string {
 func (*WitnessHeadResponse) ProtoMessage() {}
 
 func (x *WitnessHeadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1912,7 +2122,7 @@ func (x *WitnessHeadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessHeadResponse.ProtoReflect.Descriptor instead.
 func (*WitnessHeadResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{24}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WitnessHeadResponse) GetPosition() *Position {
@@ -1933,7 +2143,7 @@ type ListWitnessedHeadsRequest struct {
 
 func (x *ListWitnessedHeadsRequest) Reset() {
 	*x = ListWitnessedHeadsRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2155,7 @@ func (x *ListWitnessedHeadsRequest) String() string {
 func (*ListWitnessedHeadsRequest) ProtoMessage() {}
 
 func (x *ListWitnessedHeadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2168,7 @@ func (x *ListWitnessedHeadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWitnessedHeadsRequest.ProtoReflect.Descriptor instead.
 func (*ListWitnessedHeadsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{25}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListWitnessedHeadsRequest) GetConsistency() *Consistency {
@@ -1979,7 +2189,7 @@ type ListWitnessedHeadsResponse struct {
 
 func (x *ListWitnessedHeadsResponse) Reset() {
 	*x = ListWitnessedHeadsResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2201,7 @@ func (x *ListWitnessedHeadsResponse) String() string {
 func (*ListWitnessedHeadsResponse) ProtoMessage() {}
 
 func (x *ListWitnessedHeadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2214,7 @@ func (x *ListWitnessedHeadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWitnessedHeadsResponse.ProtoReflect.Descriptor instead.
 func (*ListWitnessedHeadsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListWitnessedHeadsResponse) GetHeads() []*WitnessedHead {
@@ -2033,7 +2243,7 @@ type WitnessedHead struct {
 
 func (x *WitnessedHead) Reset() {
 	*x = WitnessedHead{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2255,7 @@ func (x *WitnessedHead) String() string {
 func (*WitnessedHead) ProtoMessage() {}
 
 func (x *WitnessedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2268,7 @@ func (x *WitnessedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessedHead.ProtoReflect.Descriptor instead.
 func (*WitnessedHead) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{27}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WitnessedHead) GetLog() string {
@@ -2109,7 +2319,7 @@ type ListLeavesWithNameRequest struct {
 
 func (x *ListLeavesWithNameRequest) Reset() {
 	*x = ListLeavesWithNameRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2121,7 +2331,7 @@ func (x *ListLeavesWithNameRequest) String() string {
 func (*ListLeavesWithNameRequest) ProtoMessage() {}
 
 func (x *ListLeavesWithNameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2134,7 +2344,7 @@ func (x *ListLeavesWithNameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeavesWithNameRequest.ProtoReflect.Descriptor instead.
 func (*ListLeavesWithNameRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{28}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListLeavesWithNameRequest) GetSubject() string {
@@ -2164,7 +2374,7 @@ type ListLeavesWithNameResponse struct {
 
 func (x *ListLeavesWithNameResponse) Reset() {
 	*x = ListLeavesWithNameResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2386,7 @@ func (x *ListLeavesWithNameResponse) String() string {
 func (*ListLeavesWithNameResponse) ProtoMessage() {}
 
 func (x *ListLeavesWithNameResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2399,7 @@ func (x *ListLeavesWithNameResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeavesWithNameResponse.ProtoReflect.Descriptor instead.
 func (*ListLeavesWithNameResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{29}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListLeavesWithNameResponse) GetIndexes() []uint64 {
@@ -2310,7 +2520,25 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\vnext_cursor\x18\x01 \x01(\fR\n" +
 	"nextCursor\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\x04R\arecords\x123\n" +
-	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x9b\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\xad\x01\n" +
+	"\x14EraseSubjectsRequest\x12\x1a\n" +
+	"\bsubjects\x18\x01 \x03(\tR\bsubjects\x125\n" +
+	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12\x16\n" +
+	"\x06cursor\x18\x03 \x01(\fR\x06cursor\x12*\n" +
+	"\x11forget_not_before\x18\x04 \x01(\bR\x0fforgetNotBefore\"\xc8\x01\n" +
+	"\x14PruneAuditLogRequest\x12\x16\n" +
+	"\x06before\x18\x01 \x01(\x04R\x06before\x12\x1f\n" +
+	"\vexport_from\x18\x02 \x01(\x04R\n" +
+	"exportFrom\x12\x1f\n" +
+	"\vexport_size\x18\x03 \x01(\x04R\n" +
+	"exportSize\x12\x1f\n" +
+	"\vexport_root\x18\x04 \x01(\fR\n" +
+	"exportRoot\x125\n" +
+	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"m\n" +
+	"\x15PruneAuditLogResponse\x12\x1f\n" +
+	"\vfirst_index\x18\x01 \x01(\x04R\n" +
+	"firstIndex\x123\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition\"\x9b\x01\n" +
 	"\x15ProveInclusionRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12 \n" +
 	"\ttree_size\x18\x02 \x01(\x04H\x00R\btreeSize\x88\x01\x01\x12<\n" +
@@ -2375,7 +2603,8 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x1aListLeavesWithNameResponse\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x04R\aindexes\x12\x17\n" +
 	"\x04next\x18\x02 \x01(\x04H\x00R\x04next\x88\x01\x01B\a\n" +
-	"\x05_next2\x81\t\n" +
+	"\x05_next2\xb8\n" +
+	"\n" +
 	"\x05Audit\x12T\n" +
 	"\vGetTreeHead\x12!.portcullis.v1.GetTreeHeadRequest\x1a\".portcullis.v1.GetTreeHeadResponse\x12S\n" +
 	"\n" +
@@ -2386,7 +2615,9 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x10ProveConsistency\x12&.portcullis.v1.ProveConsistencyRequest\x1a'.portcullis.v1.ProveConsistencyResponse\x12`\n" +
 	"\x0fListSigningKeys\x12%.portcullis.v1.ListSigningKeysRequest\x1a&.portcullis.v1.ListSigningKeysResponse\x12c\n" +
 	"\x10RotateSigningKey\x12&.portcullis.v1.RotateSigningKeyRequest\x1a'.portcullis.v1.RotateSigningKeyResponse\x12W\n" +
-	"\fEraseSubject\x12\".portcullis.v1.EraseSubjectRequest\x1a#.portcullis.v1.EraseSubjectResponse\x12i\n" +
+	"\fEraseSubject\x12\".portcullis.v1.EraseSubjectRequest\x1a#.portcullis.v1.EraseSubjectResponse\x12Y\n" +
+	"\rEraseSubjects\x12#.portcullis.v1.EraseSubjectsRequest\x1a#.portcullis.v1.EraseSubjectResponse\x12Z\n" +
+	"\rPruneAuditLog\x12#.portcullis.v1.PruneAuditLogRequest\x1a$.portcullis.v1.PruneAuditLogResponse\x12i\n" +
 	"\x12ListLeavesWithName\x12(.portcullis.v1.ListLeavesWithNameRequest\x1a).portcullis.v1.ListLeavesWithNameResponse\x12T\n" +
 	"\vWitnessHead\x12!.portcullis.v1.WitnessHeadRequest\x1a\".portcullis.v1.WitnessHeadResponse\x12i\n" +
 	"\x12ListWitnessedHeads\x12(.portcullis.v1.ListWitnessedHeadsRequest\x1a).portcullis.v1.ListWitnessedHeadsResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
@@ -2404,7 +2635,7 @@ func file_portcullis_v1_audit_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_audit_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_portcullis_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_portcullis_v1_audit_proto_goTypes = []any{
 	(AuditRecord_Verification)(0),      // 0: portcullis.v1.AuditRecord.Verification
 	(*TreeHead)(nil),                   // 1: portcullis.v1.TreeHead
@@ -2421,89 +2652,99 @@ var file_portcullis_v1_audit_proto_goTypes = []any{
 	(*RefusedCall)(nil),                // 12: portcullis.v1.RefusedCall
 	(*EraseSubjectRequest)(nil),        // 13: portcullis.v1.EraseSubjectRequest
 	(*EraseSubjectResponse)(nil),       // 14: portcullis.v1.EraseSubjectResponse
-	(*ProveInclusionRequest)(nil),      // 15: portcullis.v1.ProveInclusionRequest
-	(*ProveInclusionResponse)(nil),     // 16: portcullis.v1.ProveInclusionResponse
-	(*ProveConsistencyRequest)(nil),    // 17: portcullis.v1.ProveConsistencyRequest
-	(*ProveConsistencyResponse)(nil),   // 18: portcullis.v1.ProveConsistencyResponse
-	(*ListSigningKeysRequest)(nil),     // 19: portcullis.v1.ListSigningKeysRequest
-	(*ListSigningKeysResponse)(nil),    // 20: portcullis.v1.ListSigningKeysResponse
-	(*SigningKey)(nil),                 // 21: portcullis.v1.SigningKey
-	(*RotateSigningKeyRequest)(nil),    // 22: portcullis.v1.RotateSigningKeyRequest
-	(*RotateSigningKeyResponse)(nil),   // 23: portcullis.v1.RotateSigningKeyResponse
-	(*WitnessHeadRequest)(nil),         // 24: portcullis.v1.WitnessHeadRequest
-	(*WitnessHeadResponse)(nil),        // 25: portcullis.v1.WitnessHeadResponse
-	(*ListWitnessedHeadsRequest)(nil),  // 26: portcullis.v1.ListWitnessedHeadsRequest
-	(*ListWitnessedHeadsResponse)(nil), // 27: portcullis.v1.ListWitnessedHeadsResponse
-	(*WitnessedHead)(nil),              // 28: portcullis.v1.WitnessedHead
-	(*ListLeavesWithNameRequest)(nil),  // 29: portcullis.v1.ListLeavesWithNameRequest
-	(*ListLeavesWithNameResponse)(nil), // 30: portcullis.v1.ListLeavesWithNameResponse
-	(*timestamppb.Timestamp)(nil),      // 31: google.protobuf.Timestamp
-	(*Consistency)(nil),                // 32: portcullis.v1.Consistency
-	(*WriteOptions)(nil),               // 33: portcullis.v1.WriteOptions
-	(*Position)(nil),                   // 34: portcullis.v1.Position
+	(*EraseSubjectsRequest)(nil),       // 15: portcullis.v1.EraseSubjectsRequest
+	(*PruneAuditLogRequest)(nil),       // 16: portcullis.v1.PruneAuditLogRequest
+	(*PruneAuditLogResponse)(nil),      // 17: portcullis.v1.PruneAuditLogResponse
+	(*ProveInclusionRequest)(nil),      // 18: portcullis.v1.ProveInclusionRequest
+	(*ProveInclusionResponse)(nil),     // 19: portcullis.v1.ProveInclusionResponse
+	(*ProveConsistencyRequest)(nil),    // 20: portcullis.v1.ProveConsistencyRequest
+	(*ProveConsistencyResponse)(nil),   // 21: portcullis.v1.ProveConsistencyResponse
+	(*ListSigningKeysRequest)(nil),     // 22: portcullis.v1.ListSigningKeysRequest
+	(*ListSigningKeysResponse)(nil),    // 23: portcullis.v1.ListSigningKeysResponse
+	(*SigningKey)(nil),                 // 24: portcullis.v1.SigningKey
+	(*RotateSigningKeyRequest)(nil),    // 25: portcullis.v1.RotateSigningKeyRequest
+	(*RotateSigningKeyResponse)(nil),   // 26: portcullis.v1.RotateSigningKeyResponse
+	(*WitnessHeadRequest)(nil),         // 27: portcullis.v1.WitnessHeadRequest
+	(*WitnessHeadResponse)(nil),        // 28: portcullis.v1.WitnessHeadResponse
+	(*ListWitnessedHeadsRequest)(nil),  // 29: portcullis.v1.ListWitnessedHeadsRequest
+	(*ListWitnessedHeadsResponse)(nil), // 30: portcullis.v1.ListWitnessedHeadsResponse
+	(*WitnessedHead)(nil),              // 31: portcullis.v1.WitnessedHead
+	(*ListLeavesWithNameRequest)(nil),  // 32: portcullis.v1.ListLeavesWithNameRequest
+	(*ListLeavesWithNameResponse)(nil), // 33: portcullis.v1.ListLeavesWithNameResponse
+	(*timestamppb.Timestamp)(nil),      // 34: google.protobuf.Timestamp
+	(*Consistency)(nil),                // 35: portcullis.v1.Consistency
+	(*WriteOptions)(nil),               // 36: portcullis.v1.WriteOptions
+	(*Position)(nil),                   // 37: portcullis.v1.Position
 }
 var file_portcullis_v1_audit_proto_depIdxs = []int32{
-	31, // 0: portcullis.v1.TreeHead.time:type_name -> google.protobuf.Timestamp
-	32, // 1: portcullis.v1.GetTreeHeadRequest.consistency:type_name -> portcullis.v1.Consistency
+	34, // 0: portcullis.v1.TreeHead.time:type_name -> google.protobuf.Timestamp
+	35, // 1: portcullis.v1.GetTreeHeadRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 2: portcullis.v1.GetTreeHeadResponse.head:type_name -> portcullis.v1.TreeHead
-	31, // 3: portcullis.v1.ReadLeavesRequest.time:type_name -> google.protobuf.Timestamp
-	32, // 4: portcullis.v1.ReadLeavesRequest.consistency:type_name -> portcullis.v1.Consistency
+	34, // 3: portcullis.v1.ReadLeavesRequest.time:type_name -> google.protobuf.Timestamp
+	35, // 4: portcullis.v1.ReadLeavesRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 5: portcullis.v1.ReadLeavesResponse.head:type_name -> portcullis.v1.TreeHead
 	6,  // 6: portcullis.v1.ReadLeavesResponse.openings:type_name -> portcullis.v1.Opening
-	31, // 7: portcullis.v1.ReadRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	31, // 8: portcullis.v1.ReadRecordsRequest.until:type_name -> google.protobuf.Timestamp
-	32, // 9: portcullis.v1.ReadRecordsRequest.consistency:type_name -> portcullis.v1.Consistency
+	34, // 7: portcullis.v1.ReadRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	34, // 8: portcullis.v1.ReadRecordsRequest.until:type_name -> google.protobuf.Timestamp
+	35, // 9: portcullis.v1.ReadRecordsRequest.consistency:type_name -> portcullis.v1.Consistency
 	9,  // 10: portcullis.v1.ReadRecordsResponse.records:type_name -> portcullis.v1.AuditRecord
 	0,  // 11: portcullis.v1.AuditRecord.verification:type_name -> portcullis.v1.AuditRecord.Verification
-	31, // 12: portcullis.v1.ListRefusedCallsRequest.since:type_name -> google.protobuf.Timestamp
+	34, // 12: portcullis.v1.ListRefusedCallsRequest.since:type_name -> google.protobuf.Timestamp
 	12, // 13: portcullis.v1.ListRefusedCallsResponse.calls:type_name -> portcullis.v1.RefusedCall
-	31, // 14: portcullis.v1.RefusedCall.time:type_name -> google.protobuf.Timestamp
-	33, // 15: portcullis.v1.EraseSubjectRequest.options:type_name -> portcullis.v1.WriteOptions
-	34, // 16: portcullis.v1.EraseSubjectResponse.position:type_name -> portcullis.v1.Position
-	32, // 17: portcullis.v1.ProveInclusionRequest.consistency:type_name -> portcullis.v1.Consistency
-	1,  // 18: portcullis.v1.ProveInclusionResponse.head:type_name -> portcullis.v1.TreeHead
-	32, // 19: portcullis.v1.ProveConsistencyRequest.consistency:type_name -> portcullis.v1.Consistency
-	1,  // 20: portcullis.v1.ProveConsistencyResponse.from:type_name -> portcullis.v1.TreeHead
-	1,  // 21: portcullis.v1.ProveConsistencyResponse.to:type_name -> portcullis.v1.TreeHead
-	32, // 22: portcullis.v1.ListSigningKeysRequest.consistency:type_name -> portcullis.v1.Consistency
-	21, // 23: portcullis.v1.ListSigningKeysResponse.keys:type_name -> portcullis.v1.SigningKey
-	31, // 24: portcullis.v1.SigningKey.since:type_name -> google.protobuf.Timestamp
-	33, // 25: portcullis.v1.RotateSigningKeyRequest.options:type_name -> portcullis.v1.WriteOptions
-	34, // 26: portcullis.v1.RotateSigningKeyResponse.position:type_name -> portcullis.v1.Position
-	33, // 27: portcullis.v1.WitnessHeadRequest.options:type_name -> portcullis.v1.WriteOptions
-	34, // 28: portcullis.v1.WitnessHeadResponse.position:type_name -> portcullis.v1.Position
-	32, // 29: portcullis.v1.ListWitnessedHeadsRequest.consistency:type_name -> portcullis.v1.Consistency
-	28, // 30: portcullis.v1.ListWitnessedHeadsResponse.heads:type_name -> portcullis.v1.WitnessedHead
-	31, // 31: portcullis.v1.WitnessedHead.seen:type_name -> google.protobuf.Timestamp
-	2,  // 32: portcullis.v1.Audit.GetTreeHead:input_type -> portcullis.v1.GetTreeHeadRequest
-	4,  // 33: portcullis.v1.Audit.ReadLeaves:input_type -> portcullis.v1.ReadLeavesRequest
-	7,  // 34: portcullis.v1.Audit.ReadRecords:input_type -> portcullis.v1.ReadRecordsRequest
-	10, // 35: portcullis.v1.Audit.ListRefusedCalls:input_type -> portcullis.v1.ListRefusedCallsRequest
-	15, // 36: portcullis.v1.Audit.ProveInclusion:input_type -> portcullis.v1.ProveInclusionRequest
-	17, // 37: portcullis.v1.Audit.ProveConsistency:input_type -> portcullis.v1.ProveConsistencyRequest
-	19, // 38: portcullis.v1.Audit.ListSigningKeys:input_type -> portcullis.v1.ListSigningKeysRequest
-	22, // 39: portcullis.v1.Audit.RotateSigningKey:input_type -> portcullis.v1.RotateSigningKeyRequest
-	13, // 40: portcullis.v1.Audit.EraseSubject:input_type -> portcullis.v1.EraseSubjectRequest
-	29, // 41: portcullis.v1.Audit.ListLeavesWithName:input_type -> portcullis.v1.ListLeavesWithNameRequest
-	24, // 42: portcullis.v1.Audit.WitnessHead:input_type -> portcullis.v1.WitnessHeadRequest
-	26, // 43: portcullis.v1.Audit.ListWitnessedHeads:input_type -> portcullis.v1.ListWitnessedHeadsRequest
-	3,  // 44: portcullis.v1.Audit.GetTreeHead:output_type -> portcullis.v1.GetTreeHeadResponse
-	5,  // 45: portcullis.v1.Audit.ReadLeaves:output_type -> portcullis.v1.ReadLeavesResponse
-	8,  // 46: portcullis.v1.Audit.ReadRecords:output_type -> portcullis.v1.ReadRecordsResponse
-	11, // 47: portcullis.v1.Audit.ListRefusedCalls:output_type -> portcullis.v1.ListRefusedCallsResponse
-	16, // 48: portcullis.v1.Audit.ProveInclusion:output_type -> portcullis.v1.ProveInclusionResponse
-	18, // 49: portcullis.v1.Audit.ProveConsistency:output_type -> portcullis.v1.ProveConsistencyResponse
-	20, // 50: portcullis.v1.Audit.ListSigningKeys:output_type -> portcullis.v1.ListSigningKeysResponse
-	23, // 51: portcullis.v1.Audit.RotateSigningKey:output_type -> portcullis.v1.RotateSigningKeyResponse
-	14, // 52: portcullis.v1.Audit.EraseSubject:output_type -> portcullis.v1.EraseSubjectResponse
-	30, // 53: portcullis.v1.Audit.ListLeavesWithName:output_type -> portcullis.v1.ListLeavesWithNameResponse
-	25, // 54: portcullis.v1.Audit.WitnessHead:output_type -> portcullis.v1.WitnessHeadResponse
-	27, // 55: portcullis.v1.Audit.ListWitnessedHeads:output_type -> portcullis.v1.ListWitnessedHeadsResponse
-	44, // [44:56] is the sub-list for method output_type
-	32, // [32:44] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	34, // 14: portcullis.v1.RefusedCall.time:type_name -> google.protobuf.Timestamp
+	36, // 15: portcullis.v1.EraseSubjectRequest.options:type_name -> portcullis.v1.WriteOptions
+	37, // 16: portcullis.v1.EraseSubjectResponse.position:type_name -> portcullis.v1.Position
+	36, // 17: portcullis.v1.EraseSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
+	36, // 18: portcullis.v1.PruneAuditLogRequest.options:type_name -> portcullis.v1.WriteOptions
+	37, // 19: portcullis.v1.PruneAuditLogResponse.position:type_name -> portcullis.v1.Position
+	35, // 20: portcullis.v1.ProveInclusionRequest.consistency:type_name -> portcullis.v1.Consistency
+	1,  // 21: portcullis.v1.ProveInclusionResponse.head:type_name -> portcullis.v1.TreeHead
+	35, // 22: portcullis.v1.ProveConsistencyRequest.consistency:type_name -> portcullis.v1.Consistency
+	1,  // 23: portcullis.v1.ProveConsistencyResponse.from:type_name -> portcullis.v1.TreeHead
+	1,  // 24: portcullis.v1.ProveConsistencyResponse.to:type_name -> portcullis.v1.TreeHead
+	35, // 25: portcullis.v1.ListSigningKeysRequest.consistency:type_name -> portcullis.v1.Consistency
+	24, // 26: portcullis.v1.ListSigningKeysResponse.keys:type_name -> portcullis.v1.SigningKey
+	34, // 27: portcullis.v1.SigningKey.since:type_name -> google.protobuf.Timestamp
+	36, // 28: portcullis.v1.RotateSigningKeyRequest.options:type_name -> portcullis.v1.WriteOptions
+	37, // 29: portcullis.v1.RotateSigningKeyResponse.position:type_name -> portcullis.v1.Position
+	36, // 30: portcullis.v1.WitnessHeadRequest.options:type_name -> portcullis.v1.WriteOptions
+	37, // 31: portcullis.v1.WitnessHeadResponse.position:type_name -> portcullis.v1.Position
+	35, // 32: portcullis.v1.ListWitnessedHeadsRequest.consistency:type_name -> portcullis.v1.Consistency
+	31, // 33: portcullis.v1.ListWitnessedHeadsResponse.heads:type_name -> portcullis.v1.WitnessedHead
+	34, // 34: portcullis.v1.WitnessedHead.seen:type_name -> google.protobuf.Timestamp
+	2,  // 35: portcullis.v1.Audit.GetTreeHead:input_type -> portcullis.v1.GetTreeHeadRequest
+	4,  // 36: portcullis.v1.Audit.ReadLeaves:input_type -> portcullis.v1.ReadLeavesRequest
+	7,  // 37: portcullis.v1.Audit.ReadRecords:input_type -> portcullis.v1.ReadRecordsRequest
+	10, // 38: portcullis.v1.Audit.ListRefusedCalls:input_type -> portcullis.v1.ListRefusedCallsRequest
+	18, // 39: portcullis.v1.Audit.ProveInclusion:input_type -> portcullis.v1.ProveInclusionRequest
+	20, // 40: portcullis.v1.Audit.ProveConsistency:input_type -> portcullis.v1.ProveConsistencyRequest
+	22, // 41: portcullis.v1.Audit.ListSigningKeys:input_type -> portcullis.v1.ListSigningKeysRequest
+	25, // 42: portcullis.v1.Audit.RotateSigningKey:input_type -> portcullis.v1.RotateSigningKeyRequest
+	13, // 43: portcullis.v1.Audit.EraseSubject:input_type -> portcullis.v1.EraseSubjectRequest
+	15, // 44: portcullis.v1.Audit.EraseSubjects:input_type -> portcullis.v1.EraseSubjectsRequest
+	16, // 45: portcullis.v1.Audit.PruneAuditLog:input_type -> portcullis.v1.PruneAuditLogRequest
+	32, // 46: portcullis.v1.Audit.ListLeavesWithName:input_type -> portcullis.v1.ListLeavesWithNameRequest
+	27, // 47: portcullis.v1.Audit.WitnessHead:input_type -> portcullis.v1.WitnessHeadRequest
+	29, // 48: portcullis.v1.Audit.ListWitnessedHeads:input_type -> portcullis.v1.ListWitnessedHeadsRequest
+	3,  // 49: portcullis.v1.Audit.GetTreeHead:output_type -> portcullis.v1.GetTreeHeadResponse
+	5,  // 50: portcullis.v1.Audit.ReadLeaves:output_type -> portcullis.v1.ReadLeavesResponse
+	8,  // 51: portcullis.v1.Audit.ReadRecords:output_type -> portcullis.v1.ReadRecordsResponse
+	11, // 52: portcullis.v1.Audit.ListRefusedCalls:output_type -> portcullis.v1.ListRefusedCallsResponse
+	19, // 53: portcullis.v1.Audit.ProveInclusion:output_type -> portcullis.v1.ProveInclusionResponse
+	21, // 54: portcullis.v1.Audit.ProveConsistency:output_type -> portcullis.v1.ProveConsistencyResponse
+	23, // 55: portcullis.v1.Audit.ListSigningKeys:output_type -> portcullis.v1.ListSigningKeysResponse
+	26, // 56: portcullis.v1.Audit.RotateSigningKey:output_type -> portcullis.v1.RotateSigningKeyResponse
+	14, // 57: portcullis.v1.Audit.EraseSubject:output_type -> portcullis.v1.EraseSubjectResponse
+	14, // 58: portcullis.v1.Audit.EraseSubjects:output_type -> portcullis.v1.EraseSubjectResponse
+	17, // 59: portcullis.v1.Audit.PruneAuditLog:output_type -> portcullis.v1.PruneAuditLogResponse
+	33, // 60: portcullis.v1.Audit.ListLeavesWithName:output_type -> portcullis.v1.ListLeavesWithNameResponse
+	28, // 61: portcullis.v1.Audit.WitnessHead:output_type -> portcullis.v1.WitnessHeadResponse
+	30, // 62: portcullis.v1.Audit.ListWitnessedHeads:output_type -> portcullis.v1.ListWitnessedHeadsResponse
+	49, // [49:63] is the sub-list for method output_type
+	35, // [35:49] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_audit_proto_init() }
@@ -2523,16 +2764,16 @@ func file_portcullis_v1_audit_proto_init() {
 		(*ReadRecordsRequest_Revision)(nil),
 		(*ReadRecordsRequest_Time)(nil),
 	}
-	file_portcullis_v1_audit_proto_msgTypes[14].OneofWrappers = []any{}
-	file_portcullis_v1_audit_proto_msgTypes[16].OneofWrappers = []any{}
-	file_portcullis_v1_audit_proto_msgTypes[29].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[17].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[19].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_audit_proto_rawDesc), len(file_portcullis_v1_audit_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,8 @@ const (
 	Audit_ListSigningKeys_FullMethodName    = "/portcullis.v1.Audit/ListSigningKeys"
 	Audit_RotateSigningKey_FullMethodName   = "/portcullis.v1.Audit/RotateSigningKey"
 	Audit_EraseSubject_FullMethodName       = "/portcullis.v1.Audit/EraseSubject"
+	Audit_EraseSubjects_FullMethodName      = "/portcullis.v1.Audit/EraseSubjects"
+	Audit_PruneAuditLog_FullMethodName      = "/portcullis.v1.Audit/PruneAuditLog"
 	Audit_ListLeavesWithName_FullMethodName = "/portcullis.v1.Audit/ListLeavesWithName"
 	Audit_WitnessHead_FullMethodName        = "/portcullis.v1.Audit/WitnessHead"
 	Audit_ListWitnessedHeads_FullMethodName = "/portcullis.v1.Audit/ListWitnessedHeads"
@@ -60,6 +62,11 @@ type AuditClient interface {
 	// erases one batch; repeat it until `next_cursor` is empty. The subject's deactivations are lifted, so wildcards apply
 	// to the name again.
 	EraseSubject(ctx context.Context, in *EraseSubjectRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error)
+	// Like `EraseSubject`, for several subjects that share the scans of the data.
+	EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error)
+	// Deletes exported leaves, and the pseudonyms that only they use. Each call takes one step; repeat it until `position` is
+	// unset.
+	PruneAuditLog(ctx context.Context, in *PruneAuditLogRequest, opts ...grpc.CallOption) (*PruneAuditLogResponse, error)
 	// Lists the leaves that contain a name in clear text, which an erasure cannot change. Each call searches part of the log;
 	// repeat it until `next` is unset.
 	ListLeavesWithName(ctx context.Context, in *ListLeavesWithNameRequest, opts ...grpc.CallOption) (*ListLeavesWithNameResponse, error)
@@ -195,6 +202,26 @@ func (c *auditClient) EraseSubject(ctx context.Context, in *EraseSubjectRequest,
 	return out, nil
 }
 
+func (c *auditClient) EraseSubjects(ctx context.Context, in *EraseSubjectsRequest, opts ...grpc.CallOption) (*EraseSubjectResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EraseSubjectResponse)
+	err := c.cc.Invoke(ctx, Audit_EraseSubjects_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *auditClient) PruneAuditLog(ctx context.Context, in *PruneAuditLogRequest, opts ...grpc.CallOption) (*PruneAuditLogResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PruneAuditLogResponse)
+	err := c.cc.Invoke(ctx, Audit_PruneAuditLog_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *auditClient) ListLeavesWithName(ctx context.Context, in *ListLeavesWithNameRequest, opts ...grpc.CallOption) (*ListLeavesWithNameResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListLeavesWithNameResponse)
@@ -252,6 +279,11 @@ type AuditServer interface {
 	// erases one batch; repeat it until `next_cursor` is empty. The subject's deactivations are lifted, so wildcards apply
 	// to the name again.
 	EraseSubject(context.Context, *EraseSubjectRequest) (*EraseSubjectResponse, error)
+	// Like `EraseSubject`, for several subjects that share the scans of the data.
+	EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectResponse, error)
+	// Deletes exported leaves, and the pseudonyms that only they use. Each call takes one step; repeat it until `position` is
+	// unset.
+	PruneAuditLog(context.Context, *PruneAuditLogRequest) (*PruneAuditLogResponse, error)
 	// Lists the leaves that contain a name in clear text, which an erasure cannot change. Each call searches part of the log;
 	// repeat it until `next` is unset.
 	ListLeavesWithName(context.Context, *ListLeavesWithNameRequest) (*ListLeavesWithNameResponse, error)
@@ -296,6 +328,12 @@ func (UnimplementedAuditServer) RotateSigningKey(context.Context, *RotateSigning
 }
 func (UnimplementedAuditServer) EraseSubject(context.Context, *EraseSubjectRequest) (*EraseSubjectResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EraseSubject not implemented")
+}
+func (UnimplementedAuditServer) EraseSubjects(context.Context, *EraseSubjectsRequest) (*EraseSubjectResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EraseSubjects not implemented")
+}
+func (UnimplementedAuditServer) PruneAuditLog(context.Context, *PruneAuditLogRequest) (*PruneAuditLogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PruneAuditLog not implemented")
 }
 func (UnimplementedAuditServer) ListLeavesWithName(context.Context, *ListLeavesWithNameRequest) (*ListLeavesWithNameResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListLeavesWithName not implemented")
@@ -468,6 +506,42 @@ func _Audit_EraseSubject_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Audit_EraseSubjects_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EraseSubjectsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AuditServer).EraseSubjects(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Audit_EraseSubjects_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AuditServer).EraseSubjects(ctx, req.(*EraseSubjectsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Audit_PruneAuditLog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PruneAuditLogRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AuditServer).PruneAuditLog(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Audit_PruneAuditLog_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AuditServer).PruneAuditLog(ctx, req.(*PruneAuditLogRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Audit_ListLeavesWithName_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListLeavesWithNameRequest)
 	if err := dec(in); err != nil {
@@ -552,6 +626,14 @@ var Audit_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "EraseSubject",
 			Handler:    _Audit_EraseSubject_Handler,
+		},
+		{
+			MethodName: "EraseSubjects",
+			Handler:    _Audit_EraseSubjects_Handler,
+		},
+		{
+			MethodName: "PruneAuditLog",
+			Handler:    _Audit_PruneAuditLog_Handler,
 		},
 		{
 			MethodName: "ListLeavesWithName",

@@ -677,8 +677,8 @@ type PeerReplication struct {
 	Acknowledged uint64 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	// The number of entries in the leader's log after the acknowledged index.
 	BehindEntries uint64 `protobuf:"varint,4,opt,name=behind_entries,json=behindEntries,proto3" json:"behind_entries,omitempty"`
-	// The size of those entries in bytes, excluding entries that were purged or were appended before the leader's process
-	// started.
+	// The size of those entries in bytes, excluding purged ones. It is an estimate for entries from before the leader's
+	// process started.
 	BehindBytes   uint64 `protobuf:"varint,5,opt,name=behind_bytes,json=behindBytes,proto3" json:"behind_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -749,6 +749,153 @@ func (x *PeerReplication) GetBehindBytes() uint64 {
 	return 0
 }
 
+// The request for `Cluster.GetLoadProgress`.
+type GetLoadProgressRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLoadProgressRequest) Reset() {
+	*x = GetLoadProgressRequest{}
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLoadProgressRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLoadProgressRequest) ProtoMessage() {}
+
+func (x *GetLoadProgressRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLoadProgressRequest.ProtoReflect.Descriptor instead.
+func (*GetLoadProgressRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+// The response of `Cluster.GetLoadProgress`.
+type GetLoadProgressResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The members that respond and are loading.
+	Nodes         []*LoadingNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLoadProgressResponse) Reset() {
+	*x = GetLoadProgressResponse{}
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLoadProgressResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLoadProgressResponse) ProtoMessage() {}
+
+func (x *GetLoadProgressResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLoadProgressResponse.ProtoReflect.Descriptor instead.
+func (*GetLoadProgressResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *GetLoadProgressResponse) GetNodes() []*LoadingNode {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// A member that is loading its data.
+type LoadingNode struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the member.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The number of tenants that it has yet to load.
+	Tenants uint64 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	// The number of their relationships that it has yet to load.
+	Relationships uint64 `protobuf:"varint,3,opt,name=relationships,proto3" json:"relationships,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadingNode) Reset() {
+	*x = LoadingNode{}
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadingNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadingNode) ProtoMessage() {}
+
+func (x *LoadingNode) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadingNode.ProtoReflect.Descriptor instead.
+func (*LoadingNode) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LoadingNode) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *LoadingNode) GetTenants() uint64 {
+	if x != nil {
+		return x.Tenants
+	}
+	return 0
+}
+
+func (x *LoadingNode) GetRelationships() uint64 {
+	if x != nil {
+		return x.Relationships
+	}
+	return 0
+}
+
 // The request for `Cluster.Join`.
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -775,7 +922,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +934,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[9]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +947,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JoinRequest) GetId() uint64 {
@@ -876,7 +1023,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +1035,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[10]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +1048,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *JoinResponse) GetClusterId() string {
@@ -947,7 +1094,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1106,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[11]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1119,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Authority) GetFingerprint() string {
@@ -1009,7 +1156,7 @@ type CreateJoinTokenRequest struct {
 
 func (x *CreateJoinTokenRequest) Reset() {
 	*x = CreateJoinTokenRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1168,7 @@ func (x *CreateJoinTokenRequest) String() string {
 func (*CreateJoinTokenRequest) ProtoMessage() {}
 
 func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[12]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1181,7 @@ func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CreateJoinTokenRequest) GetLasting() *durationpb.Duration {
@@ -1066,7 +1213,7 @@ type CreateJoinTokenResponse struct {
 
 func (x *CreateJoinTokenResponse) Reset() {
 	*x = CreateJoinTokenResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1225,7 @@ func (x *CreateJoinTokenResponse) String() string {
 func (*CreateJoinTokenResponse) ProtoMessage() {}
 
 func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[13]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1238,7 @@ func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CreateJoinTokenResponse) GetToken() string {
@@ -1130,7 +1277,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1142,7 +1289,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[14]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1155,7 +1302,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *JoinToken) GetId() string {
@@ -1188,7 +1335,7 @@ type ListJoinTokensRequest struct {
 
 func (x *ListJoinTokensRequest) Reset() {
 	*x = ListJoinTokensRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1347,7 @@ func (x *ListJoinTokensRequest) String() string {
 func (*ListJoinTokensRequest) ProtoMessage() {}
 
 func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[15]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1360,7 @@ func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 // The response of `Cluster.ListJoinTokens`.
@@ -1227,7 +1374,7 @@ type ListJoinTokensResponse struct {
 
 func (x *ListJoinTokensResponse) Reset() {
 	*x = ListJoinTokensResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1386,7 @@ func (x *ListJoinTokensResponse) String() string {
 func (*ListJoinTokensResponse) ProtoMessage() {}
 
 func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[16]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1252,7 +1399,7 @@ func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListJoinTokensResponse) GetJoinTokens() []*JoinToken {
@@ -1275,7 +1422,7 @@ type RevokeJoinTokenRequest struct {
 
 func (x *RevokeJoinTokenRequest) Reset() {
 	*x = RevokeJoinTokenRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1287,7 +1434,7 @@ func (x *RevokeJoinTokenRequest) String() string {
 func (*RevokeJoinTokenRequest) ProtoMessage() {}
 
 func (x *RevokeJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[17]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1300,7 +1447,7 @@ func (x *RevokeJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RevokeJoinTokenRequest) GetId() string {
@@ -1328,7 +1475,7 @@ type RevokeJoinTokenResponse struct {
 
 func (x *RevokeJoinTokenResponse) Reset() {
 	*x = RevokeJoinTokenResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1487,7 @@ func (x *RevokeJoinTokenResponse) String() string {
 func (*RevokeJoinTokenResponse) ProtoMessage() {}
 
 func (x *RevokeJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[18]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1500,7 @@ func (x *RevokeJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RevokeJoinTokenResponse) GetPosition() *Position {
@@ -1374,7 +1521,7 @@ type RotateAuthorityRequest struct {
 
 func (x *RotateAuthorityRequest) Reset() {
 	*x = RotateAuthorityRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1386,7 +1533,7 @@ func (x *RotateAuthorityRequest) String() string {
 func (*RotateAuthorityRequest) ProtoMessage() {}
 
 func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[19]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1546,7 @@ func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*RotateAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RotateAuthorityRequest) GetOptions() *WriteOptions {
@@ -1422,7 +1569,7 @@ type RotateAuthorityResponse struct {
 
 func (x *RotateAuthorityResponse) Reset() {
 	*x = RotateAuthorityResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1581,7 @@ func (x *RotateAuthorityResponse) String() string {
 func (*RotateAuthorityResponse) ProtoMessage() {}
 
 func (x *RotateAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[20]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1594,7 @@ func (x *RotateAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*RotateAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RotateAuthorityResponse) GetAuthority() *Authority {
@@ -1477,7 +1624,7 @@ type ImportAuthorityRequest struct {
 
 func (x *ImportAuthorityRequest) Reset() {
 	*x = ImportAuthorityRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1489,7 +1636,7 @@ func (x *ImportAuthorityRequest) String() string {
 func (*ImportAuthorityRequest) ProtoMessage() {}
 
 func (x *ImportAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[21]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1502,7 +1649,7 @@ func (x *ImportAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ImportAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ImportAuthorityRequest) GetPem() string {
@@ -1532,7 +1679,7 @@ type ImportAuthorityResponse struct {
 
 func (x *ImportAuthorityResponse) Reset() {
 	*x = ImportAuthorityResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1544,7 +1691,7 @@ func (x *ImportAuthorityResponse) String() string {
 func (*ImportAuthorityResponse) ProtoMessage() {}
 
 func (x *ImportAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[22]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1557,7 +1704,7 @@ func (x *ImportAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ImportAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ImportAuthorityResponse) GetAuthority() *Authority {
@@ -1583,7 +1730,7 @@ type ListAuthoritiesRequest struct {
 
 func (x *ListAuthoritiesRequest) Reset() {
 	*x = ListAuthoritiesRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1742,7 @@ func (x *ListAuthoritiesRequest) String() string {
 func (*ListAuthoritiesRequest) ProtoMessage() {}
 
 func (x *ListAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[23]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1755,7 @@ func (x *ListAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 // The response of `Cluster.ListAuthorities`.
@@ -1623,7 +1770,7 @@ type ListAuthoritiesResponse struct {
 
 func (x *ListAuthoritiesResponse) Reset() {
 	*x = ListAuthoritiesResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +1782,7 @@ func (x *ListAuthoritiesResponse) String() string {
 func (*ListAuthoritiesResponse) ProtoMessage() {}
 
 func (x *ListAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[24]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +1795,7 @@ func (x *ListAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListAuthoritiesResponse) GetAuthorities() []*Authority {
@@ -1671,7 +1818,7 @@ type DropAuthorityRequest struct {
 
 func (x *DropAuthorityRequest) Reset() {
 	*x = DropAuthorityRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1830,7 @@ func (x *DropAuthorityRequest) String() string {
 func (*DropAuthorityRequest) ProtoMessage() {}
 
 func (x *DropAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[25]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1843,7 @@ func (x *DropAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*DropAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DropAuthorityRequest) GetFingerprint() string {
@@ -1724,7 +1871,7 @@ type DropAuthorityResponse struct {
 
 func (x *DropAuthorityResponse) Reset() {
 	*x = DropAuthorityResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1736,7 +1883,7 @@ func (x *DropAuthorityResponse) String() string {
 func (*DropAuthorityResponse) ProtoMessage() {}
 
 func (x *DropAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[26]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1749,7 +1896,7 @@ func (x *DropAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*DropAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DropAuthorityResponse) GetPosition() *Position {
@@ -1776,7 +1923,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +1935,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[27]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +1948,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AddNodeRequest) GetId() uint64 {
@@ -1841,7 +1988,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +2000,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[28]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +2013,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 // The request for `Cluster.PromoteNode`.
@@ -1880,7 +2027,7 @@ type PromoteNodeRequest struct {
 
 func (x *PromoteNodeRequest) Reset() {
 	*x = PromoteNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +2039,7 @@ func (x *PromoteNodeRequest) String() string {
 func (*PromoteNodeRequest) ProtoMessage() {}
 
 func (x *PromoteNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[29]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +2052,7 @@ func (x *PromoteNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteNodeRequest.ProtoReflect.Descriptor instead.
 func (*PromoteNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PromoteNodeRequest) GetId() uint64 {
@@ -1924,7 +2071,7 @@ type PromoteNodeResponse struct {
 
 func (x *PromoteNodeResponse) Reset() {
 	*x = PromoteNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2083,7 @@ func (x *PromoteNodeResponse) String() string {
 func (*PromoteNodeResponse) ProtoMessage() {}
 
 func (x *PromoteNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[30]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2096,7 @@ func (x *PromoteNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteNodeResponse.ProtoReflect.Descriptor instead.
 func (*PromoteNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 // The request for `Cluster.UpdateNode`. Empty fields keep their values.
@@ -1969,7 +2116,7 @@ type UpdateNodeRequest struct {
 
 func (x *UpdateNodeRequest) Reset() {
 	*x = UpdateNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1981,7 +2128,7 @@ func (x *UpdateNodeRequest) String() string {
 func (*UpdateNodeRequest) ProtoMessage() {}
 
 func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[31]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1994,7 +2141,7 @@ func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeRequest.ProtoReflect.Descriptor instead.
 func (*UpdateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateNodeRequest) GetId() uint64 {
@@ -2034,7 +2181,7 @@ type UpdateNodeResponse struct {
 
 func (x *UpdateNodeResponse) Reset() {
 	*x = UpdateNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +2193,7 @@ func (x *UpdateNodeResponse) String() string {
 func (*UpdateNodeResponse) ProtoMessage() {}
 
 func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[32]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +2206,7 @@ func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeResponse.ProtoReflect.Descriptor instead.
 func (*UpdateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 // The request for `Cluster.RemoveNode`.
@@ -2073,7 +2220,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2232,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[33]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2245,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RemoveNodeRequest) GetId() uint64 {
@@ -2117,7 +2264,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2276,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[34]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2289,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 // The request for `Cluster.TransferLeader`.
@@ -2156,7 +2303,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2315,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[35]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2328,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TransferLeaderRequest) GetTo() uint64 {
@@ -2202,7 +2349,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2214,7 +2361,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[36]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2227,7 +2374,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TransferLeaderResponse) GetLeader() uint64 {
@@ -2248,7 +2395,7 @@ type StateHashRequest struct {
 
 func (x *StateHashRequest) Reset() {
 	*x = StateHashRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2407,7 @@ func (x *StateHashRequest) String() string {
 func (*StateHashRequest) ProtoMessage() {}
 
 func (x *StateHashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[37]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2420,7 @@ func (x *StateHashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHashRequest.ProtoReflect.Descriptor instead.
 func (*StateHashRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StateHashRequest) GetRevision() uint64 {
@@ -2296,7 +2443,7 @@ type StateHashResponse struct {
 
 func (x *StateHashResponse) Reset() {
 	*x = StateHashResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2308,7 +2455,7 @@ func (x *StateHashResponse) String() string {
 func (*StateHashResponse) ProtoMessage() {}
 
 func (x *StateHashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[38]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2468,7 @@ func (x *StateHashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHashResponse.ProtoReflect.Descriptor instead.
 func (*StateHashResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StateHashResponse) GetRevision() uint64 {
@@ -2349,7 +2496,7 @@ type GetLeaderPreferenceRequest struct {
 
 func (x *GetLeaderPreferenceRequest) Reset() {
 	*x = GetLeaderPreferenceRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2361,7 +2508,7 @@ func (x *GetLeaderPreferenceRequest) String() string {
 func (*GetLeaderPreferenceRequest) ProtoMessage() {}
 
 func (x *GetLeaderPreferenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[39]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2374,7 +2521,7 @@ func (x *GetLeaderPreferenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaderPreferenceRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaderPreferenceRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetLeaderPreferenceRequest) GetConsistency() *Consistency {
@@ -2397,7 +2544,7 @@ type GetLeaderPreferenceResponse struct {
 
 func (x *GetLeaderPreferenceResponse) Reset() {
 	*x = GetLeaderPreferenceResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2556,7 @@ func (x *GetLeaderPreferenceResponse) String() string {
 func (*GetLeaderPreferenceResponse) ProtoMessage() {}
 
 func (x *GetLeaderPreferenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[40]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2569,7 @@ func (x *GetLeaderPreferenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaderPreferenceResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaderPreferenceResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetLeaderPreferenceResponse) GetRegions() []string {
@@ -2452,7 +2599,7 @@ type SetLeaderPreferenceRequest struct {
 
 func (x *SetLeaderPreferenceRequest) Reset() {
 	*x = SetLeaderPreferenceRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +2611,7 @@ func (x *SetLeaderPreferenceRequest) String() string {
 func (*SetLeaderPreferenceRequest) ProtoMessage() {}
 
 func (x *SetLeaderPreferenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[41]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,7 +2624,7 @@ func (x *SetLeaderPreferenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaderPreferenceRequest.ProtoReflect.Descriptor instead.
 func (*SetLeaderPreferenceRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetLeaderPreferenceRequest) GetRegions() []string {
@@ -2505,7 +2652,7 @@ type SetLeaderPreferenceResponse struct {
 
 func (x *SetLeaderPreferenceResponse) Reset() {
 	*x = SetLeaderPreferenceResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2664,7 @@ func (x *SetLeaderPreferenceResponse) String() string {
 func (*SetLeaderPreferenceResponse) ProtoMessage() {}
 
 func (x *SetLeaderPreferenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[42]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2677,7 @@ func (x *SetLeaderPreferenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaderPreferenceResponse.ProtoReflect.Descriptor instead.
 func (*SetLeaderPreferenceResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetLeaderPreferenceResponse) GetPosition() *Position {
@@ -2553,7 +2700,7 @@ type ResetTimeRequest struct {
 
 func (x *ResetTimeRequest) Reset() {
 	*x = ResetTimeRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2712,7 @@ func (x *ResetTimeRequest) String() string {
 func (*ResetTimeRequest) ProtoMessage() {}
 
 func (x *ResetTimeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[43]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2725,7 @@ func (x *ResetTimeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetTimeRequest.ProtoReflect.Descriptor instead.
 func (*ResetTimeRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResetTimeRequest) GetDryRun() bool {
@@ -2616,7 +2763,7 @@ type ResetTimeResponse struct {
 
 func (x *ResetTimeResponse) Reset() {
 	*x = ResetTimeResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2628,7 +2775,7 @@ func (x *ResetTimeResponse) String() string {
 func (*ResetTimeResponse) ProtoMessage() {}
 
 func (x *ResetTimeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[44]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2641,7 +2788,7 @@ func (x *ResetTimeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetTimeResponse.ProtoReflect.Descriptor instead.
 func (*ResetTimeResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ResetTimeResponse) GetTime() *timestamppb.Timestamp {
@@ -2705,7 +2852,7 @@ type TimeFinding struct {
 
 func (x *TimeFinding) Reset() {
 	*x = TimeFinding{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +2864,7 @@ func (x *TimeFinding) String() string {
 func (*TimeFinding) ProtoMessage() {}
 
 func (x *TimeFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[45]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +2877,7 @@ func (x *TimeFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeFinding.ProtoReflect.Descriptor instead.
 func (*TimeFinding) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TimeFinding) GetKind() string {
@@ -2792,7 +2939,7 @@ type LeaseConfig struct {
 
 func (x *LeaseConfig) Reset() {
 	*x = LeaseConfig{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2951,7 @@ func (x *LeaseConfig) String() string {
 func (*LeaseConfig) ProtoMessage() {}
 
 func (x *LeaseConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[46]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2817,7 +2964,7 @@ func (x *LeaseConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseConfig.ProtoReflect.Descriptor instead.
 func (*LeaseConfig) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeaseConfig) GetLength() *durationpb.Duration {
@@ -2882,7 +3029,7 @@ type LeaseRoster struct {
 
 func (x *LeaseRoster) Reset() {
 	*x = LeaseRoster{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[47]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +3041,7 @@ func (x *LeaseRoster) String() string {
 func (*LeaseRoster) ProtoMessage() {}
 
 func (x *LeaseRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[47]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +3054,7 @@ func (x *LeaseRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRoster.ProtoReflect.Descriptor instead.
 func (*LeaseRoster) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LeaseRoster) GetAll() bool {
@@ -2935,7 +3082,7 @@ type GetLeaseConfigRequest struct {
 
 func (x *GetLeaseConfigRequest) Reset() {
 	*x = GetLeaseConfigRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[48]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2947,7 +3094,7 @@ func (x *GetLeaseConfigRequest) String() string {
 func (*GetLeaseConfigRequest) ProtoMessage() {}
 
 func (x *GetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[48]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2960,7 +3107,7 @@ func (x *GetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseConfigRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetLeaseConfigRequest) GetConsistency() *Consistency {
@@ -2983,7 +3130,7 @@ type GetLeaseConfigResponse struct {
 
 func (x *GetLeaseConfigResponse) Reset() {
 	*x = GetLeaseConfigResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[49]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3142,7 @@ func (x *GetLeaseConfigResponse) String() string {
 func (*GetLeaseConfigResponse) ProtoMessage() {}
 
 func (x *GetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[49]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3155,7 @@ func (x *GetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseConfigResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetLeaseConfigResponse) GetConfig() *LeaseConfig {
@@ -3047,7 +3194,7 @@ type SetLeaseConfigRequest struct {
 
 func (x *SetLeaseConfigRequest) Reset() {
 	*x = SetLeaseConfigRequest{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[50]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3206,7 @@ func (x *SetLeaseConfigRequest) String() string {
 func (*SetLeaseConfigRequest) ProtoMessage() {}
 
 func (x *SetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[50]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3219,7 @@ func (x *SetLeaseConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseConfigRequest.ProtoReflect.Descriptor instead.
 func (*SetLeaseConfigRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetLeaseConfigRequest) GetLength() *durationpb.Duration {
@@ -3130,7 +3277,7 @@ type SetLeaseConfigResponse struct {
 
 func (x *SetLeaseConfigResponse) Reset() {
 	*x = SetLeaseConfigResponse{}
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[51]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3289,7 @@ func (x *SetLeaseConfigResponse) String() string {
 func (*SetLeaseConfigResponse) ProtoMessage() {}
 
 func (x *SetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_cluster_proto_msgTypes[51]
+	mi := &file_portcullis_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3302,7 @@ func (x *SetLeaseConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseConfigResponse.ProtoReflect.Descriptor instead.
 func (*SetLeaseConfigResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_portcullis_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetLeaseConfigResponse) GetConfig() *LeaseConfig {
@@ -3227,7 +3374,14 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"round_trip\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\troundTrip\x12\"\n" +
 	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\x12%\n" +
 	"\x0ebehind_entries\x18\x04 \x01(\x04R\rbehindEntries\x12!\n" +
-	"\fbehind_bytes\x18\x05 \x01(\x04R\vbehindBytes\"\xfa\x01\n" +
+	"\fbehind_bytes\x18\x05 \x01(\x04R\vbehindBytes\"\x18\n" +
+	"\x16GetLoadProgressRequest\"K\n" +
+	"\x17GetLoadProgressResponse\x120\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x1a.portcullis.v1.LoadingNodeR\x05nodes\"]\n" +
+	"\vLoadingNode\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
+	"\atenants\x18\x02 \x01(\x04R\atenants\x12$\n" +
+	"\rrelationships\x18\x03 \x01(\x04R\rrelationships\"\xfa\x01\n" +
 	"\vJoinRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x16\n" +
@@ -3375,11 +3529,12 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x06LEADER\x10\x01\x12\f\n" +
 	"\bFOLLOWER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x032\xc7\x0f\n" +
+	"\aLEARNER\x10\x032\xa9\x10\n" +
 	"\aCluster\x12?\n" +
 	"\x04Init\x12\x1a.portcullis.v1.InitRequest\x1a\x1b.portcullis.v1.InitResponse\x12E\n" +
 	"\x06Status\x12\x1c.portcullis.v1.StatusRequest\x1a\x1d.portcullis.v1.StatusResponse\x12o\n" +
-	"\x14GetReplicationStatus\x12*.portcullis.v1.GetReplicationStatusRequest\x1a+.portcullis.v1.GetReplicationStatusResponse\x12?\n" +
+	"\x14GetReplicationStatus\x12*.portcullis.v1.GetReplicationStatusRequest\x1a+.portcullis.v1.GetReplicationStatusResponse\x12`\n" +
+	"\x0fGetLoadProgress\x12%.portcullis.v1.GetLoadProgressRequest\x1a&.portcullis.v1.GetLoadProgressResponse\x12?\n" +
 	"\x04Join\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponse\x12H\n" +
 	"\aAddNode\x12\x1d.portcullis.v1.AddNodeRequest\x1a\x1e.portcullis.v1.AddNodeResponse\x12T\n" +
 	"\vPromoteNode\x12!.portcullis.v1.PromoteNodeRequest\x1a\".portcullis.v1.PromoteNodeResponse\x12Q\n" +
@@ -3415,7 +3570,7 @@ func file_portcullis_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_portcullis_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_portcullis_v1_cluster_proto_goTypes = []any{
 	(NodeRole)(0),                        // 0: portcullis.v1.NodeRole
 	(*InitRequest)(nil),                  // 1: portcullis.v1.InitRequest
@@ -3427,154 +3582,160 @@ var file_portcullis_v1_cluster_proto_goTypes = []any{
 	(*GetReplicationStatusRequest)(nil),  // 7: portcullis.v1.GetReplicationStatusRequest
 	(*GetReplicationStatusResponse)(nil), // 8: portcullis.v1.GetReplicationStatusResponse
 	(*PeerReplication)(nil),              // 9: portcullis.v1.PeerReplication
-	(*JoinRequest)(nil),                  // 10: portcullis.v1.JoinRequest
-	(*JoinResponse)(nil),                 // 11: portcullis.v1.JoinResponse
-	(*Authority)(nil),                    // 12: portcullis.v1.Authority
-	(*CreateJoinTokenRequest)(nil),       // 13: portcullis.v1.CreateJoinTokenRequest
-	(*CreateJoinTokenResponse)(nil),      // 14: portcullis.v1.CreateJoinTokenResponse
-	(*JoinToken)(nil),                    // 15: portcullis.v1.JoinToken
-	(*ListJoinTokensRequest)(nil),        // 16: portcullis.v1.ListJoinTokensRequest
-	(*ListJoinTokensResponse)(nil),       // 17: portcullis.v1.ListJoinTokensResponse
-	(*RevokeJoinTokenRequest)(nil),       // 18: portcullis.v1.RevokeJoinTokenRequest
-	(*RevokeJoinTokenResponse)(nil),      // 19: portcullis.v1.RevokeJoinTokenResponse
-	(*RotateAuthorityRequest)(nil),       // 20: portcullis.v1.RotateAuthorityRequest
-	(*RotateAuthorityResponse)(nil),      // 21: portcullis.v1.RotateAuthorityResponse
-	(*ImportAuthorityRequest)(nil),       // 22: portcullis.v1.ImportAuthorityRequest
-	(*ImportAuthorityResponse)(nil),      // 23: portcullis.v1.ImportAuthorityResponse
-	(*ListAuthoritiesRequest)(nil),       // 24: portcullis.v1.ListAuthoritiesRequest
-	(*ListAuthoritiesResponse)(nil),      // 25: portcullis.v1.ListAuthoritiesResponse
-	(*DropAuthorityRequest)(nil),         // 26: portcullis.v1.DropAuthorityRequest
-	(*DropAuthorityResponse)(nil),        // 27: portcullis.v1.DropAuthorityResponse
-	(*AddNodeRequest)(nil),               // 28: portcullis.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),              // 29: portcullis.v1.AddNodeResponse
-	(*PromoteNodeRequest)(nil),           // 30: portcullis.v1.PromoteNodeRequest
-	(*PromoteNodeResponse)(nil),          // 31: portcullis.v1.PromoteNodeResponse
-	(*UpdateNodeRequest)(nil),            // 32: portcullis.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),           // 33: portcullis.v1.UpdateNodeResponse
-	(*RemoveNodeRequest)(nil),            // 34: portcullis.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),           // 35: portcullis.v1.RemoveNodeResponse
-	(*TransferLeaderRequest)(nil),        // 36: portcullis.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),       // 37: portcullis.v1.TransferLeaderResponse
-	(*StateHashRequest)(nil),             // 38: portcullis.v1.StateHashRequest
-	(*StateHashResponse)(nil),            // 39: portcullis.v1.StateHashResponse
-	(*GetLeaderPreferenceRequest)(nil),   // 40: portcullis.v1.GetLeaderPreferenceRequest
-	(*GetLeaderPreferenceResponse)(nil),  // 41: portcullis.v1.GetLeaderPreferenceResponse
-	(*SetLeaderPreferenceRequest)(nil),   // 42: portcullis.v1.SetLeaderPreferenceRequest
-	(*SetLeaderPreferenceResponse)(nil),  // 43: portcullis.v1.SetLeaderPreferenceResponse
-	(*ResetTimeRequest)(nil),             // 44: portcullis.v1.ResetTimeRequest
-	(*ResetTimeResponse)(nil),            // 45: portcullis.v1.ResetTimeResponse
-	(*TimeFinding)(nil),                  // 46: portcullis.v1.TimeFinding
-	(*LeaseConfig)(nil),                  // 47: portcullis.v1.LeaseConfig
-	(*LeaseRoster)(nil),                  // 48: portcullis.v1.LeaseRoster
-	(*GetLeaseConfigRequest)(nil),        // 49: portcullis.v1.GetLeaseConfigRequest
-	(*GetLeaseConfigResponse)(nil),       // 50: portcullis.v1.GetLeaseConfigResponse
-	(*SetLeaseConfigRequest)(nil),        // 51: portcullis.v1.SetLeaseConfigRequest
-	(*SetLeaseConfigResponse)(nil),       // 52: portcullis.v1.SetLeaseConfigResponse
-	(*timestamppb.Timestamp)(nil),        // 53: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 54: google.protobuf.Duration
-	(*WriteOptions)(nil),                 // 55: portcullis.v1.WriteOptions
-	(*Position)(nil),                     // 56: portcullis.v1.Position
-	(*Consistency)(nil),                  // 57: portcullis.v1.Consistency
+	(*GetLoadProgressRequest)(nil),       // 10: portcullis.v1.GetLoadProgressRequest
+	(*GetLoadProgressResponse)(nil),      // 11: portcullis.v1.GetLoadProgressResponse
+	(*LoadingNode)(nil),                  // 12: portcullis.v1.LoadingNode
+	(*JoinRequest)(nil),                  // 13: portcullis.v1.JoinRequest
+	(*JoinResponse)(nil),                 // 14: portcullis.v1.JoinResponse
+	(*Authority)(nil),                    // 15: portcullis.v1.Authority
+	(*CreateJoinTokenRequest)(nil),       // 16: portcullis.v1.CreateJoinTokenRequest
+	(*CreateJoinTokenResponse)(nil),      // 17: portcullis.v1.CreateJoinTokenResponse
+	(*JoinToken)(nil),                    // 18: portcullis.v1.JoinToken
+	(*ListJoinTokensRequest)(nil),        // 19: portcullis.v1.ListJoinTokensRequest
+	(*ListJoinTokensResponse)(nil),       // 20: portcullis.v1.ListJoinTokensResponse
+	(*RevokeJoinTokenRequest)(nil),       // 21: portcullis.v1.RevokeJoinTokenRequest
+	(*RevokeJoinTokenResponse)(nil),      // 22: portcullis.v1.RevokeJoinTokenResponse
+	(*RotateAuthorityRequest)(nil),       // 23: portcullis.v1.RotateAuthorityRequest
+	(*RotateAuthorityResponse)(nil),      // 24: portcullis.v1.RotateAuthorityResponse
+	(*ImportAuthorityRequest)(nil),       // 25: portcullis.v1.ImportAuthorityRequest
+	(*ImportAuthorityResponse)(nil),      // 26: portcullis.v1.ImportAuthorityResponse
+	(*ListAuthoritiesRequest)(nil),       // 27: portcullis.v1.ListAuthoritiesRequest
+	(*ListAuthoritiesResponse)(nil),      // 28: portcullis.v1.ListAuthoritiesResponse
+	(*DropAuthorityRequest)(nil),         // 29: portcullis.v1.DropAuthorityRequest
+	(*DropAuthorityResponse)(nil),        // 30: portcullis.v1.DropAuthorityResponse
+	(*AddNodeRequest)(nil),               // 31: portcullis.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),              // 32: portcullis.v1.AddNodeResponse
+	(*PromoteNodeRequest)(nil),           // 33: portcullis.v1.PromoteNodeRequest
+	(*PromoteNodeResponse)(nil),          // 34: portcullis.v1.PromoteNodeResponse
+	(*UpdateNodeRequest)(nil),            // 35: portcullis.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),           // 36: portcullis.v1.UpdateNodeResponse
+	(*RemoveNodeRequest)(nil),            // 37: portcullis.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),           // 38: portcullis.v1.RemoveNodeResponse
+	(*TransferLeaderRequest)(nil),        // 39: portcullis.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),       // 40: portcullis.v1.TransferLeaderResponse
+	(*StateHashRequest)(nil),             // 41: portcullis.v1.StateHashRequest
+	(*StateHashResponse)(nil),            // 42: portcullis.v1.StateHashResponse
+	(*GetLeaderPreferenceRequest)(nil),   // 43: portcullis.v1.GetLeaderPreferenceRequest
+	(*GetLeaderPreferenceResponse)(nil),  // 44: portcullis.v1.GetLeaderPreferenceResponse
+	(*SetLeaderPreferenceRequest)(nil),   // 45: portcullis.v1.SetLeaderPreferenceRequest
+	(*SetLeaderPreferenceResponse)(nil),  // 46: portcullis.v1.SetLeaderPreferenceResponse
+	(*ResetTimeRequest)(nil),             // 47: portcullis.v1.ResetTimeRequest
+	(*ResetTimeResponse)(nil),            // 48: portcullis.v1.ResetTimeResponse
+	(*TimeFinding)(nil),                  // 49: portcullis.v1.TimeFinding
+	(*LeaseConfig)(nil),                  // 50: portcullis.v1.LeaseConfig
+	(*LeaseRoster)(nil),                  // 51: portcullis.v1.LeaseRoster
+	(*GetLeaseConfigRequest)(nil),        // 52: portcullis.v1.GetLeaseConfigRequest
+	(*GetLeaseConfigResponse)(nil),       // 53: portcullis.v1.GetLeaseConfigResponse
+	(*SetLeaseConfigRequest)(nil),        // 54: portcullis.v1.SetLeaseConfigRequest
+	(*SetLeaseConfigResponse)(nil),       // 55: portcullis.v1.SetLeaseConfigResponse
+	(*timestamppb.Timestamp)(nil),        // 56: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 57: google.protobuf.Duration
+	(*WriteOptions)(nil),                 // 58: portcullis.v1.WriteOptions
+	(*Position)(nil),                     // 59: portcullis.v1.Position
+	(*Consistency)(nil),                  // 60: portcullis.v1.Consistency
 }
 var file_portcullis_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: portcullis.v1.StatusResponse.nodes:type_name -> portcullis.v1.Node
 	0,  // 1: portcullis.v1.Node.role:type_name -> portcullis.v1.NodeRole
 	6,  // 2: portcullis.v1.Node.lease:type_name -> portcullis.v1.Lease
-	53, // 3: portcullis.v1.Node.certificate_ends:type_name -> google.protobuf.Timestamp
+	56, // 3: portcullis.v1.Node.certificate_ends:type_name -> google.protobuf.Timestamp
 	9,  // 4: portcullis.v1.GetReplicationStatusResponse.peers:type_name -> portcullis.v1.PeerReplication
-	54, // 5: portcullis.v1.PeerReplication.round_trip:type_name -> google.protobuf.Duration
-	12, // 6: portcullis.v1.JoinResponse.authorities:type_name -> portcullis.v1.Authority
-	54, // 7: portcullis.v1.CreateJoinTokenRequest.lasting:type_name -> google.protobuf.Duration
-	55, // 8: portcullis.v1.CreateJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
-	15, // 9: portcullis.v1.CreateJoinTokenResponse.join_token:type_name -> portcullis.v1.JoinToken
-	56, // 10: portcullis.v1.CreateJoinTokenResponse.position:type_name -> portcullis.v1.Position
-	53, // 11: portcullis.v1.JoinToken.expires:type_name -> google.protobuf.Timestamp
-	15, // 12: portcullis.v1.ListJoinTokensResponse.join_tokens:type_name -> portcullis.v1.JoinToken
-	55, // 13: portcullis.v1.RevokeJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
-	56, // 14: portcullis.v1.RevokeJoinTokenResponse.position:type_name -> portcullis.v1.Position
-	55, // 15: portcullis.v1.RotateAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
-	12, // 16: portcullis.v1.RotateAuthorityResponse.authority:type_name -> portcullis.v1.Authority
-	56, // 17: portcullis.v1.RotateAuthorityResponse.position:type_name -> portcullis.v1.Position
-	55, // 18: portcullis.v1.ImportAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
-	12, // 19: portcullis.v1.ImportAuthorityResponse.authority:type_name -> portcullis.v1.Authority
-	56, // 20: portcullis.v1.ImportAuthorityResponse.position:type_name -> portcullis.v1.Position
-	12, // 21: portcullis.v1.ListAuthoritiesResponse.authorities:type_name -> portcullis.v1.Authority
-	55, // 22: portcullis.v1.DropAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
-	56, // 23: portcullis.v1.DropAuthorityResponse.position:type_name -> portcullis.v1.Position
-	57, // 24: portcullis.v1.GetLeaderPreferenceRequest.consistency:type_name -> portcullis.v1.Consistency
-	56, // 25: portcullis.v1.GetLeaderPreferenceResponse.position:type_name -> portcullis.v1.Position
-	55, // 26: portcullis.v1.SetLeaderPreferenceRequest.options:type_name -> portcullis.v1.WriteOptions
-	56, // 27: portcullis.v1.SetLeaderPreferenceResponse.position:type_name -> portcullis.v1.Position
-	55, // 28: portcullis.v1.ResetTimeRequest.options:type_name -> portcullis.v1.WriteOptions
-	53, // 29: portcullis.v1.ResetTimeResponse.time:type_name -> google.protobuf.Timestamp
-	53, // 30: portcullis.v1.ResetTimeResponse.log_time:type_name -> google.protobuf.Timestamp
-	56, // 31: portcullis.v1.ResetTimeResponse.last_correct:type_name -> portcullis.v1.Position
-	46, // 32: portcullis.v1.ResetTimeResponse.findings:type_name -> portcullis.v1.TimeFinding
-	56, // 33: portcullis.v1.ResetTimeResponse.position:type_name -> portcullis.v1.Position
-	53, // 34: portcullis.v1.TimeFinding.due:type_name -> google.protobuf.Timestamp
-	54, // 35: portcullis.v1.LeaseConfig.length:type_name -> google.protobuf.Duration
-	54, // 36: portcullis.v1.LeaseConfig.renewal:type_name -> google.protobuf.Duration
-	54, // 37: portcullis.v1.LeaseConfig.lag:type_name -> google.protobuf.Duration
-	48, // 38: portcullis.v1.LeaseConfig.roster:type_name -> portcullis.v1.LeaseRoster
-	57, // 39: portcullis.v1.GetLeaseConfigRequest.consistency:type_name -> portcullis.v1.Consistency
-	47, // 40: portcullis.v1.GetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
-	56, // 41: portcullis.v1.GetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
-	54, // 42: portcullis.v1.SetLeaseConfigRequest.length:type_name -> google.protobuf.Duration
-	54, // 43: portcullis.v1.SetLeaseConfigRequest.renewal:type_name -> google.protobuf.Duration
-	54, // 44: portcullis.v1.SetLeaseConfigRequest.lag:type_name -> google.protobuf.Duration
-	48, // 45: portcullis.v1.SetLeaseConfigRequest.roster:type_name -> portcullis.v1.LeaseRoster
-	55, // 46: portcullis.v1.SetLeaseConfigRequest.options:type_name -> portcullis.v1.WriteOptions
-	47, // 47: portcullis.v1.SetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
-	56, // 48: portcullis.v1.SetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
-	1,  // 49: portcullis.v1.Cluster.Init:input_type -> portcullis.v1.InitRequest
-	3,  // 50: portcullis.v1.Cluster.Status:input_type -> portcullis.v1.StatusRequest
-	7,  // 51: portcullis.v1.Cluster.GetReplicationStatus:input_type -> portcullis.v1.GetReplicationStatusRequest
-	10, // 52: portcullis.v1.Cluster.Join:input_type -> portcullis.v1.JoinRequest
-	28, // 53: portcullis.v1.Cluster.AddNode:input_type -> portcullis.v1.AddNodeRequest
-	30, // 54: portcullis.v1.Cluster.PromoteNode:input_type -> portcullis.v1.PromoteNodeRequest
-	32, // 55: portcullis.v1.Cluster.UpdateNode:input_type -> portcullis.v1.UpdateNodeRequest
-	34, // 56: portcullis.v1.Cluster.RemoveNode:input_type -> portcullis.v1.RemoveNodeRequest
-	36, // 57: portcullis.v1.Cluster.TransferLeader:input_type -> portcullis.v1.TransferLeaderRequest
-	38, // 58: portcullis.v1.Cluster.StateHash:input_type -> portcullis.v1.StateHashRequest
-	49, // 59: portcullis.v1.Cluster.GetLeaseConfig:input_type -> portcullis.v1.GetLeaseConfigRequest
-	51, // 60: portcullis.v1.Cluster.SetLeaseConfig:input_type -> portcullis.v1.SetLeaseConfigRequest
-	40, // 61: portcullis.v1.Cluster.GetLeaderPreference:input_type -> portcullis.v1.GetLeaderPreferenceRequest
-	42, // 62: portcullis.v1.Cluster.SetLeaderPreference:input_type -> portcullis.v1.SetLeaderPreferenceRequest
-	44, // 63: portcullis.v1.Cluster.ResetTime:input_type -> portcullis.v1.ResetTimeRequest
-	13, // 64: portcullis.v1.Cluster.CreateJoinToken:input_type -> portcullis.v1.CreateJoinTokenRequest
-	16, // 65: portcullis.v1.Cluster.ListJoinTokens:input_type -> portcullis.v1.ListJoinTokensRequest
-	18, // 66: portcullis.v1.Cluster.RevokeJoinToken:input_type -> portcullis.v1.RevokeJoinTokenRequest
-	20, // 67: portcullis.v1.Cluster.RotateAuthority:input_type -> portcullis.v1.RotateAuthorityRequest
-	22, // 68: portcullis.v1.Cluster.ImportAuthority:input_type -> portcullis.v1.ImportAuthorityRequest
-	24, // 69: portcullis.v1.Cluster.ListAuthorities:input_type -> portcullis.v1.ListAuthoritiesRequest
-	26, // 70: portcullis.v1.Cluster.DropAuthority:input_type -> portcullis.v1.DropAuthorityRequest
-	2,  // 71: portcullis.v1.Cluster.Init:output_type -> portcullis.v1.InitResponse
-	4,  // 72: portcullis.v1.Cluster.Status:output_type -> portcullis.v1.StatusResponse
-	8,  // 73: portcullis.v1.Cluster.GetReplicationStatus:output_type -> portcullis.v1.GetReplicationStatusResponse
-	11, // 74: portcullis.v1.Cluster.Join:output_type -> portcullis.v1.JoinResponse
-	29, // 75: portcullis.v1.Cluster.AddNode:output_type -> portcullis.v1.AddNodeResponse
-	31, // 76: portcullis.v1.Cluster.PromoteNode:output_type -> portcullis.v1.PromoteNodeResponse
-	33, // 77: portcullis.v1.Cluster.UpdateNode:output_type -> portcullis.v1.UpdateNodeResponse
-	35, // 78: portcullis.v1.Cluster.RemoveNode:output_type -> portcullis.v1.RemoveNodeResponse
-	37, // 79: portcullis.v1.Cluster.TransferLeader:output_type -> portcullis.v1.TransferLeaderResponse
-	39, // 80: portcullis.v1.Cluster.StateHash:output_type -> portcullis.v1.StateHashResponse
-	50, // 81: portcullis.v1.Cluster.GetLeaseConfig:output_type -> portcullis.v1.GetLeaseConfigResponse
-	52, // 82: portcullis.v1.Cluster.SetLeaseConfig:output_type -> portcullis.v1.SetLeaseConfigResponse
-	41, // 83: portcullis.v1.Cluster.GetLeaderPreference:output_type -> portcullis.v1.GetLeaderPreferenceResponse
-	43, // 84: portcullis.v1.Cluster.SetLeaderPreference:output_type -> portcullis.v1.SetLeaderPreferenceResponse
-	45, // 85: portcullis.v1.Cluster.ResetTime:output_type -> portcullis.v1.ResetTimeResponse
-	14, // 86: portcullis.v1.Cluster.CreateJoinToken:output_type -> portcullis.v1.CreateJoinTokenResponse
-	17, // 87: portcullis.v1.Cluster.ListJoinTokens:output_type -> portcullis.v1.ListJoinTokensResponse
-	19, // 88: portcullis.v1.Cluster.RevokeJoinToken:output_type -> portcullis.v1.RevokeJoinTokenResponse
-	21, // 89: portcullis.v1.Cluster.RotateAuthority:output_type -> portcullis.v1.RotateAuthorityResponse
-	23, // 90: portcullis.v1.Cluster.ImportAuthority:output_type -> portcullis.v1.ImportAuthorityResponse
-	25, // 91: portcullis.v1.Cluster.ListAuthorities:output_type -> portcullis.v1.ListAuthoritiesResponse
-	27, // 92: portcullis.v1.Cluster.DropAuthority:output_type -> portcullis.v1.DropAuthorityResponse
-	71, // [71:93] is the sub-list for method output_type
-	49, // [49:71] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	57, // 5: portcullis.v1.PeerReplication.round_trip:type_name -> google.protobuf.Duration
+	12, // 6: portcullis.v1.GetLoadProgressResponse.nodes:type_name -> portcullis.v1.LoadingNode
+	15, // 7: portcullis.v1.JoinResponse.authorities:type_name -> portcullis.v1.Authority
+	57, // 8: portcullis.v1.CreateJoinTokenRequest.lasting:type_name -> google.protobuf.Duration
+	58, // 9: portcullis.v1.CreateJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
+	18, // 10: portcullis.v1.CreateJoinTokenResponse.join_token:type_name -> portcullis.v1.JoinToken
+	59, // 11: portcullis.v1.CreateJoinTokenResponse.position:type_name -> portcullis.v1.Position
+	56, // 12: portcullis.v1.JoinToken.expires:type_name -> google.protobuf.Timestamp
+	18, // 13: portcullis.v1.ListJoinTokensResponse.join_tokens:type_name -> portcullis.v1.JoinToken
+	58, // 14: portcullis.v1.RevokeJoinTokenRequest.options:type_name -> portcullis.v1.WriteOptions
+	59, // 15: portcullis.v1.RevokeJoinTokenResponse.position:type_name -> portcullis.v1.Position
+	58, // 16: portcullis.v1.RotateAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
+	15, // 17: portcullis.v1.RotateAuthorityResponse.authority:type_name -> portcullis.v1.Authority
+	59, // 18: portcullis.v1.RotateAuthorityResponse.position:type_name -> portcullis.v1.Position
+	58, // 19: portcullis.v1.ImportAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
+	15, // 20: portcullis.v1.ImportAuthorityResponse.authority:type_name -> portcullis.v1.Authority
+	59, // 21: portcullis.v1.ImportAuthorityResponse.position:type_name -> portcullis.v1.Position
+	15, // 22: portcullis.v1.ListAuthoritiesResponse.authorities:type_name -> portcullis.v1.Authority
+	58, // 23: portcullis.v1.DropAuthorityRequest.options:type_name -> portcullis.v1.WriteOptions
+	59, // 24: portcullis.v1.DropAuthorityResponse.position:type_name -> portcullis.v1.Position
+	60, // 25: portcullis.v1.GetLeaderPreferenceRequest.consistency:type_name -> portcullis.v1.Consistency
+	59, // 26: portcullis.v1.GetLeaderPreferenceResponse.position:type_name -> portcullis.v1.Position
+	58, // 27: portcullis.v1.SetLeaderPreferenceRequest.options:type_name -> portcullis.v1.WriteOptions
+	59, // 28: portcullis.v1.SetLeaderPreferenceResponse.position:type_name -> portcullis.v1.Position
+	58, // 29: portcullis.v1.ResetTimeRequest.options:type_name -> portcullis.v1.WriteOptions
+	56, // 30: portcullis.v1.ResetTimeResponse.time:type_name -> google.protobuf.Timestamp
+	56, // 31: portcullis.v1.ResetTimeResponse.log_time:type_name -> google.protobuf.Timestamp
+	59, // 32: portcullis.v1.ResetTimeResponse.last_correct:type_name -> portcullis.v1.Position
+	49, // 33: portcullis.v1.ResetTimeResponse.findings:type_name -> portcullis.v1.TimeFinding
+	59, // 34: portcullis.v1.ResetTimeResponse.position:type_name -> portcullis.v1.Position
+	56, // 35: portcullis.v1.TimeFinding.due:type_name -> google.protobuf.Timestamp
+	57, // 36: portcullis.v1.LeaseConfig.length:type_name -> google.protobuf.Duration
+	57, // 37: portcullis.v1.LeaseConfig.renewal:type_name -> google.protobuf.Duration
+	57, // 38: portcullis.v1.LeaseConfig.lag:type_name -> google.protobuf.Duration
+	51, // 39: portcullis.v1.LeaseConfig.roster:type_name -> portcullis.v1.LeaseRoster
+	60, // 40: portcullis.v1.GetLeaseConfigRequest.consistency:type_name -> portcullis.v1.Consistency
+	50, // 41: portcullis.v1.GetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
+	59, // 42: portcullis.v1.GetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
+	57, // 43: portcullis.v1.SetLeaseConfigRequest.length:type_name -> google.protobuf.Duration
+	57, // 44: portcullis.v1.SetLeaseConfigRequest.renewal:type_name -> google.protobuf.Duration
+	57, // 45: portcullis.v1.SetLeaseConfigRequest.lag:type_name -> google.protobuf.Duration
+	51, // 46: portcullis.v1.SetLeaseConfigRequest.roster:type_name -> portcullis.v1.LeaseRoster
+	58, // 47: portcullis.v1.SetLeaseConfigRequest.options:type_name -> portcullis.v1.WriteOptions
+	50, // 48: portcullis.v1.SetLeaseConfigResponse.config:type_name -> portcullis.v1.LeaseConfig
+	59, // 49: portcullis.v1.SetLeaseConfigResponse.position:type_name -> portcullis.v1.Position
+	1,  // 50: portcullis.v1.Cluster.Init:input_type -> portcullis.v1.InitRequest
+	3,  // 51: portcullis.v1.Cluster.Status:input_type -> portcullis.v1.StatusRequest
+	7,  // 52: portcullis.v1.Cluster.GetReplicationStatus:input_type -> portcullis.v1.GetReplicationStatusRequest
+	10, // 53: portcullis.v1.Cluster.GetLoadProgress:input_type -> portcullis.v1.GetLoadProgressRequest
+	13, // 54: portcullis.v1.Cluster.Join:input_type -> portcullis.v1.JoinRequest
+	31, // 55: portcullis.v1.Cluster.AddNode:input_type -> portcullis.v1.AddNodeRequest
+	33, // 56: portcullis.v1.Cluster.PromoteNode:input_type -> portcullis.v1.PromoteNodeRequest
+	35, // 57: portcullis.v1.Cluster.UpdateNode:input_type -> portcullis.v1.UpdateNodeRequest
+	37, // 58: portcullis.v1.Cluster.RemoveNode:input_type -> portcullis.v1.RemoveNodeRequest
+	39, // 59: portcullis.v1.Cluster.TransferLeader:input_type -> portcullis.v1.TransferLeaderRequest
+	41, // 60: portcullis.v1.Cluster.StateHash:input_type -> portcullis.v1.StateHashRequest
+	52, // 61: portcullis.v1.Cluster.GetLeaseConfig:input_type -> portcullis.v1.GetLeaseConfigRequest
+	54, // 62: portcullis.v1.Cluster.SetLeaseConfig:input_type -> portcullis.v1.SetLeaseConfigRequest
+	43, // 63: portcullis.v1.Cluster.GetLeaderPreference:input_type -> portcullis.v1.GetLeaderPreferenceRequest
+	45, // 64: portcullis.v1.Cluster.SetLeaderPreference:input_type -> portcullis.v1.SetLeaderPreferenceRequest
+	47, // 65: portcullis.v1.Cluster.ResetTime:input_type -> portcullis.v1.ResetTimeRequest
+	16, // 66: portcullis.v1.Cluster.CreateJoinToken:input_type -> portcullis.v1.CreateJoinTokenRequest
+	19, // 67: portcullis.v1.Cluster.ListJoinTokens:input_type -> portcullis.v1.ListJoinTokensRequest
+	21, // 68: portcullis.v1.Cluster.RevokeJoinToken:input_type -> portcullis.v1.RevokeJoinTokenRequest
+	23, // 69: portcullis.v1.Cluster.RotateAuthority:input_type -> portcullis.v1.RotateAuthorityRequest
+	25, // 70: portcullis.v1.Cluster.ImportAuthority:input_type -> portcullis.v1.ImportAuthorityRequest
+	27, // 71: portcullis.v1.Cluster.ListAuthorities:input_type -> portcullis.v1.ListAuthoritiesRequest
+	29, // 72: portcullis.v1.Cluster.DropAuthority:input_type -> portcullis.v1.DropAuthorityRequest
+	2,  // 73: portcullis.v1.Cluster.Init:output_type -> portcullis.v1.InitResponse
+	4,  // 74: portcullis.v1.Cluster.Status:output_type -> portcullis.v1.StatusResponse
+	8,  // 75: portcullis.v1.Cluster.GetReplicationStatus:output_type -> portcullis.v1.GetReplicationStatusResponse
+	11, // 76: portcullis.v1.Cluster.GetLoadProgress:output_type -> portcullis.v1.GetLoadProgressResponse
+	14, // 77: portcullis.v1.Cluster.Join:output_type -> portcullis.v1.JoinResponse
+	32, // 78: portcullis.v1.Cluster.AddNode:output_type -> portcullis.v1.AddNodeResponse
+	34, // 79: portcullis.v1.Cluster.PromoteNode:output_type -> portcullis.v1.PromoteNodeResponse
+	36, // 80: portcullis.v1.Cluster.UpdateNode:output_type -> portcullis.v1.UpdateNodeResponse
+	38, // 81: portcullis.v1.Cluster.RemoveNode:output_type -> portcullis.v1.RemoveNodeResponse
+	40, // 82: portcullis.v1.Cluster.TransferLeader:output_type -> portcullis.v1.TransferLeaderResponse
+	42, // 83: portcullis.v1.Cluster.StateHash:output_type -> portcullis.v1.StateHashResponse
+	53, // 84: portcullis.v1.Cluster.GetLeaseConfig:output_type -> portcullis.v1.GetLeaseConfigResponse
+	55, // 85: portcullis.v1.Cluster.SetLeaseConfig:output_type -> portcullis.v1.SetLeaseConfigResponse
+	44, // 86: portcullis.v1.Cluster.GetLeaderPreference:output_type -> portcullis.v1.GetLeaderPreferenceResponse
+	46, // 87: portcullis.v1.Cluster.SetLeaderPreference:output_type -> portcullis.v1.SetLeaderPreferenceResponse
+	48, // 88: portcullis.v1.Cluster.ResetTime:output_type -> portcullis.v1.ResetTimeResponse
+	17, // 89: portcullis.v1.Cluster.CreateJoinToken:output_type -> portcullis.v1.CreateJoinTokenResponse
+	20, // 90: portcullis.v1.Cluster.ListJoinTokens:output_type -> portcullis.v1.ListJoinTokensResponse
+	22, // 91: portcullis.v1.Cluster.RevokeJoinToken:output_type -> portcullis.v1.RevokeJoinTokenResponse
+	24, // 92: portcullis.v1.Cluster.RotateAuthority:output_type -> portcullis.v1.RotateAuthorityResponse
+	26, // 93: portcullis.v1.Cluster.ImportAuthority:output_type -> portcullis.v1.ImportAuthorityResponse
+	28, // 94: portcullis.v1.Cluster.ListAuthorities:output_type -> portcullis.v1.ListAuthoritiesResponse
+	30, // 95: portcullis.v1.Cluster.DropAuthority:output_type -> portcullis.v1.DropAuthorityResponse
+	73, // [73:96] is the sub-list for method output_type
+	50, // [50:73] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_cluster_proto_init() }
@@ -3583,14 +3744,14 @@ func file_portcullis_v1_cluster_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
-	file_portcullis_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
+	file_portcullis_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_cluster_proto_rawDesc), len(file_portcullis_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   52,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	Cluster_Init_FullMethodName                 = "/portcullis.v1.Cluster/Init"
 	Cluster_Status_FullMethodName               = "/portcullis.v1.Cluster/Status"
 	Cluster_GetReplicationStatus_FullMethodName = "/portcullis.v1.Cluster/GetReplicationStatus"
+	Cluster_GetLoadProgress_FullMethodName      = "/portcullis.v1.Cluster/GetLoadProgress"
 	Cluster_Join_FullMethodName                 = "/portcullis.v1.Cluster/Join"
 	Cluster_AddNode_FullMethodName              = "/portcullis.v1.Cluster/AddNode"
 	Cluster_PromoteNode_FullMethodName          = "/portcullis.v1.Cluster/PromoteNode"
@@ -55,6 +56,8 @@ type ClusterClient interface {
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// Returns each member's replication progress as the leader sees it. Not linearizable.
 	GetReplicationStatus(ctx context.Context, in *GetReplicationStatusRequest, opts ...grpc.CallOption) (*GetReplicationStatusResponse, error)
+	// Returns the members that are still loading their data, and answer from disk meanwhile. Not linearizable.
+	GetLoadProgress(ctx context.Context, in *GetLoadProgressRequest, opts ...grpc.CallOption) (*GetLoadProgressResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 	// Adds a node as a learner before it joins. A learner receives the log but does not vote.
@@ -131,6 +134,16 @@ func (c *clusterClient) GetReplicationStatus(ctx context.Context, in *GetReplica
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetReplicationStatusResponse)
 	err := c.cc.Invoke(ctx, Cluster_GetReplicationStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) GetLoadProgress(ctx context.Context, in *GetLoadProgressRequest, opts ...grpc.CallOption) (*GetLoadProgressResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetLoadProgressResponse)
+	err := c.cc.Invoke(ctx, Cluster_GetLoadProgress_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -339,6 +352,8 @@ type ClusterServer interface {
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// Returns each member's replication progress as the leader sees it. Not linearizable.
 	GetReplicationStatus(context.Context, *GetReplicationStatusRequest) (*GetReplicationStatusResponse, error)
+	// Returns the members that are still loading their data, and answer from disk meanwhile. Not linearizable.
+	GetLoadProgress(context.Context, *GetLoadProgressRequest) (*GetLoadProgressResponse, error)
 	// Adds the calling node to the cluster as a learner. Each node ID can join only once.
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
 	// Adds a node as a learner before it joins. A learner receives the log but does not vote.
@@ -399,6 +414,9 @@ func (UnimplementedClusterServer) Status(context.Context, *StatusRequest) (*Stat
 }
 func (UnimplementedClusterServer) GetReplicationStatus(context.Context, *GetReplicationStatusRequest) (*GetReplicationStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetReplicationStatus not implemented")
+}
+func (UnimplementedClusterServer) GetLoadProgress(context.Context, *GetLoadProgressRequest) (*GetLoadProgressResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetLoadProgress not implemented")
 }
 func (UnimplementedClusterServer) Join(context.Context, *JoinRequest) (*JoinResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Join not implemented")
@@ -528,6 +546,24 @@ func _Cluster_GetReplicationStatus_Handler(srv interface{}, ctx context.Context,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).GetReplicationStatus(ctx, req.(*GetReplicationStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_GetLoadProgress_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetLoadProgressRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).GetLoadProgress(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_GetLoadProgress_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).GetLoadProgress(ctx, req.(*GetLoadProgressRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -892,6 +928,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetReplicationStatus",
 			Handler:    _Cluster_GetReplicationStatus_Handler,
+		},
+		{
+			MethodName: "GetLoadProgress",
+			Handler:    _Cluster_GetLoadProgress_Handler,
 		},
 		{
 			MethodName: "Join",

@@ -41,6 +41,8 @@ const WITHOUT_GENERATED_KEY = new Set([
   "CreateTenantApiKey",
   "CreateWebhook",
   "EraseSubject",
+  "EraseSubjects",
+  "PruneAuditLog",
   "ImportAuthority",
   "RotateApiKey",
   "RotateAuthority",

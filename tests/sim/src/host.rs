@@ -306,11 +306,14 @@ pub fn config(id: u64, folder: &Path, shape: &Shape) -> Config {
         watcher_patience: Duration::from_secs(limit::WATCHER_PATIENCE_S),
         timing: shape.timing,
         snapshot_every: shape.snapshot_every,
+        // A short log is meant to cause snapshots.
+        log_retention: Duration::ZERO,
         databases: Databases {
             log_buffer_bytes: BUFFER_BYTES,
             state_buffer_bytes: BUFFER_BYTES,
             wal_bytes: WAL_BYTES,
             opening_threads: 1,
+            loading: portcullis_storage::state::Loading::Deferred { relationships_min: 2, calls: 150 },
             // The tenants of generated histories are small, and must span many batches nevertheless.
             move_batch_rows: if shape.serves_api { 3 } else { Databases::default().move_batch_rows },
             ..Databases::default()

@@ -166,3 +166,28 @@ async fn no_event_during_an_erasure_has_the_name() -> anyhow::Result<()> {
     drop(events);
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_subjects_are_erased_together_or_not_at_all() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.node(1).client_address.clone();
+    let run = async |args: &[&str]| run_in(&[("PORTCULLIS_ENDPOINT", &endpoint)], args).await;
+    let [one, other] = ["one", "other"].map(|suffix| format!("user:{NAME}-{suffix}"));
+    // One key has both names.
+    let (both, kept) = (format!("{one}#parent@{other}"), format!("group:eng#member@{other}"));
+    for (verb, relationship) in [("create", &both), ("delete", &both), ("create", &kept)] {
+        run(&["relationship", verb, relationship]).await?.done();
+    }
+    deactivate(cluster.client(1), &one).await?;
+    run(&["audit", "erase", &one, &other]).await?.assert_refused(&[&other, "in use"]);
+    assert!(run(&["audit", "tail"]).await?.done().contains(&one));
+
+    run(&["relationship", "delete", &kept]).await?.done();
+    run(&["audit", "erase", &one, &other, "--reason", &other]).await?.assert_refused(&["leave the name out"]);
+    run(&["audit", "erase", &one, &other, &one]).await?.done();
+    wait::until_true("every file to be without the names", WAIT_TIMEOUT, async || {
+        Ok(having_the_name(&cluster.node(1).data_dir)?.is_empty())
+    })
+    .await?;
+    cluster.finish()
+}

@@ -257,10 +257,13 @@ async fn the_cli_adds_shows_and_removes_locks() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_number_of_locks_per_tenant_is_limited() -> anyhow::Result<()> {
+async fn only_system_is_limited_to_a_thousand_locks() -> anyhow::Result<()> {
     const AT_ONCE: usize = 100;
     let cluster = Cluster::start(1).await?;
-    let client = cluster.node(1).client_within(WAIT_TIMEOUT)?;
+    let other = cluster.node(1).client_within(WAIT_TIMEOUT)?;
+    let suspend = |nth: usize| other.create_lock(requests::lock("", &format!("group:g{nth}#member")));
+    stream::iter(0..=limit::LOCKS_MAX).map(suspend).buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?;
+    let client = other.for_tenant("system");
     let make = |nth: usize| client.create_lock(requests::lock("", &format!("user:u{nth}")));
     stream::iter(0..limit::LOCKS_MAX).map(make).buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?;
     let refused = make(limit::LOCKS_MAX).await.unwrap_err();

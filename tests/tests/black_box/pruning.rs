@@ -10,14 +10,14 @@ use crate::tenant_export::{assert_fails, run};
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Creates and revokes a grant, which lets the start of history advance, and returns the revision of the revocation.
-async fn churn(cluster: &Cluster) -> anyhow::Result<u64> {
+pub(crate) async fn churn(cluster: &Cluster) -> anyhow::Result<u64> {
     let id = run(cluster, "grant|user:ann|viewer|doc:a").await.done();
     let revoked = run(cluster, &format!("revoke|{}|-o|json", id.trim())).await.done();
     let revoked: serde_json::Value = serde_json::from_str(&revoked)?;
     revoked["position"]["revision"].as_u64().context("there is no revision")
 }
 
-async fn until_reached(cluster: &Cluster, gauge: &str, revision: u64) -> anyhow::Result<u64> {
+pub(crate) async fn until_reached(cluster: &Cluster, gauge: &str, revision: u64) -> anyhow::Result<u64> {
     let reached = async || Ok(cluster.node(2).gauge(gauge).await.ok().filter(|reached| *reached >= revision));
     wait::until(gauge, WAIT_TIMEOUT, reached).await
 }

@@ -11,7 +11,7 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 const READS: &str =
     "BatchCheck Check Classify Explain Export Get List Lookup Prove Read Report StateHash Status Validate Watch WhoAmI";
 /// Writes whose retry cannot return the first result, such as a new secret.
-const NOT_REPEATABLE: &str = "CreateApiKey CreateJoinToken CreateSlackWebhook CreateWebhook EraseSubject ImportAuthority RotateApiKey RotateAuthority RotateSigningKey";
+const NOT_REPEATABLE: &str = "CreateApiKey CreateJoinToken CreateSlackWebhook CreateWebhook EraseSubject EraseSubjects ImportAuthority PruneAuditLog RotateApiKey RotateAuthority RotateSigningKey";
 
 fn is_retried(method: &MethodDescriptor) -> bool {
     let options = method.input().get_field_by_name("options").map(|field| field.kind());

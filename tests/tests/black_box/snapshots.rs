@@ -22,7 +22,7 @@ const UNDER_WAY: usize = 64;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_missed_much_catches_up_by_snapshot_under_writes() -> anyhow::Result<()> {
     let _machine = schedule::busy().await;
-    let mut cluster = Cluster::start_with(3, &["--snapshot-every", EVERY]).await?;
+    let mut cluster = Cluster::start_with(3, &["--snapshot-every", EVERY, "--log-retention-s", "0"]).await?;
     make_viewer(cluster.client(1)).await?;
     let behind = cluster.followers().await?[0];
     cluster.client(behind).create_grant(may_view("alice", "early")).await?;

@@ -264,7 +264,7 @@ async fn a_watch_fails_over_without_gaps_or_duplicates() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_with(3, &["--snapshot-every", "100"]).await?;
+    let mut cluster = Cluster::start_with(3, &["--snapshot-every", "100", "--log-retention-s", "0"]).await?;
     make_viewer(cluster.client(1)).await?;
     let behind = cluster.followers().await?[0];
     let mut watch = cluster.client(behind).watch(v1::WatchRequest::default());

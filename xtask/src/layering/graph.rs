@@ -77,7 +77,9 @@ impl Graph {
         let mut ways = Vec::new();
         while let Some((package, way)) = waiting.pop_front() {
             for (kind, next) in self.dependencies(package) {
-                if kind == DependencyKind::Normal && seen.insert(&next.id) {
+                // imbl only sorts with a fixed seed. The workspace's other users of rand_core turn on its entropy source.
+                let is_inert = package.name == "imbl" && next.name == "rand_core";
+                if kind == DependencyKind::Normal && !is_inert && seen.insert(&next.id) {
                     let mut longer = way.clone();
                     longer.push(&next.name);
                     waiting.push_back((next, longer));

@@ -79,6 +79,8 @@ services! {
         prove_consistency;
         list_signing_keys;
         rotate_signing_key;
+        erase_subjects;
+        prune_audit_log;
         erase_subject;
         witness_head;
         list_leaves_with_name;
@@ -103,6 +105,7 @@ services! {
         init;
         status;
         get_replication_status;
+        get_load_progress;
         join;
         add_node;
         promote_node;

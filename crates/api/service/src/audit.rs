@@ -1,6 +1,7 @@
 //! `portcullis.v1.Audit`.
 
 pub(crate) mod erasure;
+mod pruning;
 mod records;
 mod signing;
 pub(crate) mod tls_migration;
@@ -47,7 +48,7 @@ impl Service {
         let call = Call::streamed(self, request).await?;
         let log = self.log(&call, call.message.consistency.as_ref()).await?;
         let since = match call.message.from {
-            None => Since::Index(0),
+            None => Since::Index(log.evidence.floor().index),
             Some(From::Index(index)) => Since::Index(index),
             Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
             Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time)?),
@@ -120,7 +121,18 @@ impl Service {
         &self,
         request: Request<v1::EraseSubjectRequest>,
     ) -> Result<v1::EraseSubjectResponse, Error> {
-        erasure::erase(Call::new(self, request).await?).await
+        let (call, message) = Call::new(self, request).await?.split();
+        let v1::EraseSubjectRequest { subject, options, cursor, forget_not_before } = message;
+        let message = v1::EraseSubjectsRequest { subjects: vec![subject], options, cursor, forget_not_before };
+        erasure::erase(&call, "subject", &message).await
+    }
+
+    pub async fn erase_subjects(
+        &self,
+        request: Request<v1::EraseSubjectsRequest>,
+    ) -> Result<v1::EraseSubjectResponse, Error> {
+        let call = Call::new(self, request).await?;
+        erasure::erase(&call, "subjects", &call.message).await
     }
 
     pub async fn list_leaves_with_name(
@@ -131,7 +143,7 @@ impl Service {
         let subject = wire::field("subject", &call.message.subject)?;
         let log = self.log(&call, None).await?.evidence;
         let search = || {
-            let from = log.first(Since::Index(call.message.from))?;
+            let from = log.first(Since::Index(call.message.from.max(log.floor().index)))?;
             let size = log.size_of(None)?;
             let count = usize::try_from(size - from).map_or(SEARCHED_MAX, |left| left.min(SEARCHED_MAX));
             let next = Some(from + count as u64).filter(|next| *next < size);
@@ -263,6 +275,7 @@ fn refused(problem: &AuditLogError) -> Error {
         AuditLogError::LeafMissing { .. } => reason::LEAF_NOT_FOUND.error(problem.to_string()),
         AuditLogError::TreeSmaller { .. } => reason::TREE_SMALLER.error(problem.to_string()),
         AuditLogError::Pruned { .. } => reason::CHANGES_PRUNED.error(problem.to_string()),
+        AuditLogError::LeavesPruned { .. } => reason::LEAVES_PRUNED.error(problem.to_string()),
         AuditLogError::Backwards { .. } => error::invalid("from", &problem.to_string()),
         AuditLogError::View(problem) => error::view(problem),
     }

@@ -52,17 +52,25 @@ impl From<ResponseError> for Error {
     }
 }
 
-/// Writes the leaves from index `from` up to `to` or the end, and returns the head that signs them.
+/// Writes the leaves from index `from` up to `to` or the end. Zero stands for the first leaf that has not been pruned. Returns the
+/// index of the first, and the head that signs them.
 pub async fn write<E: From<ResponseError> + Send + 'static>(
     io: &mut dyn Io<E>,
     (from, to): (u64, Option<u64>),
     with_records: bool,
-) -> Result<v1::TreeHead, E> {
+) -> Result<(u64, v1::TreeHead), E> {
+    let from = if from == 0 { first_leaf(io).await? } else { from };
     let mut writer = Writer { io, opened: HashSet::new(), needs_erasure: false };
     let (head, before) =
         if with_records { writer.leaves_and_records(from, to).await? } else { writer.leaves(from, to, None).await? };
     writer.line(export::last_line(&head.checkpoint, &hashes(&before)?)).await?;
-    Ok(head)
+    Ok((from, head))
+}
+
+async fn first_leaf<E: From<ResponseError> + Send + 'static>(io: &dyn Io<E>) -> Result<u64, E> {
+    let mut messages = io.read_leaves(v1::ReadLeavesRequest::default()).await?;
+    let first = messages.try_next().await?.ok_or(ResponseError::Ended("leaf"))?;
+    Ok(first.next_index.saturating_sub(first.leaves.len() as u64))
 }
 
 /// Joins the parts of large records, so that each message holds only whole ones.

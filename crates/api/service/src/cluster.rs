@@ -58,6 +58,20 @@ impl Service {
         Ok(report.as_ref().map(replication).unwrap_or_default())
     }
 
+    pub async fn get_load_progress(
+        &self,
+        request: Request<v1::GetLoadProgressRequest>,
+    ) -> Result<v1::GetLoadProgressResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let loading = call.node.monitor().loading_members().await.into_iter();
+        let nodes = loading.map(|(id, left)| v1::LoadingNode {
+            id: id.0,
+            tenants: left.tenants,
+            relationships: left.relationships,
+        });
+        Ok(v1::GetLoadProgressResponse { nodes: nodes.collect() })
+    }
+
     pub async fn join(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
         self.admit_node(request, true).await
     }

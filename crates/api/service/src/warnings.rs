@@ -288,7 +288,7 @@ impl<'a> Warnings<'a> {
         }
     }
 
-    /// One page holds all locks. A tenant may have millions of grants, of which a page is a sample.
+    /// A tenant may have very many locks and grants, of which a page is a sample.
     async fn read_locks_and_grants(&mut self, tenant: &dyn Tenant) -> Result<(), String> {
         for lock in tenant.locks(v1::ListLocksRequest::default()).await?.locks {
             if self.others.len() <= WARNINGS_MAX {

@@ -200,6 +200,8 @@ faults! {
     KeyLockIgnored,
     /// Scans step over every deleted row that RocksDB has not compacted.
     ScanTombstones,
+    /// A tenant that is loaded in the background misses the first deleted relationship of each change.
+    LoadDropsDeletion,
     /// A write overtakes other tenants' entries once it is committed, although it is not visible yet.
     DelayedBeforeVisible,
     /// A node without a lease overtakes other tenants' entries before it has those up to its read index.

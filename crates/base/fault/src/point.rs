@@ -112,6 +112,8 @@ points! {
     Plain StateBatchWritten = "state.batch.written",
     /// A batch is published to readers, but the leases have not been notified.
     Plain StateViewPublished = "state.view.published",
+    /// A load in the background has read its tenant, and has yet to add the later changes.
+    Plain StateLoadScanned = "state.load.scanned",
     /// The leases know of a batch, but its writers have no reply yet.
     Plain StateBeforeAnswers = "state.before-answers",
 

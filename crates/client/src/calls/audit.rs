@@ -77,6 +77,23 @@ impl Client {
         rotate_signing_key: Audit, RotateSigningKeyRequest => RotateSigningKeyResponse, once
     );
     method!(
+        /// Takes the next step of pruning the audit log.
+        ///
+        /// # Errors
+        ///
+        /// `NOT_PRUNABLE` unless the export covers the leaves and their records are pruned. Also the
+        /// [common errors](Error#common-errors).
+        prune_audit_log: Audit, PruneAuditLogRequest => PruneAuditLogResponse, once
+    );
+    method!(
+        /// Like [`Self::erase_subject`], for several subjects that share the scans.
+        ///
+        /// # Errors
+        ///
+        /// `SUBJECT_IN_USE` if any of them still has data. Also the [common errors](Error#common-errors).
+        erase_subjects: Audit, EraseSubjectsRequest => EraseSubjectResponse, once
+    );
+    method!(
         /// Erases the next batch of personal data of a subject that has no remaining access.
         ///
         /// # Errors

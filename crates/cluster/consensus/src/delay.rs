@@ -149,6 +149,10 @@ impl Group {
             let visible_at = Instant::now();
             loop {
                 let wait = applying.until_slow().min(BACKLOG.saturating_sub(visible_at.elapsed()));
+                if self.leases.is_catching_up() {
+                    tokio::time::sleep(BACKLOG).await;
+                    continue;
+                }
                 // Until the commit arrives, this log may lack the entry, or have another leader's in its place.
                 if wait.is_zero() && self.leases.committed_index() >= index {
                     return;

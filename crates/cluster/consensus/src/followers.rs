@@ -32,6 +32,8 @@ pub(crate) struct Follower {
     pub(crate) is_reverted: bool,
     /// When the follower last replied to a heartbeat.
     pub(crate) replied_at: Option<Instant>,
+    /// Until then, its silence counts from this time.
+    pub(crate) awaited_since: Option<Instant>,
     pub(crate) snapshot_pieces: u64,
     /// Set from the start of a snapshot until the follower has caught up.
     pub(crate) catch_up: Option<CatchUp>,

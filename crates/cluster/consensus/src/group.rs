@@ -31,8 +31,7 @@ use crate::delay::Reached;
 use crate::error::{AnswerError, CallError, ReadError};
 use crate::followers::Followers;
 use crate::hold_off::ElectionHoldOff;
-use crate::leases::{LeaseMessage, LeaseStatus, Leases, Origin, Unsettled, View, drive};
-use crate::log_sizes::LogSizes;
+use crate::leases::{LeaseMessage, LeaseStatus, Leases, Origin, Unsettled, View, backlog, drive};
 use crate::log_store::{self, LogStore, leased};
 use crate::membership::{self, MembershipError};
 use crate::network::Network;
@@ -71,6 +70,8 @@ pub struct Options {
     pub timing: Timing,
     /// The number of entries between two snapshots, and the number of entries retained before the latest snapshot.
     pub snapshot_every: u64,
+    /// How long a leader keeps the log for a silent member.
+    pub log_retention: Duration,
 }
 
 pub struct Parts {
@@ -118,7 +119,6 @@ pub struct Group {
     pub(crate) speculator: Arc<Speculator>,
     pub(crate) overtaker: Arc<Overtaker>,
     pub(crate) followers: Arc<Followers>,
-    pub(crate) log_sizes: Arc<LogSizes>,
     pub(crate) retained_bytes_max: AtomicU64,
     pub(crate) tables: SstFiles,
     pub(crate) reader: portcullis_storage::state::Reader,
@@ -145,8 +145,8 @@ impl Group {
             let gate = Arc::new(gate);
             let config = config(&options).validate().map_err(|error| StartError::Timing(error.to_string()))?;
             let (published, shown) = watch::channel(store.applied().map_or(0, |id| id.index));
-            let origin =
-                origin(options.me, &log, &store, faults).map_err(|error| StartError::Unreadable(error.to_string()))?;
+            let origin = origin(options.me, &log, &store, options.snapshot_every, faults)
+                .map_err(|error| StartError::Unreadable(error.to_string()))?;
             let leases = Leases::new(origin, Arc::clone(&clock), Arc::clone(&transport), points);
             let speculator = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
             let overtaker = Arc::new(Overtaker::new(Arc::clone(&leases), store.reader()));
@@ -157,7 +157,6 @@ impl Group {
             let tables = log.tables();
             let followers = Arc::<Followers>::default();
             let log_store = LogStore::new(log, Arc::clone(&leases));
-            let log_sizes = Arc::clone(&log_store.sizes);
             let tiebreak = Arc::new(Tiebreak::new(me, options.timing.round_trip_max()));
             let network = Network {
                 me,
@@ -192,13 +191,13 @@ impl Group {
                 speculator,
                 overtaker,
                 followers,
-                log_sizes,
                 retained_bytes_max: retention::RETAINED_BYTES_MAX.into(),
                 tables,
                 reader,
                 snapshot_counts,
             });
-            tokio::spawn(retention::purge_periodically(Arc::downgrade(&group), options.snapshot_every));
+            tokio::spawn(retention::purge_periodically(Arc::downgrade(&group), options));
+            tokio::spawn(state_machine::load_while_idle(Arc::downgrade(&group)));
             Ok(group)
         };
         Runtime::scope(seed, started).boxed()
@@ -317,6 +316,7 @@ impl Group {
             let response = match request {
                 Request::Append(append) => {
                     self.leases.helps();
+                    self.leases.offered(append.committed.map_or(0, |committed| committed.index));
                     let request = convert::append(&append)?;
                     let last = convert::last_id(&request);
                     let answer = self.raft.append_entries(request).await.map_err(stopped)?;
@@ -540,7 +540,8 @@ impl Group {
 }
 
 /// Loads a node's initial lease state.
-pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io::Result<Origin> {
+pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, snapshot_every: u64, faults: Faults) -> io::Result<Origin> {
+    let long_backlog_bytes = backlog::long_bytes(snapshot_every);
     let applied = store.applied().map(leased).unwrap_or_default();
     let reader = store.reader();
     Ok(Origin {
@@ -548,7 +549,8 @@ pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io
         incarnation: log.incarnation(),
         term: log.vote().map_or(0, |vote| vote.term),
         applied,
-        entries: log_store::registered(log, applied.index)?,
+        tail: log_store::tail(log, applied.index, long_backlog_bytes)?,
+        long_backlog_bytes,
         state: Arc::clone(&reader.view()),
         configured: state_machine::configured(&reader)?,
         faults,

@@ -7,6 +7,7 @@
 //!
 //! Entries are applied only once they are visible, so the state never contains anything that must not be served.
 
+pub(crate) mod backlog;
 mod commit;
 mod direct;
 pub(crate) mod drive;
@@ -19,6 +20,7 @@ mod status;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -37,10 +39,12 @@ use tokio::sync::{Notify, watch};
 use crate::clock::Clock;
 use crate::contact::Contact;
 use crate::delay::Applying;
+use crate::log_sizes::LogSizes;
 use crate::transport::Transport;
 use crate::types::{Acked, Peer};
 use crate::verdict::Verdict;
 
+use backlog::Tail;
 pub use direct::Awaited;
 use direct::ForwardedWrites;
 pub(crate) use direct::Listing;
@@ -68,6 +72,10 @@ pub(crate) struct Leases {
     pub(crate) contact: Contact,
     pub(crate) verdict: Verdict,
     pub(crate) applying: Applying,
+    pub(crate) sizes: LogSizes,
+    /// The highest index that any leader has reported as committed.
+    leader_commit: AtomicU64,
+    long_backlog_bytes: u64,
     core: Mutex<Core>,
     shown: PublishedReadState,
     /// The highest index that this node knows to be visible.
@@ -115,6 +123,7 @@ struct Core {
     dropped: Epoch,
     /// The tail of the log: all unapplied entries and some applied ones.
     entries: imbl::Vector<Arc<Pending>>,
+    catching_up: Option<backlog::CatchingUp>,
     state: Arc<state::View>,
     /// Why the last lease request was refused.
     refusal: Option<Refusal>,
@@ -158,8 +167,8 @@ pub(crate) struct Origin {
     pub(crate) term: u64,
     /// The last applied entry. Only visible entries are ever applied.
     pub(crate) applied: Position,
-    /// The entries after `applied`, each with its command if it has one.
-    pub(crate) entries: Vec<(Position, Option<Bytes>)>,
+    pub(crate) tail: Tail,
+    pub(crate) long_backlog_bytes: u64,
     pub(crate) state: Arc<state::View>,
     pub(crate) configured: Configured,
     pub(crate) faults: Faults,
@@ -172,15 +181,15 @@ impl Leases {
         transport: Arc<dyn Transport>,
         points: Points,
     ) -> Arc<Self> {
-        let Origin { me, incarnation, term, applied, entries, state, configured, faults } = origin;
+        let Origin { me, incarnation, term, applied, tail, long_backlog_bytes, state, configured, faults } = origin;
+        let Tail { positions, entries: known, is_long, sizes, .. } = tail;
         let log = LogShape::ending_at(applied);
         let mut holder = Holder::new(me.0, incarnation, log, Epoch(term), applied.index, applied.index);
-        let mut known = imbl::Vector::new();
         holder = holder.with_mutants(faults);
-        for (position, command) in entries {
+        for position in positions {
             holder.appended(position);
-            known.push_back(Pending::new(position, command));
         }
+        let target = holder.registration().entry.index;
         if faults.has(Fault::ServeAboveVisible) {
             holder.declared(holder.registration().entry.index);
         }
@@ -201,6 +210,7 @@ impl Leases {
             configuration,
             dropped: Epoch(0),
             entries: known,
+            catching_up: is_long.then(|| backlog::CatchingUp { target, since: clock.read() }),
             state,
             refusal: None,
             agreement: Agreement::default(),
@@ -224,6 +234,9 @@ impl Leases {
             contact: Contact::new(),
             verdict: Verdict::default(),
             applying: Applying::default(),
+            sizes,
+            leader_commit: AtomicU64::new(0),
+            long_backlog_bytes,
             core: Mutex::new(core),
             visible,
             inferred_commit: watch::Sender::new(None),
@@ -295,6 +308,7 @@ impl Leases {
     pub(crate) fn appended(&self, entries: &[(Position, Option<Bytes>)], leader: Option<u64>) {
         let mut core = self.core();
         let now = self.clock.read();
+        let had_lease = core.holder.expiry().is_some_and(|expiry| expiry.holds(&now));
         let mut registered = None;
         if let Some((first, _)) =
             entries.first().filter(|(first, _)| core.holder.registration().entry.index + 1 < first.index)
@@ -316,6 +330,7 @@ impl Leases {
             core.entries.push_back(entry);
         }
         let Some(registered) = registered else { return };
+        self.bound_backlog(&mut core, entries[0].0.index, had_lease, now);
         core.syncs.0.get_or_insert(now);
         if !self.faults.has(Fault::AckBeforeRegister) {
             self.show(&core, true);
@@ -362,9 +377,18 @@ impl Leases {
         let mut core = self.core();
         core.leader = None;
         core.holder.truncated_after(index);
+        let mut removed = None;
         while core.entries.back().is_some_and(|entry| entry.position().index > index) {
-            core.entries.pop_back();
+            removed = core.entries.pop_back();
         }
+        // A placeholder may also stand for entries that remain.
+        let last = core.holder.registration().entry;
+        let known = core.entries.back().map_or(0, |entry| entry.position().index).max(core.state.revision.0);
+        if let Some(placeholder) = removed.filter(|_| known < last.index) {
+            let shortened = Pending::folded(last, core.state.revision.0, [&placeholder].into_iter());
+            core.entries.push_back(shortened);
+        }
+        self.note_progress(&mut core);
         self.show(&core, true);
     }
 
@@ -433,6 +457,7 @@ impl Leases {
         let base = state.revision.0;
         core.holder.published(base);
         core.state = state;
+        self.note_progress(core);
         while core.commits.front().is_some_and(|(index, _)| *index <= base) {
             core.commits.pop_front();
         }
@@ -460,7 +485,10 @@ impl Leases {
         core.holder.installed(last);
         // The individual entries that the snapshot covers beyond the log are unknown.
         core.entries.retain(|entry| entry.position().index > last.index);
-        core.entries.push_front(Pending::unknown(last));
+        // A later placeholder already stands for them.
+        if core.entries.front().is_none_or(|entry| entry.position().index == last.index + 1) {
+            core.entries.push_front(Pending::unknown(last));
+        }
         self.applied_within(&mut core, state, Some(configured));
         self.note_visible(&core);
     }
@@ -487,7 +515,7 @@ impl Leases {
             entries: self.pending(core),
             overlay: Mutex::default(),
         };
-        self.shown.show(is_new.then(view), core.holder.expiry());
+        self.shown.show(is_new.then(view), core.holder.expiry().filter(|_| core.catching_up.is_none()));
     }
 
     /// Returns the entries that reads must take into account.

@@ -1,9 +1,9 @@
-//! Running totals of entry sizes, to report how many bytes a follower lacks without reading the log.
+//! Running totals of entry sizes, to know the size of a part of the log without reading it.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-/// The sizes of the entries that this process has appended and not yet purged.
+/// The sizes of the entries in the log. Those that were applied before this process started are estimates.
 #[derive(Default)]
 pub(crate) struct LogSizes {
     entries: Mutex<VecDeque<Extent>>,
@@ -43,6 +43,19 @@ impl LogSizes {
         first.zip(entries.back()).map_or(0, |(first, last)| last.end - first.start)
     }
 
+    /// The bytes of the entries after one index, up to another.
+    pub(crate) fn bytes_between(&self, after: u64, upto: u64) -> u64 {
+        self.bytes_after(Some(after)).saturating_sub(self.bytes_after(Some(upto)))
+    }
+
+    /// The last entry that begins more than `bytes` before the end of the entry `upto`.
+    pub(crate) fn last_beyond(&self, upto: u64, bytes: u64) -> Option<u64> {
+        let entries = self.entries();
+        let end = entries.get(entries.partition_point(|entry| entry.index <= upto).checked_sub(1)?)?.end;
+        let beyond = entries.partition_point(|entry| entry.start + bytes < end);
+        Some(entries.get(beyond.checked_sub(1)?)?.index)
+    }
+
     fn entries(&self) -> MutexGuard<'_, VecDeque<Extent>> {
         self.entries.lock().expect("INVARIANT: nothing panics while holding the sizes")
     }
@@ -61,5 +74,13 @@ mod tests {
         assert_eq!(sizes.bytes_after(Some(5)), 210);
         sizes.purged(6);
         assert_eq!(sizes.bytes_after(None), 200);
+    }
+
+    #[test]
+    fn a_part_of_the_log_is_bounded_in_bytes() {
+        let sizes = LogSizes::default();
+        sizes.appended((1..=9).map(|index| (index, 10)));
+        assert_eq!([sizes.bytes_between(2, 6), sizes.bytes_between(6, 2)], [40, 0]);
+        assert_eq!([25, 30, 60].map(|bytes| sizes.last_beyond(6, bytes)), [Some(4), Some(3), None]);
     }
 }

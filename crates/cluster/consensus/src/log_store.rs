@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::convert::{self, log_id, position, vote, wire_vote};
 use crate::leases::Leases;
-use crate::log_sizes::LogSizes;
+use crate::leases::backlog::Tail;
 use crate::peer::{Position, WireVote};
 use crate::types::{Entry, LogId, Proposal, Types, Vote};
 
@@ -24,18 +24,19 @@ use crate::types::{Entry, LogId, Proposal, Types, Vote};
 pub(crate) const READ_BYTES_MAX: usize = 32 * 1_024;
 /// How many entries are fetched from the log at a time, at most. Their size is not known beforehand.
 const FETCH_ENTRIES_MAX: u64 = 64;
+/// The same at a start.
+const TAIL_STEP: u8 = 32;
 
 /// A group's log store, which is also its log reader. Cheap to clone; all clones share one log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: log::Log,
     leases: Arc<Leases>,
-    pub(crate) sizes: Arc<LogSizes>,
 }
 
 impl LogStore {
     pub(crate) fn new(log: log::Log, leases: Arc<Leases>) -> Self {
-        Self { log, leases, sizes: Arc::default() }
+        Self { log, leases }
     }
 
     pub(crate) fn last_index(&self) -> Option<u64> {
@@ -148,7 +149,7 @@ impl RaftLogStorage<Types> for LogStore {
             log::Entry { id, payload: convert::payload(&entry).into() }
         };
         let entries: Vec<log::Entry> = entries.into_iter().map(stored).collect();
-        self.sizes.appended(entries.iter().map(|entry| (entry.id.index, entry.payload.len())));
+        self.leases.sizes.appended(entries.iter().map(|entry| (entry.id.index, entry.payload.len())));
         // openraft issues votes and appends in the order in which it decided on them. So this is the vote under which
         // it accepted these entries, and any newer vote reaches the disk after them.
         let vote = self.log.vote().filter(|vote| vote.committed);
@@ -186,7 +187,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, id: LogId) -> io::Result<()> {
         let id = stored_id(&id);
         self.leases.purged(leased(id));
-        self.sizes.purged(id.index);
+        self.leases.sizes.purged(id.index);
         self.leases.points.wait(Point::LogPurgeBefore).await;
         flushed(|done| self.log.purge(id, done)).await?;
         self.leases.points.wait(Point::LogPurgeDone).await;
@@ -216,10 +217,22 @@ fn command(entry: &Entry) -> Option<Bytes> {
 }
 
 /// Returns the entries after `applied`, which are registered at startup.
-pub(crate) fn registered(log: &log::Log, applied: u64) -> io::Result<Vec<(portcullis_lease::Position, Option<Bytes>)>> {
-    let later = log.entries(applied + 1..u64::MAX)?;
-    let registered = later.into_iter().map(|stored| Ok((leased(stored.id), command(&loaded_entry(&stored)?))));
-    registered.collect()
+pub(crate) fn tail(log: &log::Log, applied: u64, long_bytes: u64) -> io::Result<Tail> {
+    let mut tail = Tail::default();
+    let log::Bounds { purged, last } = log.bounds();
+    let end = last.map_or(0, |last| last.index + 1);
+    // Reading the applied entries would slow the start, so they count with an even share of the log's files.
+    let first = purged.map_or(0, |purged| purged.index + 1);
+    let stats = log.stats().read();
+    let share = stats.sst_bytes.unwrap_or(0) / end.saturating_sub(first).max(1);
+    tail.sizes.appended((first..end.min(applied + 1)).map(|index| (index, usize::try_from(share).unwrap_or(0))));
+    for start in (first.max(applied + 1)..end).step_by(TAIL_STEP.into()) {
+        for stored in log.entries(start..start + u64::from(TAIL_STEP))? {
+            tail.sizes.appended([(stored.id.index, stored.payload.len())]);
+            tail.push(leased(stored.id), command(&loaded_entry(&stored)?), long_bytes);
+        }
+    }
+    Ok(tail)
 }
 
 fn loaded_entry(stored: &log::Entry) -> io::Result<Entry> {

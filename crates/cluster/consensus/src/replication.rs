@@ -50,7 +50,7 @@ impl Group {
         let matched = metrics.replication.as_ref()?;
         let peer = |(id, _): (&u64, _)| {
             let acknowledged = matched.get(id).copied().flatten().map(|id| id.index);
-            let behind_bytes = self.log_sizes.bytes_after(acknowledged);
+            let behind_bytes = self.leases.sizes.bytes_after(acknowledged);
             self.followers.with(metrics.current_term, *id, |follower| PeerProgress {
                 id: NodeId(*id),
                 votes: metrics.membership_config.voter_ids().any(|voter| voter == *id),

@@ -1,7 +1,8 @@
 //! Decides how much of the log is kept.
 //!
-//! A node keeps `snapshot-every` entries before its latest snapshot. A leader also keeps those that a member needs after the
-//! snapshot that it receives. openraft's own policy would purge them, and under steady writes the member would never catch up.
+//! A node takes a snapshot after `snapshot-every` entries or [`SPAN_BYTES`], and keeps as much before it. A leader also keeps what
+//! a member still needs, unless that is too much or the member has long been silent. openraft's own policy would purge those entries:
+//! a restart would cost a snapshot, and under steady writes a member that receives one would never catch up.
 //! An erasure [purges](crate::purge) regardless.
 
 use std::sync::Weak;
@@ -13,22 +14,26 @@ use portcullis_model::NodeId;
 use tokio::time::Instant;
 
 use crate::followers::Follower;
-use crate::group::Group;
+use crate::group::{Group, Options};
 use crate::snapshot::run_blocking;
 
-/// The size of the log up to which it is kept for a member.
+/// The size of the entries between two snapshots, and of those that are kept before the latest.
+const SPAN_BYTES: u64 = 256 * 1_024 * 1_024;
+/// The size of the log up to which it is kept for a member, unless a snapshot would be larger still.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 2 * 1_024 * 1_024 * 1_024;
-/// How long the log is kept for a silent member. It may answer nothing while it loads a large snapshot.
+/// How long the log is kept at least for a silent member that receives a snapshot.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_mins(10);
 const PURGE_EVERY: Duration = Duration::from_millis(100);
 /// The smallest purge. Each costs a sync and a range deletion.
 const PURGE_ENTRIES_MIN: u64 = 1_024;
+const PURGE_BYTES_MIN: u64 = SPAN_BYTES / 8;
 const FLUSHED_INLINE_BYTES_MAX: u64 = 48 * 1_024 * 1_024;
 
 impl Group {
     /// Keeps no more log for a member than the disk has left to spare.
     pub fn limit_retained_log(&self, spare_bytes: u64) {
-        self.retained_bytes_max.store(spare_bytes.min(RETAINED_BYTES_MAX), Ordering::Relaxed);
+        let state_bytes = self.reader.stats().sst_bytes.unwrap_or(0);
+        self.retained_bytes_max.store(spare_bytes.min(RETAINED_BYTES_MAX.max(state_bytes)), Ordering::Relaxed);
     }
 
     /// On the leader, returns the members that need more than one snapshot to catch up.
@@ -40,45 +45,59 @@ impl Group {
     }
 
     /// A snapshot holds up `apply` while it flushes the state's write buffer, so a large one is flushed just before.
-    async fn flush_before_snapshot(&self, every: u64) {
+    async fn snapshot_if_due(&self, every: u64) {
         let [applied, snapshot] = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             [metrics.last_applied, metrics.snapshot].map(|id| id.map_or(0, |id| id.index))
         };
-        if applied.saturating_sub(snapshot) >= every - every / 10
-            && self.reader.stats().memtable_bytes > Some(FLUSHED_INLINE_BYTES_MAX)
-        {
+        let is_due = self.leases.sizes.bytes_between(snapshot, applied) >= SPAN_BYTES;
+        let is_near = is_due || applied.saturating_sub(snapshot) >= every - every / 10;
+        let flushes = is_near && self.reader.stats().memtable_bytes > Some(FLUSHED_INLINE_BYTES_MAX);
+        if flushes {
             let reader = self.reader.clone();
             // The snapshot reports a failure.
             _ = run_blocking(move || reader.flush()).await;
+        }
+        if is_due || flushes {
             _ = self.raft.trigger().snapshot().await;
         }
     }
 
     /// Returns the last entry to purge, if enough can be, and gives up on the members that are too far before it.
-    fn plan_purge(&self, kept: u64) -> Option<u64> {
+    fn plan_purge(&self, &Options { snapshot_every: kept, log_retention, .. }: &Options) -> Option<u64> {
+        let sizes = &self.leases.sizes;
         let metrics = self.raft.metrics().borrow_watched().clone();
         let snapshot = metrics.snapshot?.index;
-        let mut upto = snapshot.checked_sub(kept);
+        let mut upto = snapshot.checked_sub(kept).max(sizes.last_beyond(snapshot, SPAN_BYTES));
         // A transfer is known here only from its first answer, which may follow a purge.
-        if let Some(purged) = metrics.purged {
-            self.followers.purge_despite_catch_up(purged.index);
+        let purged = metrics.purged.map(|id| id.index);
+        if let Some(purged) = purged {
+            self.followers.purge_despite_catch_up(purged);
         }
         let mut too_far = Vec::new();
         for (id, matched) in metrics.replication.iter().flatten() {
             let matched = matched.map(|id| id.index);
-            let needed =
-                |follower: &mut Follower| needed_after(follower, matched.unwrap_or(0), snapshot, Instant::now());
-            let needed = self.followers.with(metrics.current_term, *id, needed);
-            if self.log_sizes.bytes_after(needed.or(matched)) > self.retained_bytes_max.load(Ordering::Relaxed) {
+            // Unless it has begun a snapshot, nothing helps a member whose next entry is gone.
+            let may_follow = matched.is_none() || matched >= purged;
+            let needed = self.followers.with(metrics.current_term, *id, |follower| {
+                let now = Instant::now();
+                let after_snapshot = needed_after(follower, matched.unwrap_or(0), snapshot, now, log_retention);
+                after_snapshot.or_else(|| {
+                    (may_follow && is_awaited(follower, now, log_retention)).then_some(matched.or(purged).unwrap_or(0))
+                })
+            });
+            if sizes.bytes_after(needed.or(matched)) > self.retained_bytes_max.load(Ordering::Relaxed) {
                 too_far.push(*id);
             } else if needed.is_some() {
                 upto = upto.min(needed);
             }
         }
-        let first = metrics.purged.map_or(0, |id| id.index + 1);
-        let upto = upto.filter(|upto| upto + 1 >= first + PURGE_ENTRIES_MIN.min(kept))?;
+        let first = purged.map_or(0, |purged| purged + 1);
+        let is_enough = |upto: &u64| {
+            upto + 1 >= first + PURGE_ENTRIES_MIN.min(kept) || sizes.bytes_between(0, *upto) >= PURGE_BYTES_MIN
+        };
+        let upto = upto.filter(is_enough)?;
         for id in too_far {
             self.followers.with(metrics.current_term, id, |follower| follower.purge(upto));
         }
@@ -86,13 +105,13 @@ impl Group {
     }
 }
 
-/// Purges the log, except for `kept` entries before the latest snapshot. Ends with the group.
-pub(crate) async fn purge_periodically(group: Weak<Group>, kept: u64) {
+/// Takes snapshots and purges the log. Ends with the group.
+pub(crate) async fn purge_periodically(group: Weak<Group>, options: Options) {
     loop {
         tokio::time::sleep(PURGE_EVERY).await;
         let Some(group) = group.upgrade() else { return };
-        group.flush_before_snapshot(kept).await;
-        if let Some(upto) = group.plan_purge(kept)
+        group.snapshot_if_due(options.snapshot_every).await;
+        if let Some(upto) = group.plan_purge(&options)
             && group.raft.trigger().purge_log(upto).await.is_err()
         {
             return;
@@ -101,7 +120,13 @@ pub(crate) async fn purge_periodically(group: Weak<Group>, kept: u64) {
 }
 
 /// Returns the entry after which a follower needs the log, if it is catching up from a snapshot and still can.
-fn needed_after(follower: &mut Follower, matched: u64, snapshot: u64, now: Instant) -> Option<u64> {
+fn needed_after(
+    follower: &mut Follower,
+    matched: u64,
+    snapshot: u64,
+    now: Instant,
+    retention: Duration,
+) -> Option<u64> {
     let catch_up = follower.catch_up.as_ref()?;
     let heard_at = follower.replied_at.map_or(catch_up.progressed_at, |at| at.max(catch_up.progressed_at));
     if matched >= snapshot {
@@ -110,8 +135,15 @@ fn needed_after(follower: &mut Follower, matched: u64, snapshot: u64, now: Insta
     }
     let after = catch_up.snapshot.max(matched);
     // A silent member still counts as catching up, so that a second snapshot raises the alarm.
-    let is_silent = now.saturating_duration_since(heard_at) > SILENCE_MAX;
+    let is_silent = now.saturating_duration_since(heard_at) > SILENCE_MAX.max(retention);
     (!is_silent && follower.purged <= Some(after)).then_some(after)
+}
+
+/// Returns whether a follower may still catch up from the log alone.
+fn is_awaited(follower: &mut Follower, now: Instant, retention: Duration) -> bool {
+    let heard_at = follower.replied_at.unwrap_or(*follower.awaited_since.get_or_insert(now));
+    let can_follow = follower.catch_up.is_none() && follower.purged <= follower.acknowledged;
+    can_follow && now.saturating_duration_since(heard_at) < retention
 }
 
 #[cfg(test)]
@@ -121,14 +153,25 @@ mod tests {
     #[test]
     fn the_log_is_needed_until_the_follower_catches_up_or_falls_silent() {
         let (mut follower, now) = (Follower::default(), Instant::now());
-        assert_eq!(needed_after(&mut follower, 0, 900, now), None);
+        assert_eq!(needed_after(&mut follower, 0, 900, now, Duration::ZERO), None);
         follower.receives_snapshot(100, now);
-        assert_eq!(needed_after(&mut follower, 0, 900, now), Some(100));
-        assert_eq!(needed_after(&mut follower, 300, 900, now), Some(300));
-        assert_eq!(needed_after(&mut follower, 300, 900, now + 2 * SILENCE_MAX), None);
+        assert_eq!(needed_after(&mut follower, 0, 900, now, Duration::ZERO), Some(100));
+        assert_eq!(needed_after(&mut follower, 300, 900, now, Duration::ZERO), Some(300));
+        assert_eq!(needed_after(&mut follower, 300, 900, now + 2 * SILENCE_MAX, Duration::ZERO), None);
         follower.purge(800);
         follower.receives_snapshot(900, now + 2 * SILENCE_MAX);
         assert!(follower.catch_up.unwrap().is_outrun);
+    }
+
+    #[test]
+    fn a_member_is_awaited_until_it_has_been_silent_or_outrun() {
+        let (mut follower, now, retention) = (Follower::default(), Instant::now(), Duration::from_mins(1));
+        assert!(is_awaited(&mut follower, now, retention) && !is_awaited(&mut follower, now, Duration::ZERO));
+        assert!(!is_awaited(&mut follower, now + retention, retention));
+        follower.replied(now, now + retention);
+        assert!(is_awaited(&mut follower, now + retention, retention));
+        follower.purge(5);
+        assert!(!is_awaited(&mut follower, now + retention, retention));
     }
 
     #[test]
@@ -136,11 +179,11 @@ mod tests {
         let (mut follower, now) = (Follower::default(), Instant::now());
         follower.receives_snapshot(100, now);
         follower.purge(101);
-        assert_eq!(needed_after(&mut follower, 0, 900, now), None);
+        assert_eq!(needed_after(&mut follower, 0, 900, now, Duration::ZERO), None);
         follower.receives_snapshot(900, now);
-        assert_eq!(needed_after(&mut follower, 100, 1_000, now), Some(900));
+        assert_eq!(needed_after(&mut follower, 100, 1_000, now, Duration::ZERO), Some(900));
         assert!(follower.catch_up.as_ref().unwrap().is_outrun);
-        assert_eq!(needed_after(&mut follower, 1_000, 1_000, now), None);
+        assert_eq!(needed_after(&mut follower, 1_000, 1_000, now, Duration::ZERO), None);
         assert!(follower.catch_up.is_none());
     }
 }

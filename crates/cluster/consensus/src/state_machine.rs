@@ -10,11 +10,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -27,6 +27,7 @@ use portcullis_storage::state::{Reader, Received, Snapshot, Store};
 use tokio::sync::watch;
 
 use crate::convert;
+use crate::group::Group;
 use crate::leases::{Configured, Leases, Pending};
 use crate::log_store::{leased, loaded_id, stored_id};
 use crate::purge::SnapshotCounts;
@@ -47,6 +48,10 @@ const BLOCKING_BYTES: usize = 32 * 1_024;
 /// A change with this many effects takes milliseconds to write. It is published by itself, so that the time counts as its own.
 const LARGE_EFFECTS: usize = 256;
 
+/// How often an idle node looks for the end of a load, and for room for a spilled tenant.
+const LOADING_POLL: Duration = Duration::from_millis(20);
+const SPILLED_POLL: Duration = Duration::from_secs(1);
+
 pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
 /// The owner of the state store while the group runs.
@@ -66,6 +71,8 @@ pub(crate) struct StateMachine {
     configured: bool,
     /// Whether the last applied change is large, and not published yet.
     is_large: bool,
+    /// An error from outside `apply`, which only `apply` can report.
+    failure: Option<io::Error>,
 }
 
 impl StateMachine {
@@ -88,6 +95,7 @@ impl StateMachine {
             leases,
             configured: false,
             is_large: false,
+            failure: None,
         })
     }
 
@@ -133,6 +141,7 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
+        self.failure.take().map_or(Ok(()), Err)?;
         let mut upto = 0;
         let mut replies = Vec::new();
         while let Some(entry) = entries.next().await {
@@ -241,6 +250,21 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Publishes the same revision again if a tenant has been loaded. A failure stops the node at its next write.
+    fn continue_loading(&mut self) {
+        let is_published = self.store.applied().is_some_and(|applied| applied.index == *self.published.borrow());
+        if is_published && self.failure.is_none() {
+            match self.store.continue_loading() {
+                Ok(true) => self.leases.applied(Arc::clone(&self.store.reader().view()), None),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::error!(%error, "cannot load a tenant: the node stops at its next write");
+                    self.failure = Some(io::Error::other(error));
+                }
+            }
+        }
+    }
+
     /// Receives a locally built snapshot through the same path as one from another node.
     fn receive(&self, built: &Snapshot) -> io::Result<Received> {
         let mut incoming = self.store.inbox().receive(0, built.header()).map_err(io::Error::other)?;
@@ -273,6 +297,22 @@ impl StateMachine {
         self.current = Some(snapshot.clone());
         self.snapshot_counts.current.store(number, Ordering::SeqCst);
         Ok(snapshot)
+    }
+}
+
+/// Continues loads while no entries are applied. Ends with the group.
+pub(crate) async fn load_while_idle(group: Weak<Group>) {
+    while let Some((raft, reader)) = group.upgrade().map(|group| (group.raft.clone(), group.reader.clone())) {
+        let has_spilled = reader.view().resident.spilled() > 0;
+        let pause = if reader.load_progress().tenants > 0 { LOADING_POLL } else { SPILLED_POLL };
+        // It keeps the database open.
+        drop(reader);
+        if has_spilled && raft.with_state_machine(|machine| async { machine.continue_loading() }.boxed()).await.is_err()
+        {
+            return;
+        }
+        drop(raft);
+        tokio::time::sleep(pause).await;
     }
 }
 

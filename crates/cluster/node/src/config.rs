@@ -41,6 +41,8 @@ pub struct Config {
     pub timing: Timing,
     /// The number of entries between snapshots, which is also the number retained before the last snapshot.
     pub snapshot_every: u64,
+    /// How long a leader keeps the log for a silent member.
+    pub log_retention: Duration,
     pub databases: Databases,
 }
 
@@ -65,6 +67,7 @@ pub struct Databases {
     pub opening_threads: u16,
     /// The number of rows at which a batch of a tenant's move is full.
     pub move_batch_rows: usize,
+    pub loading: state::Loading,
 }
 
 impl Databases {
@@ -102,6 +105,8 @@ impl Default for Databases {
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             move_batch_rows: 1_000,
+            // Loading fewer takes about 20 ms.
+            loading: state::Loading::InBackground { relationships_min: 20_000 },
         }
     }
 }

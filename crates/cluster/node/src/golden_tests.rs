@@ -316,7 +316,8 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         }
         Some(Message::Announce(_)) => Message::ShouldLead,
         Some(Message::ShouldLead) => Message::Shard(GroupId(300), crate::shards::Request::Ping, Duration::from_secs(7)),
-        Some(Message::Shard(..)) => return None,
+        Some(Message::Shard(..)) => Message::Loading,
+        Some(Message::Loading) => return None,
     })
 }
 
@@ -422,7 +423,10 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
             routes: vec![(NodeId(3), "p:1".to_owned())],
         }),
         Some(Answer::Announced(_)) => Answer::Shard(crate::shards::Reply::Done),
-        Some(Answer::Shard(_)) => return None,
+        Some(Answer::Shard(_)) => {
+            Answer::Loading(portcullis_storage::state::LoadProgress { tenants: 2, relationships: 300 })
+        }
+        Some(Answer::Loading(_)) => return None,
     })
 }
 

@@ -46,6 +46,8 @@ pub(crate) enum Message {
     ShouldLead,
     /// A request to a shard at the receiving node, and the time that it may take.
     Shard(GroupId, shards::Request, Duration),
+    /// Asks what the receiver has yet to load.
+    Loading,
 }
 
 /// A membership or leadership change.
@@ -156,6 +158,7 @@ pub(crate) enum Answer {
     Process(u64),
     Announced(Announced),
     Shard(shards::Reply),
+    Loading(portcullis_storage::state::LoadProgress),
 }
 
 /// A node's self-reported status.

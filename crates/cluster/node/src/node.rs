@@ -372,6 +372,7 @@ impl Node {
             Ok(Message::Announce(announcement)) => self.admin().answer_announcement(from, announcement).boxed().await,
             Ok(Message::CallBack) => self.monitor().reaches(from).await,
             Ok(Message::Replication) => Answer::Replication(self.monitor().own_replication()),
+            Ok(Message::Loading) => Answer::Loading(self.reader.load_progress()),
             Ok(Message::Shard(group, request, timeout)) => {
                 let deadline = tokio::time::Instant::now() + timeout.min(SHARD_TIMEOUT_MAX);
                 Answer::Shard(self.shards().handle(group, request, deadline).await)

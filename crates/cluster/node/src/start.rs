@@ -161,7 +161,12 @@ impl Node {
             if let Err(error) = precompile_entitlements(&reader) {
                 tracing::warn!(%error, "cannot compile the conditions of entitlements in advance");
             }
-            let options = Options { me: config.id, timing: config.timing, snapshot_every: config.snapshot_every };
+            let options = Options {
+                me: config.id,
+                timing: config.timing,
+                snapshot_every: config.snapshot_every,
+                log_retention: config.log_retention,
+            };
             // Replicas of one process must not draw the same election timeouts.
             let seed = process.instance ^ u64::from(replica.group.0 ^ ROOT_GROUP.0);
             let locked_for = clock.read().lazy_since(&locked);
@@ -301,6 +306,7 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
     let mut progress = |rows: u64| tracing::info!(rows, "loading the state");
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
+        loading: databases.loading,
         write_buffer_bytes: state_buffer_bytes,
         pool: databases.pool,
         wal_bytes,

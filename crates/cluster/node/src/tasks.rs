@@ -6,6 +6,7 @@ pub(crate) mod compare;
 pub(crate) mod erasure;
 pub(crate) mod health;
 pub(crate) mod issuer_alarms;
+mod loading;
 pub(crate) mod placement;
 pub(crate) mod pruning;
 pub(crate) mod replication;

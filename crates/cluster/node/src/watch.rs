@@ -7,6 +7,7 @@
 //! INVARIANT: only published changes are delivered, and only visible entries are published (R12).
 
 mod affected;
+mod backlog;
 mod check_wakers;
 mod filter;
 mod notifier;
@@ -118,6 +119,7 @@ pub enum WatchError {
 /// All watchers of a node.
 #[derive(Default)]
 pub(crate) struct Watchers {
+    backlogs: backlog::Backlogs,
     checks: check_wakers::Tenants,
     count: AtomicUsize,
     notifier: WatchNotifier,

@@ -48,6 +48,9 @@ pub(crate) type Map<K, V> = imbl::GenericHashMap<K, V, FixedState, DefaultShared
 /// About how much of an earlier version one modification replaces.
 const MODIFICATION_BYTES: u64 = 1_024;
 
+/// A tenant's objects have 32-bit keys, and each relationship adds two at most.
+const RELATIONSHIPS_MAX: u64 = 2_000_000_000;
+
 pub type Webhooks = BTreeMap<(TenantId, WebhookId), Arc<Webhook>>;
 
 /// The in-memory index of all tenants.
@@ -59,6 +62,8 @@ pub struct Resident {
     /// How often a tenant's index has been modified since this index was loaded.
     modifications: u64,
     spilled: usize,
+    /// The relationships in memory, of all tenants.
+    relationships: u64,
     /// The revision at which each tenant was created. Earlier versions that are rebuilt from the history lack it.
     created: Map<TenantId, Revision>,
     /// The quotas of the tenants that have any. No decision depends on them.
@@ -86,6 +91,15 @@ impl Resident {
         self.tenants.keys()
     }
 
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = &Arc<TenantIndex>> {
+        self.tenants.values()
+    }
+
+    /// Returns whether no tenant could soon run out of keys, with this many further relationships.
+    pub(crate) fn has_keys_for(&self, further: u64) -> bool {
+        self.relationships.saturating_add(further) <= RELATIONSHIPS_MAX
+    }
+
     /// Returns the memory use of all tenants in bytes, estimated from counts rather than measured.
     pub fn bytes_estimate(&self) -> u64 {
         self.bytes
@@ -106,6 +120,10 @@ impl Resident {
     /// Spills the relationships of the tenant that uses the most memory, and returns its ID and its index from before
     /// the spill. Returns `None` if no tenant has relationships in memory.
     pub fn spill_largest(&mut self) -> Option<(TenantId, Arc<TenantIndex>)> {
+        // Once grants alone exceed the budget, this is called for every write.
+        if self.relationships == 0 {
+            return None;
+        }
         let here = self.tenants.iter().filter(|(_, index)| index.relationships() > 0);
         // Ties go to the first tenant by name, so that the choice does not depend on map order.
         let (tenant, index) = here.max_by(|(a, this), (b, other)| {
@@ -117,12 +135,33 @@ impl Resident {
         Some((tenant, before))
     }
 
-    /// Permanently drops a tenant's relationships from memory, leaving them only on disk.
+    /// Drops a tenant's relationships from memory, leaving them only on disk.
     pub(crate) fn spill(&mut self, tenant: &TenantId) {
         if !self.is_spilled(tenant) {
             self.change(tenant, TenantIndex::spill);
             self.spilled += 1;
         }
+    }
+
+    /// Returns an index with only one spilled tenant, to which its relationships can be added.
+    pub(crate) fn unspilled(&self, tenant: &TenantId) -> Self {
+        let mut own = Self::default();
+        own.put_tenant(tenant);
+        if let Some(index) = self.tenant(tenant) {
+            own.change(tenant, |copy| *copy = index.unspilled());
+        }
+        own
+    }
+
+    /// Replaces a spilled tenant by what [`Self::unspilled`] has become.
+    pub(crate) fn adopt(&mut self, tenant: &TenantId, mut loaded: Self) {
+        let Some(loaded) = loaded.tenants.remove(tenant).filter(|_| self.is_spilled(tenant)) else { return };
+        self.change(tenant, |index| {
+            let usage = index.usage;
+            *index = Arc::unwrap_or_clone(loaded);
+            index.usage = usage;
+        });
+        self.spilled -= 1;
     }
 
     /// Adds an empty tenant. An existing tenant keeps its contents, as it keeps its rows.
@@ -144,6 +183,7 @@ impl Resident {
     pub fn drop_tenant(&mut self, tenant: &TenantId) {
         if let Some(dropped) = self.tenants.remove(tenant) {
             self.bytes -= dropped.bytes_estimate();
+            self.relationships -= dropped.relationships();
             self.spilled -= usize::from(dropped.is_spilled());
             self.quotas.remove(tenant);
             self.created.remove(tenant);
@@ -248,7 +288,9 @@ impl Resident {
 
     /// Applies a usage change to a tenant, if it still exists.
     pub(crate) fn count(&mut self, tenant: &TenantId, UsageDelta { gained, lost }: UsageDelta) {
-        if let Some(index) = self.tenants.get_mut(tenant) {
+        if gained != lost
+            && let Some(index) = self.tenants.get_mut(tenant)
+        {
             let index = Arc::make_mut(index);
             index.usage = index.usage.plus(gained).minus(lost);
         }
@@ -266,9 +308,10 @@ impl Resident {
 
     pub(crate) fn change(&mut self, tenant: &TenantId, change: impl FnOnce(&mut TenantIndex)) {
         let index = self.tenants.get_mut(tenant).expect("INVARIANT: effects are for tenants that exist");
-        let before = index.bytes_estimate();
+        let (bytes, relationships) = (index.bytes_estimate(), index.relationships());
         change(Arc::make_mut(index));
-        self.bytes = self.bytes + index.bytes_estimate() - before;
+        self.bytes = self.bytes + index.bytes_estimate() - bytes;
+        self.relationships = self.relationships + index.relationships() - relationships;
         self.modifications += 1;
     }
 }

@@ -9,6 +9,7 @@
 
 mod archive;
 mod audit_mark;
+mod audit_pruning;
 mod audit_record;
 mod batch;
 mod changes;
@@ -32,6 +33,7 @@ mod latest;
 mod leaf_reasons;
 mod lineage;
 mod load;
+mod loading;
 mod machine_state;
 mod oldest;
 mod open;
@@ -62,6 +64,7 @@ mod transfer;
 
 pub use archive::{ArchivedChange, Segment};
 pub use audit_mark::{AuditMark, Continuity};
+pub use audit_pruning::AuditFloor;
 pub use audit_record::{AuditRecord, Evidence, describe_command, described_command};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
@@ -70,11 +73,12 @@ pub use erasure::SubjectRows;
 pub use erasure_notices::{Erased, ErasureCount, ErasureSubscription};
 pub use erasure_progress::UnfinishedErasure;
 pub use export::ExportCursor;
-pub use historical::{HistoricalReader, HistoryError};
+pub use historical::{HistoricalIndex, HistoricalReader, HistoryError};
 pub use incoming::{Inbox, Incoming, ReceiveError, Received};
 pub use keys::{Key, Keys};
 pub use latest::LatestReader;
 pub use lineage::Lineage;
+pub use loading::{LoadProgress, Loading};
 pub use open::{OpenError, Options, Progress};
 pub use reader::{Due, Reader, View};
 pub use reads::StoreError;

@@ -61,6 +61,23 @@ pub struct Contents {
     pub omitted_reasons: usize,
 }
 
+impl Contents {
+    /// Adds those of another export.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        let records = self.records.into_iter().chain(other.records).reduce(|one, other| Counts {
+            verified: one.verified + other.verified,
+            erased: one.erased + other.erased,
+            secret: one.secret + other.secret,
+        });
+        Self {
+            records,
+            omitted_names: self.omitted_names + other.omitted_names,
+            omitted_reasons: self.omitted_reasons + other.omitted_reasons,
+        }
+    }
+}
+
 /// The commitments seen so far. An opening may come before or after its leaves.
 #[derive(Default)]
 struct Commitments(HashMap<Box<str>, bool>);
@@ -97,6 +114,16 @@ pub fn last_line(signed_head: &str, before: &[Hash]) -> Vec<u8> {
     let before = before.iter().map(|hash| STANDARD.encode(hash)).collect();
     let last = Last { head: signed_head.to_owned(), before };
     serde_json::to_vec(&last).expect("INVARIANT: texts have a form in JSON")
+}
+
+/// Returns the signed head in the last line, unverified.
+pub fn checkpoint(last_line: &[u8]) -> Option<String> {
+    serde_json::from_slice::<Last>(last_line).ok().map(|last| last.head)
+}
+
+/// Returns the commitment that a line opens, if it does.
+pub fn opened(line: &[u8]) -> Option<Box<str>> {
+    line.starts_with(OPENING).then(|| check_opening(0, line).ok())?
 }
 
 /// Verifies that the leaves match a head signed by one of `keys` and, if an earlier head is given, that the tree is an

@@ -34,7 +34,7 @@ pub fn leaf_hash(leaf: &[u8]) -> Hash {
 /// `kept` reads a stored hash.
 pub fn append<E>(size: u64, leaf: Hash, kept: impl Fn(u64) -> Result<Hash, E>) -> Result<Vec<(u64, Hash)>, E> {
     let hashes = reading(kept, |kept| tlog::stored_hashes_for_record_hash(size, tlog::Hash(leaf), kept))?;
-    Ok((tlog::stored_hash_index(0, size)..).zip(hashes.into_iter().map(|hash| hash.0)).collect())
+    Ok((stored(size)..).zip(hashes.into_iter().map(|hash| hash.0)).collect())
 }
 
 /// Returns the root of the tree of the first `size` leaves.
@@ -78,6 +78,11 @@ pub fn is_consistent(proof: &[Hash], (size, root): (u64, Hash), (before, known):
         _ if before > size => false,
         _ => tlog::check_tree(&theirs(proof), size, tlog::Hash(root), before, tlog::Hash(known)).is_ok(),
     }
+}
+
+/// Returns the number of hashes that are stored for the first `size` leaves.
+pub fn stored(size: u64) -> u64 {
+    tlog::stored_hash_index(0, size)
 }
 
 /// Returns the storage positions of the largest complete subtrees of the first `size` leaves, from left to right.

@@ -35,6 +35,8 @@ use wide::Climbs;
 
 pub(crate) use wide::List;
 
+const UNCACHED_GROUPS_MAX: usize = 32;
+
 /// The state of one evaluation for one subject.
 pub(crate) struct Members<'a, 'b, S> {
     pub(crate) snapshot: &'a S,
@@ -158,8 +160,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         match item.kind {
             Kind::Group if self.collected()? => return Ok(self.memory.reached.value(node)),
             // These relations are as cheap to look up again as to cache, and cannot lead back here.
-            Kind::Relation(leads @ (Leads::Nowhere | Leads::ToGroups)) => return self.relation(node, leads),
-            Kind::Group | Kind::Relation(Leads::ToUsersets) | Kind::Permission(_) => {}
+            Kind::Relation(Leads::Nowhere) => return self.relation(node, Leads::Nowhere),
+            Kind::Relation(Leads::ToGroups) if !self.has_many_groups() => return self.relation(node, Leads::ToGroups),
+            Kind::Group | Kind::Relation(_) | Kind::Permission(_) => {}
         }
         let question = (object, key);
         let start = Extent { hops: self.depth, frames: self.meter.frames };
@@ -188,6 +191,12 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         self.extent = self.extent.max(outer);
         Ok(value)
+    }
+
+    /// Returns whether a relation that lists groups may cost a probe for each of many, so that its result is worth caching.
+    #[inline]
+    fn has_many_groups(&self) -> bool {
+        self.groups != Groups::NotCollected && self.memory.reached.nodes.len() > UNCACHED_GROUPS_MAX
     }
 
     /// Evaluates the expression or the relationships of a userset.

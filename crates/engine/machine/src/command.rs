@@ -41,6 +41,7 @@ pub use cluster::admit_node::AdmitNode;
 pub use cluster::compact_history::CompactHistory;
 pub use cluster::configure_leases::ConfigureLeases;
 pub use cluster::initialise::Initialise;
+pub use cluster::prune_audit::PruneAudit;
 pub use cluster::prune_changes::PruneChanges;
 pub use cluster::raise_version::RaiseVersion;
 pub use cluster::reset_time::ResetTime;
@@ -191,6 +192,7 @@ commands! {
             let OffboardSubject { subject, max } = &it.offboarding;
             tenant(KEPT_LINKS, AddsNot, Free, Stamps, RemovesObject(subject, Some(*max), Links::Keep))
         };
+        PruneAudit(PruneAudit) -> () = shard(AUDIT_PRUNING, AddsNot, Stamps, Writes);
     }
 }
 

@@ -182,6 +182,10 @@ pub enum Effect {
         tenant: TenantId,
         put: crate::openfga::Put,
     },
+    /// Deletes some audit leaves before an index whose records are pruned, or else some unused pseudonyms.
+    PruneAudit {
+        before: u64,
+    },
 }
 
 impl Effect {

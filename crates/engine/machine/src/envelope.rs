@@ -227,6 +227,10 @@ pub mod since {
     pub const LINKS_INSIDE_LOCKS: u32 = 13;
     /// An offboarding can keep the links through which bans and locks reach others.
     pub const KEPT_LINKS: u32 = 13;
+    /// The audit log can be pruned. Salts show when they were last used, and the root keeps the hashes that shards compare.
+    pub const AUDIT_PRUNING: u32 = 13;
+    /// A tenant other than `system` can hold 100,000 locks.
+    pub const MANY_LOCKS: u32 = 13;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -63,7 +63,8 @@ impl Extent {
     pub fn of(envelope: &Envelope) -> Option<Self> {
         let Envelope { version, tenant, idempotency, preconditions, stamp, command, .. } = envelope;
         // These read what earlier ones wrote, so none may be selected, as it would be for its key or its preconditions.
-        let is_about_history = matches!(command, Command::CompactHistory(_) | Command::PruneChanges(_));
+        let is_about_history =
+            matches!(command, Command::CompactHistory(_) | Command::PruneChanges(_) | Command::PruneAudit(_));
         if is_about_history && (idempotency.is_some() || !preconditions.is_empty()) {
             return None;
         }
@@ -119,7 +120,7 @@ fn changed_from_system(command: &Command) -> Option<BTreeSet<TenantId>> {
     let system = TenantId::system();
     Some(match command {
         // No other command reads the history.
-        Command::CompactHistory(_) | Command::PruneChanges(_) => BTreeSet::new(),
+        Command::CompactHistory(_) | Command::PruneChanges(_) | Command::PruneAudit(_) => BTreeSet::new(),
         Command::StartGrants(it) => it.due.iter().map(|due| due.tenant.clone()).collect(),
         Command::ExpireGrants(it) => it.due.iter().map(|due| due.tenant.clone()).collect(),
         Command::ExpireRelationships(it) => it.due.iter().map(|due| due.tenant.clone()).collect(),

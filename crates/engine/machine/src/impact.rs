@@ -236,17 +236,23 @@ impl Uses {
     }
 }
 
-/// Returns the locks that a deletion may lift. Without a schema any object may be a parent, even a user, so only actual ones count.
+/// Returns one lock of each kind that a deletion may lift. Without a schema any object may be a parent, even a user, so only actual ones
+/// count.
 pub(crate) fn locks_for_deletions<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<Lock>> {
     let has_schema = state.schema(tenant)?.is_some();
     let mut locks = Vec::new();
-    for lock in state.locks(tenant)?.iter() {
-        let target = lock.target.as_subject();
-        let subject = Some(SubjectFilter::from(target));
-        let children = TupleFilter { relation: PARENT.parse().ok(), subject, ..TupleFilter::default() };
-        if has_schema || !matches!(target, Subject::Object(_)) || !state.relationships(tenant, &children, 1)?.is_empty()
-        {
-            locks.push(lock.clone());
+    for of_kind in state.locks(tenant)?.kinds() {
+        for lock in of_kind.iter() {
+            let target = lock.target.as_subject();
+            let subject = Some(SubjectFilter::from(target));
+            let children = TupleFilter { relation: PARENT.parse().ok(), subject, ..TupleFilter::default() };
+            if has_schema
+                || !matches!(target, Subject::Object(_))
+                || !state.relationships(tenant, &children, 1)?.is_empty()
+            {
+                locks.push(lock.clone());
+                break;
+            }
         }
     }
     Ok(locks)

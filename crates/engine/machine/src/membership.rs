@@ -33,6 +33,7 @@ pub(crate) use containers::Containers;
 pub use reach::LockReach;
 use relationships::{Changes, Relationships};
 use search::Search;
+pub(crate) use search::needs_permission;
 
 /// Which answer an uncertain membership gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -341,23 +342,17 @@ impl<'a, S: GraphSource> Graph<'a, S> {
     }
 
     /// Returns a lock that may cover `resource` as a resource.
-    pub(crate) fn lock_on_resource<'l>(&self, locks: &'l [Lock], resource: &Object) -> Read<Option<&'l Lock>> {
+    pub(crate) fn lock_on_resource<'l>(&self, locks: &'l LockSet, resource: &Object) -> Read<Option<&'l Lock>> {
         self.under_any_model(&|graph| graph.lock_on_resource_here(locks, resource))
     }
 
-    fn lock_on_resource_here<'l>(&self, locks: &'l [Lock], resource: &Object) -> Read<Option<&'l Lock>> {
-        let on_objects = || {
-            locks.iter().filter_map(|lock| match lock.target.as_subject() {
-                Subject::Object(object) => Some((object, lock)),
-                Subject::Userset { .. } | Subject::Wildcard(_) => None,
-            })
-        };
+    fn lock_on_resource_here<'l>(&self, locks: &'l LockSet, resource: &Object) -> Read<Option<&'l Lock>> {
         let found = Cell::new(None);
         let is_locked = |object: &Object| {
-            found.set(on_objects().find(|(target, _)| *target == object).map(|(_, lock)| lock));
+            found.set(locks.on(&Subject::Object(object.clone())).next());
             found.get().is_some()
         };
-        let Some((_, first)) = on_objects().next() else { return Ok(None) };
+        let Some(first) = locks.first_on_object() else { return Ok(None) };
         // With too many ancestors to follow, any of the locks may be above the resource.
         Ok(self.is_within(resource, &is_locked, Bound::Upper)?.then(|| found.get().unwrap_or(first)))
     }

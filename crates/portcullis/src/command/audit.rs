@@ -1,6 +1,7 @@
 //! `portcullis audit`.
 
 mod export;
+mod prune;
 mod records;
 mod verify;
 
@@ -18,6 +19,7 @@ use super::shard::Selection;
 use super::{all_shards, decisions, witness, write_options};
 use crate::args::Write;
 pub(super) use records::{first as first_record, read as read_records};
+pub(super) use verify::check as verify_export;
 pub(crate) use verify::{Verify, verify};
 
 /// `portcullis audit`.
@@ -58,12 +60,14 @@ pub(crate) enum Command {
     Prove(Prove),
     /// Export leaves, followed by the signed head, to a file that `verify` can check.
     Export(export::Export),
+    /// Delete the leaves that an export covers, and the pseudonyms that only they use. Keep the export.
+    Prune(prune::Prune),
     /// Erase a person who has no remaining grants, relationships, locks or other records. The log keeps its leaves, but
     /// they cannot be linked to the person. The person's deactivations are lifted, so wildcards apply to the name again.
     Erase {
-        /// Subject to erase, such as `user:alice`.
-        #[arg(value_name = "SUBJECT")]
-        subject: Object,
+        /// Subjects to erase, such as `user:alice`. Up to 100 share one scan and rewrite of the data.
+        #[arg(value_name = "SUBJECT", required = true)]
+        subjects: Vec<Object>,
         /// Reason for the erasure. It is stored, so do not name the person.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -160,12 +164,13 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             }
             export::run(client, global, flags).await
         }
-        Command::Erase { subject, reason, forget_not_before } => {
+        Command::Prune(flags) => prune::run(client, global, flags).await,
+        Command::Erase { subjects, reason, forget_not_before } => {
             let options = v1::WriteOptions { reason: reason.unwrap_or_default(), ..Default::default() };
-            let subject = subject.to_string();
+            let subjects = subjects.iter().map(ToString::to_string).collect();
             let options = Some(options);
             let cursor = Vec::new();
-            erase(client, output, v1::EraseSubjectRequest { subject, options, cursor, forget_not_before }).await
+            erase(client, output, v1::EraseSubjectsRequest { subjects, options, cursor, forget_not_before }).await
         }
         Command::Verify(_) | Command::Decisions(_) | Command::Witness(_) | Command::Replay { .. } => {
             unreachable!("INVARIANT: these commands need no client, or create their own")
@@ -177,11 +182,24 @@ async fn head(client: &Client) -> anyhow::Result<v1::TreeHead> {
     Ok(client.get_tree_head(v1::GetTreeHeadRequest::default()).await?.head.unwrap_or_default())
 }
 
-/// Erases a subject and prints the number of affected records.
-async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectRequest) -> anyhow::Result<()> {
+async fn erase_step(
+    client: &Client,
+    request: v1::EraseSubjectsRequest,
+) -> Result<v1::EraseSubjectResponse, portcullis_client::Error> {
+    // Earlier releases have only the method for one subject.
+    let [subject] = request.subjects.as_slice() else { return client.erase_subjects(request).await };
+    let subject = subject.clone();
+    let v1::EraseSubjectsRequest { options, cursor, forget_not_before, .. } = request;
+    client.erase_subject(v1::EraseSubjectRequest { subject, options, cursor, forget_not_before }).await
+}
+
+/// Erases subjects and prints the number of affected records.
+async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectsRequest) -> anyhow::Result<()> {
+    request.subjects.sort();
+    request.subjects.dedup();
     let mut records = 0;
     loop {
-        let done = client.erase_subject(request.clone()).await.inspect_err(|_| {
+        let done = erase_step(client, request.clone()).await.inspect_err(|_| {
             if records > 0 {
                 eprintln!("warning: the erasure stopped after {records} records: repeat the command to be sure that it completes");
             }
@@ -190,9 +208,12 @@ async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectReq
         if done.next_cursor.is_empty() {
             let erased = v1::EraseSubjectResponse { records, ..done };
             output::one(output, &erased, |erased| {
-                format!("{} is erased, from {} records", request.subject, erased.records)
+                let verb = if request.subjects.len() == 1 { "is" } else { "are" };
+                format!("{} {verb} erased, from {} records", request.subjects.join(", "), erased.records)
             });
-            warn_of_leaves(client, &request.subject).await;
+            for subject in &request.subjects {
+                warn_of_leaves(client, subject).await;
+            }
             return Ok(());
         }
         request.cursor = done.next_cursor;

@@ -164,25 +164,39 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
-    let (status, replication) = tokio::join!(
-        client.status(v1::StatusRequest {}),
-        client.get_replication_status(v1::GetReplicationStatusRequest {})
-    );
-    // Older nodes lack the second RPC. The status matters most during failures, so it is shown even if that RPC fails.
+    let (status, details) = tokio::join!(client.status(v1::StatusRequest {}), Details::of(client));
     let status = status?;
-    let replication = replication.unwrap_or_default();
     match output {
-        Output::Json => {
-            let mut document = to_json(&status)?;
-            document["replication"] = to_json(&replication)?;
-            output::line(document);
-        }
-        Output::Table | Output::Csv => output::line(describe(&status, &replication)),
+        Output::Json => output::line(details.add_to(to_json(&status)?)?),
+        Output::Table | Output::Csv => output::line(describe(&status, &details)),
     }
     Ok(())
 }
 
-pub(super) fn describe(status: &v1::StatusResponse, replication: &v1::GetReplicationStatusResponse) -> String {
+/// What a status lacks, because its message cannot grow.
+pub(super) struct Details {
+    replication: v1::GetReplicationStatusResponse,
+    loading: v1::GetLoadProgressResponse,
+}
+
+impl Details {
+    /// Older nodes lack these RPCs. The status matters most during failures, so it is shown even if they fail.
+    pub(super) async fn of(client: &Client) -> Self {
+        let (replication, loading) = tokio::join!(
+            client.get_replication_status(v1::GetReplicationStatusRequest {}),
+            client.get_load_progress(v1::GetLoadProgressRequest {})
+        );
+        Self { replication: replication.unwrap_or_default(), loading: loading.unwrap_or_default() }
+    }
+
+    pub(super) fn add_to(&self, mut document: serde_json::Value) -> anyhow::Result<serde_json::Value> {
+        document["replication"] = to_json(&self.replication)?;
+        document["loading"] = to_json(&self.loading)?;
+        Ok(document)
+    }
+}
+
+pub(super) fn describe(status: &v1::StatusResponse, Details { replication, loading }: &Details) -> String {
     let leader = if status.leader == 0 { "none".to_owned() } else { format!("node {}", status.leader) };
     let cluster = if status.cluster_id.is_empty() { "not initialised" } else { &status.cluster_id };
     let mut table = comfy_table::Table::new();
@@ -219,13 +233,17 @@ pub(super) fn describe(status: &v1::StatusResponse, replication: &v1::GetReplica
     }
     let alarms = status.nodes.iter().flat_map(|node| node.alarms.iter().map(move |alarm| (node.id, alarm)));
     let alarms: Vec<String> = alarms.map(|(id, alarm)| format!("\nALARM at node {id}: {alarm}")).collect();
+    let loads = loading.nodes.iter().map(|v1::LoadingNode { id, tenants, relationships }| {
+        format!("\nnode {id} answers from disk while it loads (tenants left: {tenants}, relationships left: {relationships})")
+    });
     format!(
-        "cluster {cluster}, leader {leader}, term {}, version {}, as node {} sees it\n{}{}{}",
+        "cluster {cluster}, leader {leader}, term {}, version {}, as node {} sees it\n{}{}{}{}",
         status.term,
         status.active_version,
         status.answered_by,
         table.trim_fmt(),
         describe_replication(replication),
+        loads.collect::<Vec<_>>().concat(),
         alarms.concat()
     )
 }

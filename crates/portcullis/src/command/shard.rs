@@ -253,23 +253,19 @@ fn hosted(shards: &[v1::Shard], node: u64) -> Vec<String> {
 
 async fn status(client: &Client, output: Output, name: String) -> anyhow::Result<()> {
     let selected = client.for_shard(&name);
-    let (answer, replication) = tokio::join!(
+    let (answer, details) = tokio::join!(
         client.get_shard_status(v1::GetShardStatusRequest { name }),
-        selected.get_replication_status(v1::GetReplicationStatusRequest {})
+        super::cluster::Details::of(&selected)
     );
-    // The status matters most during failures, so it is shown even if the second call fails.
     let answer = answer?;
-    let replication = replication.unwrap_or_default();
     if output == Output::Json {
-        let mut document = to_json(&answer)?;
-        document["replication"] = to_json(&replication)?;
-        output::line(document);
+        output::line(details.add_to(to_json(&answer)?)?);
         return Ok(());
     }
     let shard = answer.shard.unwrap_or_default();
     let regions = if shard.regions.is_empty() { "any".to_owned() } else { cell(&shard.regions) };
     output::line(format!("shard {}, id {}, tenants {}, regions {regions}", shard.name, shard.id, shard.tenants));
-    output::line(cluster::describe(&answer.status.unwrap_or_default(), &replication));
+    output::line(cluster::describe(&answer.status.unwrap_or_default(), &details));
     if shard.name == ROOT_NAME {
         return Ok(());
     }

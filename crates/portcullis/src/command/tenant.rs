@@ -12,9 +12,10 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
-use portcullis_model::{Quota as Name, Region, TenantId};
+use portcullis_model::{Quota as Name, Region, TenantId, limit};
 use portcullis_wire::json::to_json;
 
+use super::pages::all_pages;
 pub(crate) use listing::{Measured, measured};
 pub(crate) use relocate::move_tenant;
 
@@ -137,11 +138,36 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
         }
         Command::Delete { id, write } => {
             let request = v1::DeleteTenantRequest { id: id.to_string(), options: Some(write_options(write)) };
-            let answer = client.delete_tenant(request).await?;
+            let answer = delete(client, request).await?;
             output::one(output, &answer, |_| format!("tenant {id} deleted"));
         }
     }
     Ok(())
+}
+
+/// A webhook must hear of the end of each grant, and one command ends only so many. Any others are revoked first.
+async fn delete(client: &Client, mut request: v1::DeleteTenantRequest) -> anyhow::Result<v1::DeleteTenantResponse> {
+    let refusal = match client.delete_tenant(request.clone()).await {
+        Err(error) if error.reason() == "FILTER_TOO_WIDE" => error,
+        deleted => return Ok(deleted?),
+    };
+    let tenant = request.id.clone();
+    let list = v1::ListGrantsRequest { tenant: tenant.clone(), active_only: true, ..<_>::default() };
+    let mut grants: Vec<v1::Grant> = all_pages!(client.list_grants(list).grants)?;
+    // Otherwise, something else is too large.
+    if grants.len() <= limit::ENDED_BY_FILTER_MAX {
+        return Err(refusal.into());
+    }
+    // The refusal is stored under the key, and the revocations may change what the preconditions test.
+    let options = request.options.get_or_insert_default();
+    *options = v1::WriteOptions { idempotency_key: String::new(), preconditions: Vec::new(), ..options.clone() };
+    while !grants.is_empty() {
+        let ids = grants.drain(grants.len().saturating_sub(limit::UPDATES_MAX)..).map(|grant| grant.id).collect();
+        client
+            .revoke_grants(v1::RevokeGrantsRequest { tenant: tenant.clone(), ids, options: request.options.clone() })
+            .await?;
+    }
+    Ok(client.delete_tenant(request).await?)
 }
 
 impl Quota {

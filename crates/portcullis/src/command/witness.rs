@@ -1,6 +1,7 @@
 //! `portcullis audit witness`: stores audit log heads outside the cluster, and raises an alarm when a node returns a
 //! conflicting log.
 
+mod export;
 mod folder;
 mod origin;
 mod publish;
@@ -56,6 +57,9 @@ pub(crate) struct Flags {
     /// Id of a restore that you expect, as printed by `backup restore` or `cluster force-new`. It clears the alarm that it caused.
     #[arg(long, value_name = "LEAF:CLUSTER")]
     accept_restore: Option<restore::Restore>,
+    /// An export that leads from the last stored head past the leaves that have been pruned; repeatable, oldest first.
+    #[arg(long = "export", value_name = "FILE")]
+    exports: Vec<PathBuf>,
     #[command(flatten)]
     shard: Selection,
 }
@@ -99,6 +103,11 @@ pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
             return Ok(print_alarm(global.output, &format!("{problem} (since {time})"), Some(&watching.folder)));
         }
         watching.folder.clear_alarm()?;
+    }
+    for file in &flags.exports {
+        if let Some(problem) = watching.follow_export(file)? {
+            return Ok(print_alarm(global.output, &problem, None));
+        }
     }
     let mut ticks = tokio::time::interval(flags.every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -170,6 +179,10 @@ impl Watching {
         for (index, head) in text {
             let node = head.node.clone();
             let cry = match self.prove(index, &head).await {
+                Err(error) if export::is_needed(&error) => anyhow::bail!(
+                    "{node} has pruned leaves after the last stored head, which has {}: pass the exports from that leaf on with --export",
+                    self.witness.last().map_or(0, |last| last.head.size)
+                ),
                 Err(error) => self.note(&node, Some(&error.to_string())),
                 Ok(proof) => {
                     has_answered = true;
@@ -202,7 +215,7 @@ impl Watching {
         let request = v1::ProveConsistencyRequest { from, to: Some(head.head.size), consistency: None };
         match self.nodes[index].client.prove_consistency(request).await {
             Ok(proof) => Ok(hashes(&proof.path).unwrap_or_default()),
-            Err(error) if error.kind() == Kind::Invalid => Ok(Vec::new()),
+            Err(error) if error.kind() == Kind::Invalid && !export::is_needed(&error) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }

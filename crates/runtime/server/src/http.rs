@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -58,12 +58,14 @@ pub(crate) fn router(watched: Watched) -> Router {
         .with_state(watched)
 }
 
-async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
-    readiness(ready::check(&watched.node, &watched.stopping).await)
+async fn ready(State(watched): State<Watched>, uri: Uri) -> (StatusCode, String) {
+    let checked = ready::check(&watched.node, &watched.stopping).await;
+    readiness(checked.and_then(|()| ready::check_query(&watched.node, None, uri.query())))
 }
 
-async fn shard_ready(State(watched): State<Watched>, Path(shard): Path<String>) -> (StatusCode, String) {
-    readiness(ready::check_shard(&watched.node, &shard, &watched.stopping).await)
+async fn shard_ready(State(watched): State<Watched>, Path(shard): Path<String>, uri: Uri) -> (StatusCode, String) {
+    let checked = ready::check_shard(&watched.node, &shard, &watched.stopping).await;
+    readiness(checked.and_then(|()| ready::check_query(&watched.node, Some(&shard), uri.query())))
 }
 
 fn readiness(checked: Result<(), ready::Unready>) -> (StatusCode, String) {
@@ -75,7 +77,7 @@ fn readiness(checked: Result<(), ready::Unready>) -> (StatusCode, String) {
 
 /// Reports readiness as SpiceDB's gateway does.
 async fn health(watched: State<Watched>) -> Response {
-    let status = ready(watched).await.0;
+    let status = ready(watched, Uri::default()).await.0;
     let body = if status.is_success() { r#"{"status":"SERVING"}"# } else { r#"{"status":"NOT_SERVING"}"# };
     (status, [(CONTENT_TYPE, "application/json")], body).into_response()
 }
@@ -203,6 +205,7 @@ fn metrics(node: &Node) -> String {
     gauge("portcullis_applied_revision", status.applied.unwrap_or(0));
     gauge("portcullis_disk_free_bytes", node.monitor().disk_free_bytes().unwrap_or(0));
     gauge("portcullis_resident_bytes", node.monitor().resident_bytes());
+    gauge("portcullis_loading_relationships", node.monitor().load_progress().relationships);
     gauge("portcullis_spilled_tenants", node.monitor().spilled_tenants());
     let report = node.monitor().own_replication();
     gauge(

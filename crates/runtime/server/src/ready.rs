@@ -32,6 +32,8 @@ pub(crate) enum Unready {
     Shard(ShardError),
     #[error("this node does not host that shard: see `shard list`")]
     NotHosted,
+    #[error("the node answers from disk while it loads (relationships left: {0})")]
+    Loading(u64),
 }
 
 /// Checks the whole process, given its replica of the root. One shard that it can serve makes it ready, so that a load balancer
@@ -56,6 +58,17 @@ pub(crate) async fn check(root: &Node, stopping: &watch::Receiver<bool>) -> Resu
 pub(crate) async fn check_shard(root: &Node, name: &str, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
     let replica = root.process().replicas().into_iter().find(|replica| replica.shard_name() == name);
     check_replica(&*replica.ok_or(Unready::NotHosted)?, stopping).await
+}
+
+/// With the parameter `loaded`, requires that one shard, or all, have finished loading. Probes may add parameters of their own.
+pub(crate) fn check_query(root: &Node, shard: Option<&str>, query: Option<&str>) -> Result<(), Unready> {
+    if !query.unwrap_or_default().split('&').any(|parameter| parameter.split('=').next() == Some("loaded")) {
+        return Ok(());
+    }
+    let mut replicas = root.process().replicas();
+    replicas.retain(|replica| shard.is_none_or(|name| replica.shard_name() == name));
+    let loads = replicas.iter().map(|replica| replica.monitor().load_progress()).filter(|load| load.tenants > 0);
+    loads.map(|load| load.relationships).reduce(u64::saturating_add).map_or(Ok(()), |left| Err(Unready::Loading(left)))
 }
 
 fn check_process(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {

@@ -206,8 +206,8 @@ impl DeliveryWorker {
         let upto = status.progress.upto;
         let mut outbox: Outbox<Event> = Outbox::new(upto, self.post.attempts_max());
         // The change at the stored position may have undelivered events.
-        let mut records =
-            self.node.watches().records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
+        let after = Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX));
+        let mut records = self.node.watches().resume_records(&source.tenant, after).await?;
         redeliveries.mark_changed();
         loop {
             let since = outbox.first().map_or(0, |event| event.at.0);

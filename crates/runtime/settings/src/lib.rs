@@ -21,6 +21,7 @@ use crate::secret::Secret;
 
 /// Entries between snapshots: a few minutes of writes at a high rate, and a few hundred megabytes of log.
 const SNAPSHOT_EVERY: u64 = 100_000;
+const LOG_RETENTION_S: u64 = 600;
 
 /// Enough for many hours of revocations after grants are refused.
 const DISK_RESERVE_MIB: u64 = 512;
@@ -169,8 +170,11 @@ settings! {
     /// Highest cluster version that this node activates as leader, which keeps a rollback to the previous build
     /// possible. Use the same value on all nodes.
     active_version_max(value_name = "VERSION"): u32 => Option<u32> = Ok;
-    /// Number of log entries between snapshots, which is also the number retained before the latest snapshot.
+    /// Number of log entries between snapshots, which is also the number retained before the latest snapshot. Each is at
+    /// most 256 MiB.
     snapshot_every(value_name = "ENTRIES"): u64 => u64 = or(SNAPSHOT_EVERY);
+    /// How long the leader keeps the log for a member that is down, in seconds, so that it needs no snapshot.
+    log_retention_s(value_name = "SECONDS"): u64 => u64 = or(LOG_RETENTION_S);
     /// Disk space reserved for revocations, in MiB.
     disk_reserve_mib(value_name = "MIB"): u64 => u64 = or(DISK_RESERVE_MIB);
     /// Memory for the data that checks read, in MiB. Tenants that do not fit are read from disk. Under a cgroup memory

@@ -109,10 +109,20 @@ pub async fn schemas(client: &Client, tenant: &str, newest: Schema) -> anyhow::R
     Ok(schemas)
 }
 
-/// Returns the tenant's locks, with only their ids and targets. One page holds all of them.
+/// Returns the tenant's locks, with only their ids and targets.
 pub async fn locks(client: &Client) -> anyhow::Result<Vec<Lock>> {
-    let listed = client.list_locks(v1::ListLocksRequest::default()).await?.locks;
-    listed.iter().map(|lock| bare_lock(&lock.id, lock.target.parse()?)).collect()
+    let mut request = v1::ListLocksRequest::default();
+    let mut locks = Vec::new();
+    loop {
+        let page = client.list_locks(request.clone()).await?;
+        for lock in page.locks {
+            locks.push(bare_lock(&lock.id, lock.target.parse()?)?);
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(locks);
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 pub(crate) fn bare_lock(id: &str, target: LockTarget) -> anyhow::Result<Lock> {

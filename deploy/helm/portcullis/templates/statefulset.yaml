@@ -16,8 +16,7 @@ spec:
   serviceName: {{ $name }}-peers
   # No node is ready without a majority, so starting one after the other would never get past the first.
   podManagementPolicy: Parallel
-  # A restarted node stays out of elections for a moment, and a replaced one must be promoted.
-  minReadySeconds: 10
+  minReadySeconds: {{ .Values.minReadySeconds }}
   updateStrategy:
     {{- if include "portcullis.guarded" . }}
     type: RollingUpdate

@@ -13,7 +13,15 @@ DECISIONS = ("BatchCheck", "Check", "Explain", "LookupPermissions")
 READS = (*DECISIONS, "Export", "Get", "List", "Locate", "Lookup", "Prove", "Read", "Report", "StateHash", "Status")
 READS_BY_NAME = ("ClassifyUpdates", "CreateBackup", "ValidateSchema", "Watch", "WatchCheck", "WatchInParts", "WhoAmI")
 # A retry of these cannot return the first result, such as a new secret.
-NOT_REPEATABLE = ("CreateJoinToken", "EraseSubject", "ImportAuthority", "RotateAuthority", "RotateSigningKey")
+NOT_REPEATABLE = (
+    "CreateJoinToken",
+    "EraseSubject",
+    "EraseSubjects",
+    "ImportAuthority",
+    "PruneAuditLog",
+    "RotateAuthority",
+    "RotateSigningKey",
+)
 # How the names of the writes that can remove access begin.
 REMOVALS = (
     *("Apply", "Approve", "Block", "Cancel", "Complete", "CreateLock", "Deactivate", "Decide", "Delete", "Drop"),

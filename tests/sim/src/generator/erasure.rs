@@ -82,9 +82,9 @@ impl Workload<'_> {
             for tenant in deleted {
                 self.by_root("DeleteTenant", json!({"id": tenant})).await;
             }
-            let mut request = json!({"subject": LEAVER, "forget_not_before": true});
+            let mut request = json!({"subjects": ["user:unknown", LEAVER], "forget_not_before": true});
             loop {
-                let step = self.by_root("EraseSubject", request.clone()).await;
+                let step = self.by_root("EraseSubjects", request.clone()).await;
                 match (&step.reply().error, step.reply().message().get("next_cursor")) {
                     (Some(_), _) => break,
                     (None, Some(cursor)) => request["cursor"] = cursor.clone(),

@@ -57,7 +57,14 @@ impl Workload<'_> {
             ],
         };
         for (method, request) in commands {
-            self.by_root(method, request).await;
+            // A node that has left a shard refuses its calls until a repetition of the command has updated the directory.
+            for _ in 0..ATTEMPTS_MAX {
+                if !self.by_root(method, request.clone()).await.reply().is_unavailable() || method != "RemoveShardNode"
+                {
+                    break;
+                }
+                self.pause(RETRY_MS).await;
+            }
             self.pause(self.roll(|rng| rng.random_range(0..400))).await;
         }
     }

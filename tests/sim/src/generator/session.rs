@@ -289,7 +289,7 @@ impl Session {
         }
         // An erasure refuses metadata, which could identify its subject.
         if self.mode.inverts_metadata
-            && method.name() != "EraseSubject"
+            && !method.name().starts_with("EraseSubject")
             && method.descriptor.input().get_field_by_name("options").is_some()
         {
             let metadata = &mut request["options"]["metadata"];

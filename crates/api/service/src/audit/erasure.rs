@@ -1,4 +1,4 @@
-//! `portcullis.v1.Audit/EraseSubject`.
+//! `portcullis.v1.Audit/EraseSubject` and `EraseSubjects`.
 
 use portcullis_consensus::Ack;
 use portcullis_machine::Operation;
@@ -9,31 +9,63 @@ use portcullis_node::{Erasing, ErasureError, ErasureStep, WriteError, WriteReque
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
-use crate::call::{Call, ack, position};
+use crate::call::{CallContext, ack, position};
 use crate::{Error, error, reason};
 
 mod stage;
 
 use stage::{Pass, Stage};
 
-/// Returns the shard in which an erasure goes on.
+/// One call writes a command for each subject.
+const SUBJECTS_MAX: usize = 100;
+
 pub(crate) fn home(message: &v1::EraseSubjectRequest) -> crate::Home<'_> {
-    let stage = Stage::of(&message.cursor).and_then(|(stage, _)| stage);
+    home_of(&message.cursor)
+}
+
+pub(crate) fn home_of_several(message: &v1::EraseSubjectsRequest) -> crate::Home<'_> {
+    home_of(&message.cursor)
+}
+
+/// Returns the shard in which an erasure goes on.
+fn home_of(cursor: &[u8]) -> crate::Home<'static> {
+    let stage = Stage::of(cursor).and_then(|(stage, _)| stage);
     crate::Home::Shard(stage.map_or(portcullis_node::ROOT_GROUP, |stage| stage.shard))
 }
 
-/// Runs one step of an erasure: scans the next part of the stored data and erases the subject's name from it.
-pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::EraseSubjectResponse, Error> {
-    let message = &call.message;
-    let subject: Object = wire::field("subject", &message.subject)?;
-    if call.admission.other_party().is_some_and(|user| user.subject == subject) {
-        let problem = "an agent cannot erase its user, whom each of its writes names: use another credential";
-        return Err(error::invalid("subject", problem));
+/// Parses the subjects, and refuses a request that would store one of their names again.
+fn subjects(call: &CallContext, field: &'static str, message: &v1::EraseSubjectsRequest) -> Result<Vec<Object>, Error> {
+    let count = message.subjects.len();
+    if !(1..=SUBJECTS_MAX).contains(&count) {
+        return Err(error::invalid(field, &format!("{count} subjects were given: give 1 to {SUBJECTS_MAX}")));
     }
     let reason = wire::reason(message.options.as_ref())?;
-    if reason.as_ref().is_some_and(|reason| Erasure::masking(subject.clone()).is_mentioned(reason.as_str())) {
-        return Err(error::invalid("options.reason", "the reason is kept in the audit log: leave the name out of it"));
+    let mut subjects = Vec::new();
+    for subject in &message.subjects {
+        let subject: Object = wire::field(field, subject)?;
+        if call.admission.other_party().is_some_and(|user| user.subject == subject) {
+            let problem = "an agent cannot erase its user, whom each of its writes names: use another credential";
+            return Err(error::invalid(field, problem));
+        }
+        if reason.as_ref().is_some_and(|reason| Erasure::masking(subject.clone()).is_mentioned(reason.as_str())) {
+            let problem = "the reason is kept in the audit log: leave the name out of it";
+            return Err(error::invalid("options.reason", problem));
+        }
+        if !subjects.contains(&subject) {
+            subjects.push(subject);
+        }
     }
+    Ok(subjects)
+}
+
+/// Runs one step of an erasure: scans the next part of the stored data and erases the names from it. `field` holds the names.
+pub(crate) async fn erase(
+    call: &CallContext,
+    field: &'static str,
+    message: &v1::EraseSubjectsRequest,
+) -> Result<v1::EraseSubjectResponse, Error> {
+    let subjects = subjects(call, field, message)?;
+    let reason = wire::reason(message.options.as_ref())?;
     message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
     let invalid = || error::invalid("cursor", "the cursor is invalid: use one returned by an erasure");
     let (stage, cursor) = Stage::of(&message.cursor).ok_or_else(invalid)?;
@@ -47,13 +79,13 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     }
     if message.cursor.is_empty() && call.node.process().is_sharded() {
         return Ok(v1::EraseSubjectResponse {
-            next_cursor: Stage::first(&call).await?.cursor(&[]),
+            next_cursor: Stage::first(call).await?.cursor(&[]),
             ..Default::default()
         });
     }
-    let step = call.node.history().erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
+    let step = call.node.history().erase(&subjects, erasing, message.forget_not_before, call.deadline).await;
     let step = step.map(|step| if pass == Pass::Rename { step.unfinished() } else { step });
-    let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
+    let ErasureStep { reactivations, commands, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => reason::SUBJECT_IN_USE.error(problem.to_string()),
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
@@ -64,28 +96,29 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         // A cursor is the caller's input, and this stage must not write whatever it says.
         let next_cursor = match next.filter(|next| !next.erases()) {
             Some(next) => stage.cursor(&next.to_bytes()),
-            None => stage.next(&call).await?.map(|stage| stage.cursor(&[])).unwrap_or_default(),
+            None => stage.next(call).await?.map(|stage| stage.cursor(&[])).unwrap_or_default(),
         };
         return Ok(v1::EraseSubjectResponse { next_cursor, ..Default::default() });
     }
-    for tenant in reactivate_in {
-        reactivate(&call, tenant, subject.clone()).await?;
+    for (tenant, subject) in reactivations {
+        reactivate(call, tenant, subject).await?;
     }
     let is_last = next.is_none();
     let next_cursor = match (stage, next) {
         (None, next) => next.map(|next| next.to_bytes()),
         (Some(stage), Some(next)) => Some(stage.cursor(&next.to_bytes())),
-        (Some(stage), None) => stage.next(&call).await?.map(|stage| stage.cursor(&[])),
+        (Some(stage), None) => stage.next(call).await?.map(|stage| stage.cursor(&[])),
     };
     let mut answer = v1::EraseSubjectResponse { next_cursor: next_cursor.unwrap_or_default(), ..Default::default() };
-    if let Some(command) = command {
-        answer.records = command.rows.len() as u64;
+    let mut revision = None;
+    for command in commands {
+        answer.records += command.rows.len() as u64;
         let write_request = WriteRequest {
             tenant: TenantId::system(),
             actor: call.admission.actor.clone(),
             // The reason is stored with an audit leaf that names the subject, so on an earlier step it would have to be
             // erased too.
-            reason: if command.last { reason } else { None },
+            reason: if command.last { reason.clone() } else { None },
             idempotency_key: None,
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
@@ -95,20 +128,18 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         let written =
             call.execute(write_request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
         answer.position = Some(position(&call.node, &written));
-        if is_last {
-            // Half of the remaining time is left for the response.
-            let now = Instant::now();
-            call.node
-                .history()
-                .await_members(written.revision, now + call.deadline.saturating_duration_since(now) / 2)
-                .await;
-        }
+        revision = Some(written.revision);
+    }
+    if let Some(revision) = revision.filter(|_| is_last) {
+        // Half of the remaining time is left for the response.
+        let now = Instant::now();
+        call.node.history().await_members(revision, now + call.deadline.saturating_duration_since(now) / 2).await;
     }
     Ok(answer)
 }
 
 /// Lifts the subject's deactivation. The record of this write names the subject, and a later scan erases it.
-async fn reactivate(call: &Call<v1::EraseSubjectRequest>, tenant: TenantId, subject: Object) -> Result<(), Error> {
+async fn reactivate(call: &CallContext, tenant: TenantId, subject: Object) -> Result<(), Error> {
     let request = call.write_request(tenant, None, ReactivateSubject { subject }).await?;
     match call.execute(request).await {
         Err(problem) if !ErasureStep::may_skip_reactivation(&problem) => {

@@ -41,12 +41,13 @@ impl Service {
         };
         let first = |since| log.first(since).map_err(Error::from);
         let from = first(match message.from {
-            None => Since::Index(0),
+            None => Since::Index(log.floor().index),
             Some(From::Index(index)) => Since::Index(index),
             Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
             Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time)?),
         })?;
-        let mut to = log.size_of(message.to)?;
+        // An empty range tells a caller where a pruned log begins.
+        let mut to = if (message.from, message.to) == (None, Some(0)) { from } else { log.size_of(message.to)? };
         if let Some(until) = &message.until {
             to = to.min(first(Since::Time(wire::timestamp("until", until)?))?);
         }
@@ -54,7 +55,7 @@ impl Service {
             let field = if message.until.is_some() { "until" } else { "to" };
             return Err(error::invalid(field, "the end is before the first requested record: specify a later end"));
         }
-        let from = from.max(first(Since::Revision(floor))?).min(to);
+        let from = from.max(first(Since::Revision(floor.max(Revision(log.floor().revision.0 + 1))))?).min(to);
         let last = message.last as usize;
         let has_evidence = message.evidence;
         let is_whole = message.whole || has_evidence;

@@ -264,8 +264,8 @@ reasons! {
             "Retry. If the erasure was interrupted, repeat it; `audit tail` shows whose it was.";
         PAST_TOO_LARGE: ResourceExhausted,
             "The revision is too large to reconstruct for a check: the tenant had more than 1,000,000 roles and \
-             grants, or more than 1,000,000 relationships have changed since.",
-            "List the data at that revision, or check a later revision.";
+             grants.",
+            "List the data at that revision.";
         PAST_TOO_LONG: ResourceExhausted,
             "More than 10,000 changes in the interval may affect who had access. The message says how far the node \
              got.",

@@ -272,6 +272,12 @@ reasons! {
         LEAF_NOT_FOUND: NotFound,
             "The audit log has no leaf with this index. The message gives its size.",
             "Use a smaller index.";
+        LEAVES_PRUNED: OutOfRange,
+            "The leaves have been [pruned](../govern/audit.md#pruning). The message gives the first that remains.",
+            "Read the export that was made of them, or start later.";
+        NOT_PRUNABLE: FailedPrecondition,
+            "The export does not cover the leaves to prune, or their change records are still kept.",
+            "Do what the message says.";
         TREE_SMALLER: OutOfRange,
             "The audit log has not reached this size.",
             "Use a smaller size.";

@@ -161,6 +161,7 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::LeaseByWallClock
         | Fault::HashByBatch
         | Fault::ScanTombstones
+        | Fault::LoadDropsDeletion
         | Fault::LeafOutsideBatch
         | Fault::ApplyPanics
         | Fault::StalledLeaderStays

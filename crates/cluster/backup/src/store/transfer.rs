@@ -14,8 +14,8 @@ use super::{Existing, Pending, StoreError};
 
 /// The size of the first parts of an upload, and of every range of a download.
 const PART_BYTES: usize = 8 * 1_024 * 1_024;
-/// The number of parts after which they are eight times as large, so that S3's 10,000 parts hold 500 GiB.
-const SMALL_PARTS: usize = 2_000;
+/// The number of parts after which their size doubles, so that S3's 10,000 parts hold more than its largest object of 5 TiB.
+const PARTS_OF_ONE_SIZE: usize = 1_000;
 /// How much of its end identifies a file.
 const TAIL_BYTES: usize = 1_024;
 
@@ -116,7 +116,7 @@ impl Multipart {
     }
 
     fn part_bytes(&self) -> usize {
-        if self.parts.len() < SMALL_PARTS { PART_BYTES } else { 8 * PART_BYTES }
+        PART_BYTES << (self.parts.len() / PARTS_OF_ONE_SIZE).min(9)
     }
 }
 

@@ -314,7 +314,7 @@ mod tests {
     fn serves_after_report(new_length: Duration) -> bool {
         let folder = tempfile::tempdir().unwrap();
         let (log, store) = open(folder.path(), 1);
-        let origin = origin(NodeId(1), &log, &store, Faults::default()).unwrap();
+        let origin = origin(NodeId(1), &log, &store, u64::MAX, Faults::default()).unwrap();
         let incarnation = origin.incarnation;
         let stalling = Arc::new(Stalling::default());
         let leases = Leases::new(origin, stalling.clone(), stalling.clone(), Points::default());

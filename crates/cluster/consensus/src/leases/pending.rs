@@ -47,6 +47,8 @@ enum Content {
     Command(Bytes),
     /// A placeholder for entries that are known to exist but whose contents are unknown.
     Unknown,
+    /// A placeholder for entries that were dropped from memory, with those of them that may lengthen the lease.
+    Folded(Vec<Arc<Pending>>),
 }
 
 /// For the mutant `MoveFenceUndeclared`.
@@ -64,6 +66,23 @@ impl Pending {
         Self::with_content(position, Content::Unknown)
     }
 
+    /// Replaces entries by a placeholder at `position`. Those up to `base` are applied.
+    pub(super) fn folded<'a>(position: Position, base: u64, entries: impl Iterator<Item = &'a Arc<Self>>) -> Arc<Self> {
+        let mut widening = Vec::new();
+        for entry in entries {
+            match &entry.content {
+                Content::Nothing => {}
+                Content::Command(_) if entry.is_of_one_tenant() => {}
+                Content::Command(bytes)
+                    if envelope(bytes).is_some_and(|it| !matches!(it.command, Command::ConfigureLeases(_))) => {}
+                Content::Command(_) | Content::Unknown => widening.push(Arc::clone(entry)),
+                Content::Folded(earlier) => widening.extend(earlier.iter().cloned()),
+            }
+        }
+        widening.retain(|entry| entry.position.index > base);
+        Self::with_content(position, Content::Folded(widening))
+    }
+
     fn with_content(position: Position, content: Content) -> Arc<Self> {
         Arc::new(Self {
             position,
@@ -78,7 +97,11 @@ impl Pending {
     }
 
     pub(super) fn is_large(&self) -> bool {
-        matches!(&self.content, Content::Command(bytes) if bytes.len() >= LARGE_BYTES)
+        self.bytes() >= LARGE_BYTES
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        if let Content::Command(bytes) = &self.content { bytes.len() } else { 0 }
     }
 
     /// Returns the overlay of this entry's tenant. If the last call had the same state and the first of these entries, only the others
@@ -136,12 +159,12 @@ impl Pending {
     }
 
     pub(super) fn is_known(&self) -> bool {
-        !matches!(self.content, Content::Unknown)
+        !matches!(self.content, Content::Unknown | Content::Folded(_))
     }
 
     pub(crate) fn command(&self) -> Option<Bytes> {
         match &self.content {
-            Content::Nothing | Content::Unknown => None,
+            Content::Nothing | Content::Unknown | Content::Folded(_) => None,
             Content::Command(bytes) => Some(bytes.clone()),
         }
     }
@@ -192,7 +215,7 @@ impl Pending {
 
     fn only_tenant(&self) -> Option<TenantId> {
         match &self.content {
-            Content::Nothing | Content::Unknown => None,
+            Content::Nothing | Content::Unknown | Content::Folded(_) => None,
             Content::Command(bytes) => codec::decode_first::<Head>(bytes).ok()?.only_tenant().cloned(),
         }
     }
@@ -200,7 +223,7 @@ impl Pending {
     fn read(&self) -> Option<WriteSet> {
         match &self.content {
             Content::Nothing => Some(WriteSet::default()),
-            Content::Unknown => None,
+            Content::Unknown | Content::Folded(_) => None,
             Content::Command(bytes) => {
                 let envelope = envelope(bytes)?;
                 Some(envelope.command.write_set(&envelope.tenant))
@@ -214,6 +237,7 @@ impl Pending {
             Content::Nothing => assumed_bounds,
             // The entry may have lengthened the lease. Assuming less could end the fence while such a lease is valid.
             Content::Unknown => assumed_bounds.with_anything(),
+            Content::Folded(entries) => entries.iter().fold(assumed_bounds, |bounds, entry| entry.widen(bounds)),
             Content::Command(bytes) => {
                 let Some(envelope) = envelope(bytes) else { return assumed_bounds.with_anything() };
                 if let Command::ConfigureLeases(change) = envelope.command {

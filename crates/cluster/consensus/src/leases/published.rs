@@ -14,6 +14,9 @@ use portcullis_storage::state;
 use super::pending::Pending;
 use crate::clock::Clock;
 
+/// Decoding and indexing an entry takes several times its size. A tenant with more pending bytes is uncertain as a whole.
+const TENANT_PENDING_BYTES_MAX: usize = 32 * 1_024 * 1_024;
+
 /// The immutable input of a read: a state and the log entries after it.
 #[derive(Debug)]
 pub struct View {
@@ -64,7 +67,7 @@ impl View {
     /// Whether an entry after the watermark `counted` may revoke access in a tenant. True if that cannot be ruled out.
     /// An addition can turn an allow into a deny only under an exclusion or a lock.
     pub fn may_revoke(&self, counted: ReadWatermark, tenant: &TenantId) -> bool {
-        let Some(behind) = self.behind(counted) else { return true };
+        let Some(behind) = self.behind(counted).filter(|from| !self.floods(*from, tenant)) else { return true };
         let takes_away = |entry: &Arc<Pending>| {
             entry.write_set_in(tenant).is_none_or(|write_set| {
                 write_set.may_remove.iter().any(|touch| touch.tenant() == tenant)
@@ -78,7 +81,7 @@ impl View {
     /// Whether an entry after the watermark `counted` may change an item of a tenant that `matters`, which is also told
     /// whether the item may be removed rather than added. True if that cannot be ruled out.
     pub fn may_touch(&self, counted: ReadWatermark, tenant: &TenantId, matters: &dyn Fn(&Touch, bool) -> bool) -> bool {
-        let Some(behind) = self.behind(counted) else { return true };
+        let Some(behind) = self.behind(counted).filter(|from| !self.floods(*from, tenant)) else { return true };
         let any = |touches: &[Touch], is_removed: bool| {
             touches.iter().any(|touch| touch.tenant() == tenant && matters(touch, is_removed))
         };
@@ -86,6 +89,11 @@ impl View {
             let write_set = self.entries[at].write_set_in(tenant);
             write_set.is_none_or(|write_set| any(&write_set.may_remove, true) || any(&write_set.may_add, false))
         })
+    }
+
+    /// Whether a tenant's entries from an offset on are too large to examine.
+    fn floods(&self, from: usize, tenant: &TenantId) -> bool {
+        is_flood((from..self.entries.len()).map(|at| &self.entries[at]).filter(|entry| entry.may_change(tenant)))
     }
 
     /// Whether an entry's additions may revoke access in a tenant, in its current state or as other entries may change
@@ -126,6 +134,10 @@ impl View {
             };
             return knows_all.then_some(0);
         };
+        // An offset means nothing if a placeholder in the middle stands for several entries.
+        if self.entries.back()?.position().index + 1 - first != self.entries.len() as u64 {
+            return None;
+        }
         let behind = usize::try_from((index + 1).checked_sub(first)?).ok()?;
         match counted {
             // Applied entries are never truncated.
@@ -156,6 +168,9 @@ impl View {
 
     /// Returns the last pending entry whose declaration for a tenant is coarse.
     pub(crate) fn last_coarse(&self, tenant: &TenantId) -> Option<&Arc<Pending>> {
+        if is_flood(self.pending_in(tenant)) {
+            return None;
+        }
         self.pending_in(tenant).rfind(|entry| entry.is_coarse_in(tenant))
     }
 
@@ -166,6 +181,10 @@ impl View {
 
     fn build_overlay(&self, tenant: &TenantId) -> Built {
         let pending: Vec<&Arc<Pending>> = self.pending_in(tenant).collect();
+        if is_flood(pending.iter().copied()) {
+            let overlay = Arc::new(PendingOverlay::new(&self.state.resident, tenant, [None].into_iter()));
+            return Built { overlay, coarse: Vec::new() };
+        }
         let coarse = pending.iter().filter(|entry| !entry.is_narrowed() && entry.is_coarse_in(tenant));
         let coarse = coarse.map(|entry| Arc::clone(entry)).collect();
         // Each write makes a new View, which must not repeat the work for a large entry. A position identifies an entry's contents,
@@ -179,6 +198,10 @@ impl View {
         };
         Built { overlay, coarse }
     }
+}
+
+fn is_flood<'a>(entries: impl Iterator<Item = &'a Arc<Pending>>) -> bool {
+    entries.map(|entry| entry.bytes()).sum::<usize>() > TENANT_PENDING_BYTES_MAX
 }
 
 /// Whether the write set may add a lock in a tenant.
@@ -405,6 +428,41 @@ mod tests {
             assert_eq!(view.may_revoke(counted, &own), in_doubt, "{of}");
             assert_eq!(view.overlay(&own).is_everything(), in_doubt, "{of}");
         }
+    }
+
+    #[test]
+    fn only_the_tenant_with_a_large_backlog_is_uncertain_as_a_whole() {
+        let (own, other): (TenantId, TenantId) = ("own".parse().unwrap(), "other".parse().unwrap());
+        let update = Update::Touch(format!("group:eng#member@user:{}", "a".repeat(1_000)).parse().unwrap());
+        let command = Command::WriteRelationships(WriteRelationships { updates: vec![update; 4_000] });
+        let bytes: bytes::Bytes =
+            codec::encode(&Envelope { version: VERSION_SUPPORTED, tenant: own.clone(), ..envelope(command) }).into();
+        for (count, is_flood) in [(1, false), (9, true)] {
+            let mut view = view([adds(), adds(), adds(), adds()]);
+            view.entries.extend((9..9 + count).map(|at| Pending::new(Position::new(EPOCH, at), Some(bytes.clone()))));
+            assert_eq!(view.overlay(&own).is_everything(), is_flood);
+            assert_eq!(view.may_revoke(view.counted_without_overlay(), &own), is_flood);
+            assert!(!view.overlay(&other).is_everything() && !view.may_revoke(view.counted_without_overlay(), &other));
+        }
+    }
+
+    #[test]
+    fn a_placeholder_keeps_only_the_pending_changes_of_the_lease() {
+        let length = std::time::Duration::from_secs(20);
+        let change = Command::ConfigureLeases(ConfigureLeases { length: Some(length), ..ConfigureLeases::default() });
+        let entries = [entry(7, change), entry(8, revokes())];
+        let bounds = portcullis_lease::Configuration::default().assumed_bounds();
+        let folded = Pending::folded(Position::new(EPOCH, 8), 6, entries.iter());
+        let again = |base| Pending::folded(Position::new(EPOCH, 9), base, [&folded].into_iter()).widen(bounds);
+        assert_eq!(again(6), entries[0].widen(bounds));
+        assert_eq!(again(7), bounds);
+    }
+
+    #[test]
+    fn entries_that_a_placeholder_stands_for_may_revoke() {
+        let mut view = view([adds(), adds(), adds(), adds()]);
+        view.entries.push_back(Pending::folded(Position::new(EPOCH, 20), 6, [].into_iter()));
+        assert!(view.may_revoke(ReadWatermark::Applied(12), &TenantId::default_tenant()));
     }
 
     #[test]

@@ -115,14 +115,16 @@ impl Counters {
 /// Returns why this node has no lease, if known.
 fn refusal(core: &Core) -> Option<String> {
     let disagreement = core.disagreement.map(|disagreement| disagreement.to_string());
-    disagreement.or_else(|| core.refusal.map(|refusal| refusal.to_string()))
+    let catching_up = || core.catching_up.map(|_| "the node is catching up".to_owned());
+    disagreement.or_else(catching_up).or_else(|| core.refusal.map(|refusal| refusal.to_string()))
 }
 
 impl Leases {
     pub(crate) fn status(&self) -> LeaseStatus {
         let core = self.core();
         let now = self.clock.read();
-        let left = core.holder.expiry().map_or(Duration::ZERO, |expiry| expiry.left(&now));
+        let expiry = core.holder.expiry().filter(|_| core.catching_up.is_none());
+        let left = expiry.map_or(Duration::ZERO, |expiry| expiry.left(&now));
         let leader = core.leader.as_ref();
         LeaseStatus {
             epoch: if left.is_zero() { None } else { core.holder.epoch().map(|epoch| epoch.0) },

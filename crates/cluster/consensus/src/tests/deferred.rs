@@ -33,7 +33,7 @@ impl Replica {
         let folder = tempfile::tempdir().unwrap();
         let (log, store) = open(folder.path(), 1);
         let (sender, published) = watch::channel(0);
-        let origin = origin(NodeId(1), &log, &store, Faults::default()).unwrap();
+        let origin = origin(NodeId(1), &log, &store, u64::MAX, Faults::default()).unwrap();
         let leases = Leases::new(origin, Arc::new(SystemClock), Arc::new(Nowhere), Points::default());
         let machine = StateMachine::new(store, sender, Arc::clone(&leases)).unwrap();
         Self { machine, leases, published, _folder: folder }

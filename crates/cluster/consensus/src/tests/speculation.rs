@@ -29,7 +29,7 @@ async fn truncated_entries_do_not_affect_the_outcome_of_their_replacements() {
     let folder = tempfile::tempdir().unwrap();
     let (log, store) = open(folder.path(), 1);
     let leases = Leases::new(
-        origin(NodeId(1), &log, &store, Faults::default()).unwrap(),
+        origin(NodeId(1), &log, &store, u64::MAX, Faults::default()).unwrap(),
         Arc::new(SystemClock),
         Arc::new(Nowhere),
         portcullis_fault::Points::default(),

@@ -68,7 +68,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Builder {
         let folder = tempfile::tempdir().unwrap();
         let (log, store) = open(folder.path(), 1);
         let (published, _) = watch::channel(0);
-        let origin = origin(NodeId(1), &log, &store, Faults::default()).unwrap();
+        let origin = origin(NodeId(1), &log, &store, u64::MAX, Faults::default()).unwrap();
         let leases = Leases::new(origin, Arc::new(SystemClock), Arc::new(Nowhere), Points::default());
         // The suite applies entries that no leader has declared visible.
         leases.proved_visible(u64::MAX);

@@ -221,7 +221,7 @@ impl Cluster {
                 faults: broken,
                 points: portcullis_fault::Points::default(),
             };
-            let options = Options { me: NodeId(me), timing, snapshot_every: 1_000 };
+            let options = Options { me: NodeId(me), timing, snapshot_every: 1_000, log_retention: Duration::ZERO };
             let group = Group::start(options, parts).await.unwrap();
             wires.groups.lock().unwrap().insert(me, Arc::downgrade(&group));
             nodes.insert(me, group);

@@ -259,6 +259,7 @@ impl Admin<'_> {
                 | Answer::OverQuota(_)
                 | Answer::Crowded(_)
                 | Answer::StateHash(_)
+                | Answer::Loading(_)
                 | Answer::Replication(_)
                 | Answer::TooManyPending(_) => {
                     return Err(AdministerError::Unknown("the leader changed during the request".to_owned()));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use portcullis_audit::{Hash, Head, Leaf, Opening, commitments, tree};
 use portcullis_machine::erasure::Erasure;
 use portcullis_model::{Object, Revision, SigningKeys, Timestamp, WitnessedHead};
-use portcullis_storage::state::{LatestReader, StoreError};
+use portcullis_storage::state::{AuditFloor, LatestReader, StoreError};
 
 use crate::facets::History;
 use crate::read::view::ViewError;
@@ -15,6 +15,7 @@ use crate::type_erased::TypeErased;
 #[derive(Clone, Debug)]
 pub struct AuditLog {
     pub(super) rows: TypeErased<LatestReader>,
+    floor: AuditFloor,
     size: u64,
     signing_keys: SigningKeys,
 }
@@ -42,6 +43,10 @@ pub enum AuditLogError {
         /// The first leaf from which all records remain.
         first: u64,
     },
+    #[error(
+        "the leaves before leaf {first} have been pruned, and only their export has them: start at leaf {first} or later"
+    )]
+    LeavesPruned { first: u64 },
     #[error("the tree has {size} leaves, fewer than the requested {requested}: request a smaller size")]
     TreeSmaller { requested: u64, size: u64 },
     #[error("a tree of {from} leaves is not a prefix of one of {to}: swap the two sizes")]
@@ -60,7 +65,12 @@ impl History<'_> {
     /// Returns a snapshot of the local audit log. The caller must wait for the freshness that it needs first.
     pub fn evidence(self) -> Result<AuditLog, AuditLogError> {
         let rows = self.node.reader.present()?;
-        Ok(AuditLog { size: rows.tree_size()?, signing_keys: rows.signing_keys()?, rows: rows.into() })
+        Ok(AuditLog {
+            floor: rows.audit_floor()?,
+            size: rows.tree_size()?,
+            signing_keys: rows.signing_keys()?,
+            rows: rows.into(),
+        })
     }
 
     /// Returns the latest witnessed heads of other audit logs. The caller must wait for the freshness that it needs
@@ -76,6 +86,15 @@ impl AuditLog {
         &self.signing_keys
     }
 
+    /// Returns where the log begins.
+    pub fn floor(&self) -> &AuditFloor {
+        &self.floor
+    }
+
+    fn require_kept(&self, index: u64) -> Result<(), AuditLogError> {
+        if index < self.floor.index { Err(AuditLogError::LeavesPruned { first: self.floor.index }) } else { Ok(()) }
+    }
+
     /// Returns the requested size, or the current tree size by default.
     pub fn size_of(&self, requested: Option<u64>) -> Result<u64, AuditLogError> {
         match requested {
@@ -86,11 +105,15 @@ impl AuditLog {
     }
 
     pub fn head(&self, size: u64) -> Result<Head, AuditLogError> {
+        if size > 0 {
+            self.require_kept(size)?;
+        }
         Ok(Head { size, root: tree::root(size, |position| self.rows.tree_hash(position))? })
     }
 
     /// Returns the hashed bytes of `count` leaves, starting at `from`.
     pub fn leaves(&self, from: u64, count: usize) -> Result<Vec<Vec<u8>>, AuditLogError> {
+        self.require_kept(from)?;
         let leaves = self.rows.leaves(from, count)?;
         if leaves.len() < count {
             return Err(AuditLogError::LeafMissing { index: from + leaves.len() as u64, size: self.size });
@@ -133,27 +156,34 @@ impl AuditLog {
     }
 
     pub fn time(&self, index: u64) -> Result<Option<Timestamp>, AuditLogError> {
+        if index + 1 == self.floor.index {
+            return Ok(self.floor.time.parse().ok());
+        }
         Ok(read(&self.leaf(index)?).and_then(|leaf| leaf.time.parse().ok()))
     }
 
     /// Returns the index of the first leaf at or after `since`, which is the tree size if there is none yet.
     pub fn first(&self, since: Since) -> Result<u64, AuditLogError> {
-        let is_before = |leaf: &Leaf| match since {
-            Since::Index(index) => leaf.index < index,
-            Since::Revision(revision) => leaf.revision < revision.0,
-            Since::Time(time) => leaf.time.parse().is_ok_and(|at: Timestamp| at < time),
+        let is_before = |index, revision, time: &str| match since {
+            Since::Index(first) => index < first,
+            Since::Revision(first) => revision < first.0,
+            Since::Time(first) => time.parse().is_ok_and(|at: Timestamp| at < first),
         };
+        let AuditFloor { index: first, revision, ref time, .. } = self.floor;
+        if first > 0 && !is_before(first - 1, revision.0, time) {
+            return Err(AuditLogError::LeavesPruned { first });
+        }
         if let Since::Index(index) = since
             && index > self.size
         {
             return Err(AuditLogError::LeafMissing { index, size: self.size });
         }
         // Index, revision and time are all monotonic across leaves.
-        let mut first = 0;
+        let mut first = first;
         let mut end = self.size;
         while first < end {
             let middle = first.midpoint(end);
-            if read(&self.leaf(middle)?).is_some_and(|leaf| is_before(&leaf)) {
+            if read(&self.leaf(middle)?).is_some_and(|leaf| is_before(leaf.index, leaf.revision, &leaf.time)) {
                 first = middle + 1;
             } else {
                 end = middle;
@@ -164,6 +194,7 @@ impl AuditLog {
 
     /// Returns the hashes of the largest complete subtrees before a leaf.
     pub fn before(&self, index: u64) -> Result<Vec<Hash>, AuditLogError> {
+        self.require_kept(index)?;
         tree::largest(index).map(|position| Ok(self.rows.tree_hash(position)?)).collect()
     }
 
@@ -172,12 +203,16 @@ impl AuditLog {
         if index >= size {
             return Err(AuditLogError::LeafMissing { index, size });
         }
+        self.require_kept(index)?;
         Ok(tree::prove_inclusion(index, size, |position| self.rows.tree_hash(position))?)
     }
 
     pub fn consistency(&self, from: u64, to: u64) -> Result<Vec<Hash>, AuditLogError> {
         if self.size_of(Some(from))? > to {
             return Err(AuditLogError::Backwards { from, to });
+        }
+        if from > 0 {
+            self.require_kept(from)?;
         }
         Ok(tree::prove_consistency(from, to, |position| self.rows.tree_hash(position))?)
     }

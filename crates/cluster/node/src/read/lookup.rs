@@ -233,8 +233,7 @@ impl Checks<'_> {
 
     /// Keeps a lookup for its next page. It reflects the erasures up to `erased`, and up to its own revision.
     fn keep_lookup(self, Lookup { prepared, served, .. }: &Lookup, erased: Revision) {
-        let is_rebuilt = served.then.is_some() && self.node.historical_views.may_hold(&served.view);
-        let view_bytes = if is_rebuilt { served.view.resident.bytes_estimate() } else { 0 };
+        let view_bytes = if served.view.is_from_history() { served.view.resident.bytes_estimate() } else { 0 };
         self.node.lookups.put(prepared, erased, usize::try_from(view_bytes).unwrap_or(usize::MAX / 2));
     }
 

@@ -1,7 +1,8 @@
 //! Historical reads, at any revision that is still retained.
 //!
-//! A check at a recent revision uses a version in memory. For an older one, the tenant's index is rebuilt from the
-//! history, one rebuild at a time. The last few are cached, because callers tend to query the same revision repeatedly.
+//! A check at a recent revision uses a version in memory. For an older one, it reads the relationships that it needs from the
+//! history. The tenant's roles, grants and locks are loaded first, for one revision at a time. The last few are cached, because callers
+//! tend to query the same revision repeatedly.
 //!
 //! INVARIANT: whether a revision is readable, and its contents, are the same on every node. They depend on where
 //! history begins and on whether the tenant exists, never on what this node has in memory.
@@ -11,7 +12,7 @@ use std::sync::Arc;
 
 use portcullis_eval::Budget;
 use portcullis_model::{Clock, Revision, TenantId, Timestamp, Token};
-use portcullis_storage::state::{ErasureCount, HistoricalReader, HistoryError, Stored, View};
+use portcullis_storage::state::{ErasureCount, HistoricalIndex, HistoricalReader, HistoryError, Stored, View};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,23 +26,17 @@ use crate::read::view::{Served, ServedBy, ViewError};
 /// The number of rebuilt versions that are cached.
 const KEPT_MAX: usize = 4;
 
-/// The cache of rebuilt historical versions, most recently built last.
+/// The cache of rebuilt historical versions, most recently used last.
 #[derive(Default)]
 pub(crate) struct HistoricalViewCache {
     /// At most [`KEPT_MAX`].
-    versions: Mutex<VecDeque<(TenantId, Arc<View>, ErasureCount)>>,
+    versions: Mutex<VecDeque<Version>>,
 }
 
-impl HistoricalViewCache {
-    /// Returns false if a version that was just obtained was not rebuilt from the history.
-    pub(crate) fn may_hold(&self, view: &Arc<View>) -> bool {
-        self.versions
-            .try_lock()
-            .ok()
-            .is_none_or(|versions| versions.iter().any(|(_, cached, _)| Arc::ptr_eq(cached, view)))
-    }
+type Version = ((TenantId, Revision), HistoricalIndex, ErasureCount);
 
-    /// Drops every version, and with it any database snapshot that would keep erased rows on disk.
+impl HistoricalViewCache {
+    /// Drops every version, and with it any erased name.
     pub(crate) async fn clear(&self) {
         self.versions.lock().await.clear();
     }
@@ -153,17 +148,16 @@ impl Node {
         };
         let erasures = self.reader.erasure_count();
         versions.retain(|(.., reflected)| *reflected == erasures);
-        if let Some((_, view, _)) = versions.iter().find(|(of, view, _)| of == tenant && view.revision == revision) {
-            return Ok(Arc::clone(view));
-        }
+        let key = (tenant.clone(), revision);
+        let known = versions.iter().position(|(of, ..)| *of == key).and_then(|position| versions.remove(position));
         let of = tenant.clone();
-        let is_spilled = self.reader.view().resident.tenant(tenant).is_some_and(|index| index.is_spilled());
-        let view = Arc::new(blocking(move || past.view(&of, is_spilled, &|| Instant::now() >= deadline)).await?);
+        let load = move || past.view(&of, known.map(|(_, index, _)| index), &|| Instant::now() >= deadline);
+        let (view, index) = blocking(load).await?;
         if versions.len() == KEPT_MAX {
             versions.pop_front();
         }
-        versions.push_back((tenant.clone(), Arc::clone(&view), erasures));
-        Ok(view)
+        versions.push_back((key, index, erasures));
+        Ok(Arc::new(view))
     }
 }
 

@@ -44,10 +44,10 @@ pub struct Erasing {
 /// The writes of one step of an erasure, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErasureStep {
-    /// The tenants in which to lift the subject's deactivation, because it contains the name.
-    pub reactivate_in: Vec<TenantId>,
-    /// The command to write, if any.
-    pub command: Option<EraseSubject>,
+    /// The deactivations to lift, because they contain a name.
+    pub reactivations: Vec<(TenantId, Object)>,
+    /// At most one for each subject.
+    pub commands: Vec<EraseSubject>,
     /// The state of the next step, or `None` if this is the last.
     pub next: Option<Erasing>,
 }
@@ -86,73 +86,83 @@ impl Erasing {
     }
 
     /// Returns the step for a scanned batch.
-    fn then(self, subject: Object, found: SubjectRows) -> ErasureStep {
-        let SubjectRows { rows, next: after, deactivated_in, .. } = found;
+    fn then(self, subjects: &[Object], found: Vec<SubjectRows>) -> ErasureStep {
+        let after = found.first().and_then(|found| found.next.clone());
         let is_over = after.is_none();
         if !self.erases {
             let next = Some(Self { erases: is_over, has_found: false, after });
-            return ErasureStep { reactivate_in: Vec::new(), command: None, next };
+            return ErasureStep { reactivations: Vec::new(), commands: Vec::new(), next };
         }
-        let has_rows = self.has_found || !rows.is_empty();
-        let has_found = has_rows || !deactivated_in.is_empty();
-        // Lifting a deactivation gives access, so it waits until the other rows are erased.
-        let reactivate_in = if has_rows { Vec::new() } else { deactivated_in };
+        let has_rows = self.has_found || found.iter().any(|found| !found.rows.is_empty());
+        let has_found = has_rows || found.iter().any(|found| !found.deactivated_in.is_empty());
         let last = is_over && !has_found;
-        let command = (last || !rows.is_empty()).then_some(EraseSubject { subject, rows, last });
         let next = (!last).then_some(Self { erases: true, has_found: has_found && !is_over, after });
-        ErasureStep { reactivate_in, command, next }
+        let mut step = ErasureStep { reactivations: Vec::new(), commands: Vec::new(), next };
+        for (subject, SubjectRows { rows, deactivated_in, .. }) in subjects.iter().zip(found) {
+            // Lifting a deactivation gives access, so it waits until the other rows are erased.
+            if !has_rows {
+                step.reactivations.extend(deactivated_in.into_iter().map(|tenant| (tenant, subject.clone())));
+            }
+            if last || !rows.is_empty() {
+                step.commands.push(EraseSubject { subject: subject.clone(), rows, last });
+            }
+        }
+        step
     }
 }
 
 impl ErasureStep {
-    /// Leaves out the command that completes the erasure.
-    pub fn unfinished(self) -> Self {
-        Self { command: self.command.filter(|command| !command.last), ..self }
+    /// Leaves out the commands that complete the erasure.
+    pub fn unfinished(mut self) -> Self {
+        self.commands.retain(|command| !command.last);
+        self
     }
 }
 
 impl History<'_> {
-    /// Scans the next batch and returns what to write. Fails while the subject is in use, after scanning on for the other
-    /// references. Its not-before time is dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
+    /// Scans the next batch and returns what to write. Fails while a subject is in use, after scanning on for its other
+    /// references. Not-before times are dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
     pub async fn erase(
         self,
-        subject: Object,
+        subjects: &[Object],
         erasing: Erasing,
         forgets_not_before: bool,
         deadline: Instant,
     ) -> Result<ErasureStep, ErasureError> {
         self.node.reads().source(Freshness::Linearizable, deadline).await?;
-        let mut blockers = Blockers::default();
-        let mut after = erasing.after.clone();
-        loop {
-            let reader = self.node.reader.clone();
-            let whom = subject.clone();
-            let began = Instant::now();
-            let mut found = blocking(move || Ok(reader.named_in(&whom, after.as_deref())?)).await?;
-            if found.needs_upgrade {
-                return Err(ErasureError::NeedsUpgrade(subject));
-            }
-            for reference in found.in_use.drain(..) {
-                if !(forgets_not_before && matches!(reference, InUse::NotBefore(_))) {
-                    blockers.add(reference);
+        let is_blocking = |reference: &InUse| !(forgets_not_before && matches!(reference, InUse::NotBefore(_)));
+        let mut began = Instant::now();
+        let found = self.scan(subjects, erasing.after.clone()).await?;
+        if let Some((subject, first)) = subjects.iter().zip(&found).find(|(_, it)| it.in_use.iter().any(is_blocking)) {
+            let mut blockers = Blockers::default();
+            let mut batch = first.clone();
+            loop {
+                batch.in_use.into_iter().filter(is_blocking).for_each(|reference| blockers.add(reference));
+                if batch.next.is_none() || Instant::now() + 2 * began.elapsed() >= deadline {
+                    blockers.is_partial = batch.next.is_some();
+                    return Err(ErasureError::InUse(subject.clone(), blockers));
                 }
+                began = Instant::now();
+                batch = self.scan(std::slice::from_ref(subject), batch.next).await?.pop().unwrap_or_default();
             }
-            if blockers.is_empty() {
-                // A resumed erasure drops any older not-before time, and one may have been set behind the scan.
-                let is_first = !erasing.erases
-                    && found.next.is_none()
-                    && self.resumes_erasures()
-                    && (forgets_not_before || self.node.auth().published_not_before(&subject).is_none());
-                let opening =
-                    is_first.then(|| EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
-                let step = erasing.then(subject, found);
-                return Ok(ErasureStep { command: step.command.or(opening), ..step });
-            }
-            after = found.next;
-            if after.is_none() || Instant::now() + 2 * began.elapsed() >= deadline {
-                blockers.is_partial = after.is_some();
-                return Err(ErasureError::InUse(subject, blockers));
-            }
+        }
+        let has_searched = !erasing.erases && found.iter().all(|found| found.next.is_none());
+        let mut step = erasing.then(subjects, found);
+        if has_searched && self.resumes_erasures() {
+            // A resumed erasure drops any older not-before time, and one may have been set behind the scan.
+            let may_begin = |it: &&Object| forgets_not_before || self.node.auth().published_not_before(it).is_none();
+            let opening = |it: &Object| EraseSubject { subject: it.clone(), rows: Vec::new(), last: false };
+            step.commands.extend(subjects.iter().filter(may_begin).map(opening));
+        }
+        Ok(step)
+    }
+
+    async fn scan(self, subjects: &[Object], after: Option<Vec<u8>>) -> Result<Vec<SubjectRows>, ErasureError> {
+        let (reader, whom) = (self.node.reader.clone(), subjects.to_vec());
+        let found = blocking(move || Ok(reader.named_in_each(&whom, after.as_deref())?)).await?;
+        match subjects.iter().zip(&found).find(|(_, found)| found.needs_upgrade) {
+            Some((subject, _)) => Err(ErasureError::NeedsUpgrade(subject.clone())),
+            None => Ok(found),
         }
     }
 
@@ -225,7 +235,7 @@ pub(crate) async fn purge_erased_subjects(node: Weak<Node>) {
 
 /// Rewrites the tables that may hold data erased up to a revision, and purges the log up to it.
 async fn clean(node: &Arc<Node>, erased: Revision) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    // Cached versions contain the erased names, and their database snapshots would keep them in the tables.
+    // Cached versions contain the erased names, and the database snapshots of lookups would keep them in the tables.
     node.historical_views.clear().await;
     node.lookups.clear();
     let reader = node.reader.clone();
@@ -252,8 +262,9 @@ mod tests {
         let (mut erasing, mut written) = (Some(Erasing::default()), Vec::new());
         for (rows, next) in walks {
             let now = Erasing::from_bytes(&erasing.take().unwrap().to_bytes()).unwrap();
-            let ErasureStep { command, next: then, .. } = now.then(subject.clone(), found(rows, next));
-            written.extend(command.map(|command| (command.rows.len(), command.last)));
+            let ErasureStep { commands, next: then, .. } =
+                now.then(std::slice::from_ref(&subject), vec![found(rows, next)]);
+            written.extend(commands.iter().map(|command| (command.rows.len(), command.last)));
             erasing = then;
         }
         assert_eq!(written, [(1, false), (2, false), (0, true)]);

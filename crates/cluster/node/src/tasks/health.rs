@@ -216,9 +216,10 @@ impl Monitor<'_> {
         self.node.reader.view().resident.bytes_estimate()
     }
 
-    /// Returns the number of tenants whose relationships are only on disk.
+    /// Returns the number of tenants whose relationships do not fit in memory.
     pub fn spilled_tenants(self) -> u64 {
-        self.node.reader.view().resident.spilled() as u64
+        let loading = self.load_progress().tenants;
+        (self.node.reader.view().resident.spilled() as u64).saturating_sub(loading)
     }
 
     pub fn set_backup_failure(self, cause: Option<String>) {

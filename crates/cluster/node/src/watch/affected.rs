@@ -219,6 +219,7 @@ mod tests {
             watcher_patience: Duration::from_mins(1),
             timing: Timing::LAN,
             snapshot_every: u64::MAX,
+            log_retention: std::time::Duration::ZERO,
             databases: Databases::default(),
         };
         let serving = Builder::new_current_thread().enable_all().build().unwrap();

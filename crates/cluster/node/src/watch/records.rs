@@ -12,6 +12,7 @@ use portcullis_model::{Revision, TenantId};
 use tokio::time::Instant;
 
 use super::POLL_EVERY;
+use super::backlog::Backlog;
 use super::notifier::{self, Subscription};
 use crate::facets::Watches;
 use crate::node::Node;
@@ -22,6 +23,7 @@ pub struct Records {
     node: Arc<Node>,
     subscription: Subscription,
     reached: Revision,
+    backlog: Option<Backlog>,
 }
 
 impl Watches<'_> {
@@ -31,7 +33,14 @@ impl Watches<'_> {
             subscription: notifier::subscribe(&self.node.shared(), tenant),
             node: self.node.shared(),
             reached: after,
+            backlog: None,
         }
+    }
+
+    /// Like [`Self::records`], for a reader that may be far behind. It skips the earlier records of other tenants.
+    pub async fn resume_records(self, tenant: &TenantId, after: Revision) -> Result<Records, ViewError> {
+        let backlog = self.node.watchers.backlogs.of(self.node, tenant, after).await?;
+        Ok(Records { backlog, ..self.records(tenant, after) })
     }
 
     /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are
@@ -57,6 +66,17 @@ impl Records {
     /// returns an empty batch. Cancel-safe.
     pub async fn next(&mut self) -> Result<VecDeque<Arc<Change>>, ViewError> {
         let Node { watchers, reader, .. } = &*self.node;
+        if let Some(backlog) = &mut self.backlog {
+            let pruned = self.node.history().pruned()?;
+            while backlog.revisions.pop_front_if(|revision| *revision <= self.reached.max(pruned)).is_some() {}
+            if let Some(&next) = backlog.revisions.front() {
+                let batch = watchers.tail.read(reader, Revision(next.0 - 1), next).await?;
+                self.reached = batch.reached;
+                return Ok(batch.changes);
+            }
+            self.reached = self.reached.max(backlog.upto);
+            self.backlog = None;
+        }
         let quiet = watchers.notifier.quiet();
         if self.subscription.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
             self.reached = self.reached.max(quiet);

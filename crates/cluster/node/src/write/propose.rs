@@ -550,6 +550,7 @@ fn attempt(answer: Answer) -> Attempt {
         | Answer::Process(_)
         | Answer::Announced(_)
         | Answer::Shard(_)
+        | Answer::Loading(_)
         | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
     }
 }

@@ -215,7 +215,10 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::ApplyConfiguration(_)) => Command::OffboardKeepingLinks(OffboardKeepingLinks {
             offboarding: OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 },
         }),
-        Some(Command::OffboardKeepingLinks(_)) => return None,
+        Some(Command::OffboardKeepingLinks(_)) => {
+            Command::PruneAudit(portcullis_machine::command::PruneAudit { before: 300 })
+        }
+        Some(Command::PruneAudit(_)) => return None,
     })
 }
 

@@ -122,7 +122,8 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::HistoryRetention { .. }) => Effect::Shard(portcullis_machine::shard::Put::NoPlacement(tenant)),
         Some(Effect::Shard(_)) => super::moves::effect(),
         Some(Effect::Move { .. }) => super::openfga::effect(),
-        Some(Effect::OpenFga { .. }) => return None,
+        Some(Effect::OpenFga { .. }) => Effect::PruneAudit { before: 300 },
+        Some(Effect::PruneAudit { .. }) => return None,
     })
 }
 

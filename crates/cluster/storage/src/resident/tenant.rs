@@ -6,6 +6,7 @@ mod release;
 mod routes;
 mod scan;
 mod sets;
+mod shapes;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub(crate) use bulk::BulkLoad;
 /// The memory used by a grant, a lock, a role, a risk score and a qualifier, in bytes, including map overhead. The
 /// qualifier size is the sum of its parts with a small context.
 const GRANT_BYTES: u64 = 320;
-const LOCK_BYTES: u64 = 400;
+const LOCK_BYTES: u64 = 800;
 const ROLE_BYTES: u64 = 160;
 const RISK_BYTES: u64 = 280;
 const QUALIFIER_BYTES: u64 = 400;
@@ -79,6 +80,7 @@ pub struct TenantIndex {
     /// Whether the tenant's import is incomplete, so that nothing may be evaluated on it.
     pub(crate) is_importing: bool,
     relationships: u64,
+    shapes: imbl::OrdMap<shapes::Shape, u64>,
     /// Whether the tenant's relationships are only on disk.
     spilled: bool,
     /// The tenant's storage usage. Maintained in the latest version only, not in rebuilt historical versions.
@@ -94,13 +96,21 @@ struct Slot {
 impl TenantIndex {
     /// Estimates the tenant's memory use in bytes, as the size of its contents plus estimated overhead.
     pub fn bytes_estimate(&self) -> u64 {
-        let objects = (self.ids.bytes() + self.links.bytes()) as u64 * ALLOCATED.0 / ALLOCATED.1;
-        let qualifiers = self.qualifiers.len() * QUALIFIER_BYTES;
         let few = self.locks.len() as u64 * LOCK_BYTES
             + self.risks.len() as u64 * RISK_BYTES
             + self.deactivations.bytes_estimate()
             + self.models.as_ref().map_or(0, |models| models.bytes);
-        objects + qualifiers + few + self.roles.len() as u64 * ROLE_BYTES + self.grants() * GRANT_BYTES
+        self.relationship_bytes() + few + self.roles.len() as u64 * ROLE_BYTES + self.grants() * GRANT_BYTES
+    }
+
+    /// Estimates the part of that memory which relationships and names take.
+    pub(crate) fn relationship_bytes(&self) -> u64 {
+        let objects = (self.ids.bytes() + self.links.bytes()) as u64 * ALLOCATED.0 / ALLOCATED.1;
+        objects + self.qualifiers.len() * QUALIFIER_BYTES
+    }
+
+    pub(super) fn unspilled(&self) -> Self {
+        Self { spilled: false, ..self.clone() }
     }
 
     /// How many grants are active.
@@ -184,8 +194,7 @@ impl TenantIndex {
     }
 
     pub(super) fn lock_handle(&self, lock: &LockId) -> Option<LockHandle> {
-        let rows = self.locks.between([NodeKey::FIRST, NodeKey::LAST]);
-        rows.map(|row| row.handle).find(|handle| self.locks.get(*handle).is_some_and(|known| known.id == *lock))
+        self.locks.handle_of(lock)
     }
 
     /// Returns the locks, in the order of their ids.
@@ -282,7 +291,7 @@ impl TenantIndex {
         let qualified = self.qualifiers.add((userset, subject), qualifier);
         self.links.insert(Side::Up, subject, Row { node: userset, qualified });
         self.links.insert(Side::Down, userset, Row { node: subject, qualified });
-        self.relationships += 1;
+        self.count_added(userset, Row { node: subject, qualified });
     }
 
     pub(super) fn delete_relationship(&mut self, relationship: &Relationship) {
@@ -306,7 +315,7 @@ impl TenantIndex {
         if row.qualified {
             self.qualifiers.remove((userset, row.node));
         }
-        self.relationships -= 1;
+        self.count_removed(userset, row);
     }
 
     pub(super) fn put_schema(&mut self, schema: &Schema) {

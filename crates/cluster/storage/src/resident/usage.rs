@@ -1,7 +1,7 @@
 //! Per-tenant storage usage.
 
 /// A tenant's storage usage, which quotas are checked against.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Usage {
     /// The number of live grants, including scheduled ones.
     pub grants: u64,

@@ -1,6 +1,6 @@
 //! Tells whether a state continues the history that another one had.
 //!
-//! The audit log has a leaf for every command, and neither pruning nor an erasure changes its hashes. Its root at any size thus
+//! The audit log has a leaf for every command, and neither pruning nor an erasure changes the hashes that remain. Its root at any size thus
 //! stands for the whole history up to there.
 
 use portcullis_audit::{Hash, Leaf, tree};
@@ -8,12 +8,13 @@ use portcullis_machine::shard::{CopiedHistory, HistoryHash};
 use portcullis_model::Revision;
 use serde::{Deserialize, Serialize};
 
+use super::batch::Batch;
 use super::latest::LatestReader;
 use super::reader::Reader;
 use super::reads::StoreError;
 use super::source::Source;
 use super::table::Global;
-use super::tables::audit::LEAF;
+use super::tables::audit::{HISTORY_HASH, LEAF, TREE_HASH};
 use super::tables::shards::{PROGRESS, ROOT_HISTORY};
 
 /// A point in a history.
@@ -27,7 +28,7 @@ pub struct AuditMark {
 /// How a state's history relates to a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuity {
-    /// The state has passed through the point.
+    /// The state has passed through the point. That is assumed if the audit log is pruned beyond it, or backups could never resume.
     Continues,
     /// The state has fewer commands, so it may or may not lead to the point.
     Behind,
@@ -46,7 +47,9 @@ impl Reader {
         let rows = self.present()?;
         Ok(if rows.tree_size()? < mark.size {
             Continuity::Behind
-        } else if tree::root(mark.size, |position| rows.tree_hash(position))? == mark.root {
+        } else if mark.size < rows.audit_floor()?.index
+            || tree::root(mark.size, |position| rows.tree_hash(position))? == mark.root
+        {
             Continuity::Continues
         } else {
             Continuity::Forked
@@ -54,10 +57,25 @@ impl Reader {
     }
 }
 
+impl Batch<'_> {
+    /// Keeps the hash of the first `size` leaves, which end at a revision.
+    pub(super) fn keep_history_hash(&mut self, position: Revision, size: u64) -> Result<(), StoreError> {
+        let hash = tree::root(size, |stored| self.reads.require(&TREE_HASH, Global, stored))?;
+        self.put(&HISTORY_HASH, Global, position, &hash)
+    }
+}
+
 impl LatestReader {
-    /// Returns the hash of the leaves up to a revision.
+    /// Returns the hash of the leaves up to a revision. If they are pruned and it was not kept, the result matches no history.
     pub fn history_hash(&self, position: Revision) -> Result<HistoryHash, StoreError> {
-        let mut size = 0;
+        let floor = self.audit_floor()?;
+        if position < floor.revision {
+            return Ok(HistoryHash {
+                position,
+                hash: self.rows.get(&HISTORY_HASH, Global, position)?.unwrap_or_default(),
+            });
+        }
+        let mut size = floor.index;
         let mut end = self.tree_size()?;
         while size < end {
             let middle = u64::midpoint(size, end);

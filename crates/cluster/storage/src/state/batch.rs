@@ -115,6 +115,8 @@ impl<'a> Batch<'a> {
         for (tenant, totals) in std::mem::take(&mut self.totals) {
             let key = TOTALS.key(self.keys, &tenant, ());
             self.write(key, Some(row::encode(self.revision, &totals)));
+            // The stored usage names the new hash, even if it is the same.
+            self.ahead().turnovers.entry(tenant).or_default();
         }
         self.sum
     }

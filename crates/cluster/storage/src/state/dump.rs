@@ -50,7 +50,9 @@ pub struct Tally {
     pub rows: u64,
     pub relationships: u64,
     pub sum: Sum,
-    leaves: tree::Span,
+    leaves: Option<tree::Span>,
+    /// The positions of the subtrees before the first leaf, and their hashes.
+    before: (Vec<u64>, Vec<Hash>),
 }
 
 impl Reader {
@@ -136,16 +138,25 @@ impl Tally {
         self.rows += 1;
         self.sum = with_row(self.sum, key, value);
         let tag = keys::tag(key);
+        let number = || keys::suffix(key).try_into().ok().map(u64::from_be_bytes);
         if tag == Some(TUPLE.info.tag) {
             self.relationships += 1;
         } else if tag == Some(LEAF.info.tag) {
-            self.leaves.push(tree::leaf_hash(&row::decode::<serde_bytes::ByteBuf>(value)?));
+            let leaves = self.leaves.get_or_insert_with(|| {
+                let first = number().unwrap_or(0);
+                self.before.0 = tree::largest(first).collect();
+                tree::Span::behind(first)
+            });
+            leaves.push(tree::leaf_hash(&row::decode::<serde_bytes::ByteBuf>(value)?));
+        } else if tag == Some(TREE_HASH.info.tag) && self.before.0.get(self.before.1.len()).copied() == number() {
+            self.before.1.push(row::decode(value)?);
         }
         Ok(())
     }
 
-    /// Returns the size and root of the audit log, computed from its leaves.
+    /// Returns the size and root of the audit log, computed from its leaves and the subtrees before them.
     pub fn audit(&self) -> (u64, Hash) {
-        (self.leaves.size(), self.leaves.root(&[]).expect("INVARIANT: the span starts at the first leaf"))
+        let leaves = self.leaves.clone().unwrap_or_default();
+        (leaves.size(), leaves.root(&self.before.1).unwrap_or_default())
     }
 }

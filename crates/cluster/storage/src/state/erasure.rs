@@ -10,6 +10,7 @@
 use std::io;
 use std::path::Path;
 
+use aho_corasick::AhoCorasick;
 use memchr::memmem;
 use portcullis_machine::erasure::{Erasure, Personal};
 use portcullis_machine::{Change, since};
@@ -22,7 +23,7 @@ use super::reader::Reader;
 use super::reads::{Reads, StoreError, decode};
 use super::source::Source;
 use super::table::{Erase, Global};
-use super::tables::audit::{LEAF, SALT};
+use super::tables::audit::{AUDIT_FLOOR, LEAF, SALT};
 use super::tables::cluster::{CHANGE, ERASED, HISTORY_FLOOR, PURGED};
 use super::tables::{self, InUse};
 use super::{review_reasons, row};
@@ -56,43 +57,79 @@ pub(super) enum ErasureAction {
     Reactivate(TenantId),
 }
 
+impl SubjectRows {
+    fn add(&mut self, row: &Row<'_>) -> Result<(), StoreError> {
+        let Row { reads, erasure, key, value } = *row;
+        if erasure.version() < since::DECLARED_ERASURE && keys::tag(key) == Some(CHANGE.info.tag) {
+            self.needs_upgrade |= !erasure.is_portable(&decode::<Change>(key, value)?);
+        }
+        match reads.erasure_action(erasure, key, value)? {
+            ErasureAction::Goes | ErasureAction::Becomes(..) => self.rows.push(key.to_vec()),
+            ErasureAction::InUse(what) => self.in_use.push(what),
+            ErasureAction::Reactivate(tenant) => self.deactivated_in.push(tenant),
+            ErasureAction::Stays => {}
+        }
+        Ok(())
+    }
+
+    /// Adds the rows that are found through a leaf, and returns the bytes that it has read.
+    fn add_leaf(&mut self, leaf: &Row<'_>) -> Result<usize, StoreError> {
+        let Row { reads, erasure, key, value } = *leaf;
+        let (rows, read) = reads.reason_rows(erasure, key, value)?;
+        let (record, record_bytes) = reads.decision_record(erasure, key, value)?;
+        let record = record.filter(|record| self.rows.iter().all(|row| row != record.as_bytes()));
+        self.rows.extend(rows.iter().chain(&record).map(|row| row.as_bytes().to_vec()));
+        Ok(read + record_bytes)
+    }
+}
+
 impl Reader {
-    /// Scans one batch of rows after the key `after` for mentions of `subject`. Blocks on disk I/O.
+    /// Like [`Self::named_in_each`], for one subject.
     pub fn named_in(&self, subject: &Object, after: Option<&[u8]>) -> Result<SubjectRows, StoreError> {
+        Ok(self.named_in_each(std::slice::from_ref(subject), after)?.pop().unwrap_or_default())
+    }
+
+    /// Scans one batch of rows after the key `after`, and returns the mentions of each subject. Blocks on disk I/O.
+    pub fn named_in_each(&self, subjects: &[Object], after: Option<&[u8]>) -> Result<Vec<SubjectRows>, StoreError> {
         let reads = self.reads();
-        let erasure = reads.erasure(subject)?;
-        let name = memmem::Finder::new(subject.key.as_str());
+        let erasures = subjects.iter().map(|subject| reads.erasure(subject)).collect::<Result<Vec<_>, _>>()?;
+        let names = AhoCorasick::new(subjects.iter().map(|subject| subject.key.as_str()));
+        let names = names.expect("INVARIANT: a few short names fit into an automaton");
+        // A record that was spared for a webhook may have outlived its leaf, by which its decisions are found.
+        let floor = reads.get(&AUDIT_FLOOR, Global, ())?.unwrap_or_default();
+        let last_leafless = CHANGE.key(reads.keys, Global, floor.revision);
         let group = Key::group(reads.keys.group);
         let after = after.map(|after| after.get(group.as_bytes().len()..).unwrap_or_default());
-        let mut found = SubjectRows::default();
+        let mut all = vec![SubjectRows::default(); subjects.len()];
         let mut bytes = 0;
         for row in reads.rows_after(&group, after) {
             let (key, value) = row?;
             bytes += key.len() + value.len();
-            if keys::tag(&key) == Some(LEAF.info.tag) {
-                let (rows, read) = reads.reason_rows(&erasure, &key, &value)?;
-                let (record, record_bytes) = reads.decision_record(&erasure, &key, &value)?;
-                let record = record.filter(|record| found.rows.iter().all(|row| row != record.as_bytes()));
-                found.rows.extend(rows.iter().chain(&record).map(|row| row.as_bytes().to_vec()));
-                bytes += read + record_bytes;
-            } else if name.find(&key).or_else(|| name.find(&value)).is_some() || review_reasons::is_decision(&key) {
-                if erasure.version() < since::DECLARED_ERASURE && keys::tag(&key) == Some(CHANGE.info.tag) {
-                    found.needs_upgrade |= !erasure.is_portable(&decode::<Change>(&key, &value)?);
+            let tag = keys::tag(&key);
+            let is_indirect = review_reasons::is_decision(&key)
+                || (tag == Some(CHANGE.info.tag) && *key <= *last_leafless.as_bytes());
+            if tag == Some(LEAF.info.tag) {
+                for (erasure, found) in erasures.iter().zip(&mut all) {
+                    bytes += found.add_leaf(&Row { reads: &reads, erasure, key: &key, value: &value })?;
                 }
-                match reads.erasure_action(&erasure, &key, &value)? {
-                    ErasureAction::Goes | ErasureAction::Becomes(..) => found.rows.push(key.to_vec()),
-                    ErasureAction::InUse(what) => found.in_use.push(what),
-                    ErasureAction::Reactivate(tenant) => found.deactivated_in.push(tenant),
-                    ErasureAction::Stays => {}
+            } else if is_indirect || names.is_match(&*key) || names.is_match(&*value) {
+                for (erasure, found) in erasures.iter().zip(&mut all) {
+                    let is_in = |bytes| memmem::find(bytes, erasure.subject().key.as_str().as_bytes()).is_some();
+                    if is_indirect || is_in(&key) || is_in(&value) {
+                        found.add(&Row { reads: &reads, erasure, key: &key, value: &value })?;
+                    }
                 }
             }
             // A leaf may add three rows.
-            if found.rows.len() + 3 > limit::ERASED_ROWS_MAX || bytes > SCANNED_BYTES_MAX {
-                found.next = Some(key.into_vec());
+            let rows: usize = all.iter().map(|found| found.rows.len()).sum();
+            if rows + 3 > limit::ERASED_ROWS_MAX || bytes > SCANNED_BYTES_MAX {
+                for found in &mut all {
+                    found.next = Some(key.to_vec());
+                }
                 break;
             }
         }
-        Ok(found)
+        Ok(all)
     }
 
     /// Returns the revision of the last completed erasure, unless this replica's files have been rewritten since.

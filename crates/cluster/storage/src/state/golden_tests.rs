@@ -44,6 +44,7 @@ fn global_keys() -> Vec<(&'static str, Key)> {
         ("Salt", audit::SALT.key(KEYS, Global, &tuple.resource)),
         ("Named", audit::NAMED.key(KEYS, Global, "user:~ab")),
         ("PrunedNames", audit::PRUNED_NAMES.key(KEYS, Global, Revision(0x0506))),
+        ("HistoryHash", audit::HISTORY_HASH.key(KEYS, Global, Revision(0x0506))),
         ("LeafReason", audit::LEAF_REASON.key(KEYS, Global, 0x0506)),
         ("Previous", audit::PREVIOUS.key(KEYS, Global, Revision(0x0506))),
         ("WitnessedHead", audit::WITNESSED_HEAD.key(KEYS, Global, "a")),
@@ -164,7 +165,7 @@ fn table_kinds_never_change() {
     let hashed =
         [0x02, 0x03, 0x04, 0x05, 0x08, 0x0a, 0x0c, 0x40, 0x43, 0x70, 0x71, 0x72, 0x73, 0x7a, 0x80, 0x82, 0x8a, 0x8b];
     let idp = [0xa0, 0xa1, 0xa3, 0xa4, 0xa5, 0xa6, 0xa7, 0xa8, 0xa9, 0xaa, 0xab];
-    let shards = [0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18, 0x45];
+    let shards = [0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18, 0x45, 0x8f];
     let versioned = [
         0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x44, 0x5a, 0x5b, 0x5c, 0x5d, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a,
         0x6c, 0x6e, 0x98, 0xb0, 0xb1, 0xb2, 0xc0, 0xc1, 0xc2,
@@ -200,6 +201,7 @@ fn keys_and_rows_match_golden_bytes() {
         ("Cluster/trust", cluster::TRUST.key(keys, Global, ())),
         ("Cluster/rights", cluster::RIGHTS_REDUCED.key(keys, Global, ())),
         ("Cluster/tree", audit::TREE_SIZE.key(keys, Global, ())),
+        ("Cluster/audit-floor", audit::AUDIT_FLOOR.key(keys, Global, ())),
         ("Cluster/erased", cluster::ERASED.key(keys, Global, ())),
         ("Cluster/shard-head", shards::HEAD.key(keys, Global, ())),
         ("Cluster/shard-progress", shards::PROGRESS.key(keys, Global, ())),
@@ -225,6 +227,8 @@ fn keys_and_rows_match_golden_bytes() {
     }
     frozen.bytes("key/time-before-1970", grants::END_DUE.prefix(keys, Global).time(Timestamp(-1)).as_bytes());
     frozen.value("PrunedNames", &super::leaf_reasons::PrunedNames { salt: [4; 16], digests: vec![[5; 8]] });
+    let floor = super::AuditFloor { index: 7, revision: Revision(9), time: "t".into(), sweep: Some("s".into()) };
+    frozen.value("AuditFloor", &floor);
     frozen.value("StaleDues", &super::stale_dues::StaleDues { tenant, index: 9, after: vec![5] });
     frozen.value("Totals", &Totals { sum: [4; 32], idempotency_record: 300 });
     let applied: (u64, u64) = (2, 9);

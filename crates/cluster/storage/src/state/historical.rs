@@ -23,17 +23,17 @@ use super::reader::View;
 use super::reads::{RawRow, Reads, StoreError, decode};
 use super::row;
 use super::source::{Page, Source, TableReader, first_page};
-use super::spilled::Earlier;
 use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::audit::NAMED;
-use super::tables::cluster::{CHANGE, ERASED, ERASING, HISTORY_FLOOR};
+use super::tables::cluster::{APPLIED, CHANGE, ERASED, ERASING, HISTORY_FLOOR};
 use super::tables::grants::{GRANT, GRANT_BY_ROLE, listed_grants};
-use super::tables::relationships::{TUPLE, TUPLE_BY_SUBJECT, VERSION_BY_SUBJECT};
+use super::tables::relationships::{TUPLE_BY_SUBJECT, VERSION_BY_SUBJECT};
 use super::tables::tenants::TENANT;
 use super::time_position::TimeResets;
+use crate::resident::Resident;
 
-/// The maximum number of rows in a view that is rebuilt from history.
+/// The maximum number of rows other than relationships in a view of the history.
 const ROWS_MAX: usize = 1_000_000;
 /// How many rows are read between two deadline checks.
 const ROWS_PER_DEADLINE_CHECK: usize = 1_000;
@@ -49,9 +49,8 @@ pub enum HistoryError {
         floor: Revision,
     },
     #[error(
-        "the tenant had more than {ROWS_MAX} roles and grants at that revision, or has changed more than \
-         {ROWS_MAX} relationships since, which is too many for a check: list the data at that revision \
-         instead, or use a later revision"
+        "the tenant had more than {ROWS_MAX} roles and grants at that revision, which is too many for a check: \
+         list the data at that revision instead"
     )]
     TooLarge,
     /// Some rows of the revision have a subject's name and others its pseudonym, so paths through it would be cut.
@@ -97,23 +96,41 @@ impl HistoricalReader {
         Ok(Some(frozen.snapshot.read(&ERASED.key(frozen.keys(), Global, ()))?.unwrap_or_default()))
     }
 
-    /// Rebuilds the in-memory index of one tenant. Its relationships stay on disk if the tenant is currently spilled or
-    /// had too many. Stops early once `is_late` returns true.
-    pub fn view(&self, tenant: &TenantId, is_spilled: bool, is_late: &dyn Fn() -> bool) -> Result<View, HistoryError> {
+    /// Returns a tenant's version, whose relationships are read from disk. Its other rows are loaded, unless they are `known` from
+    /// an earlier call for the same tenant and revision. Stops early once `is_late` returns true.
+    pub fn view(
+        &self,
+        tenant: &TenantId,
+        known: Option<HistoricalIndex>,
+        is_late: &dyn Fn() -> bool,
+    ) -> Result<(View, HistoricalIndex), HistoryError> {
         let frozen = self.rows.freeze()?;
-        frozen.refuse_partly_erased(&self.rows.reads, tenant, is_late)?;
-        let counted = || Counted { frozen: &frozen, is_late, count: Cell::new(0) };
-        if !is_spilled {
-            match load::one(&counted(), tenant) {
-                Err(HistoryError::TooLarge) => {}
-                resident => return Ok(View::in_memory(resident?, frozen.revision)),
-            }
-        }
-        let resident = load::spilled(&counted(), tenant)?;
-        let earlier = frozen.since(tenant, &counted())?;
-        let Frozen { snapshot, revision } = frozen;
-        Ok(View { snapshot: Some(snapshot), earlier: Some(earlier), ..View::in_memory(resident, revision) })
+        let (snapshot, keys, revision) = (Arc::clone(&frozen.snapshot), frozen.keys(), frozen.revision);
+        let is_erasing = frozen.refuse_partly_erased(&self.rows.reads, tenant, is_late)?;
+        let erased = snapshot.read::<Revision>(&ERASED.key(keys, Global, ()))?.unwrap_or_default();
+        let erased = (!is_erasing).then_some(erased);
+        let resident = match known.filter(|known| erased.is_some() && known.erased == erased) {
+            Some(known) => known.resident,
+            None => load::spilled(&Counted { frozen: &frozen, is_late, count: Cell::new(0) }, tenant)?,
+        };
+        // During an erasure, each revision must be tested by itself.
+        let applied = snapshot.read::<(u64, u64)>(&APPLIED.key(keys, Global, ()))?.filter(|_| !is_erasing);
+        let last = applied.map_or(revision, |(_, index)| Revision(index));
+        let view = View {
+            snapshot: Some(snapshot),
+            past: Some((frozen, last)),
+            ..View::in_memory(resident.clone(), revision)
+        };
+        Ok((view, HistoricalIndex { resident, erased }))
     }
+}
+
+/// The part of a tenant's earlier version that is in memory. Unlike a [`View`], it keeps no replaced rows on disk.
+#[derive(Clone)]
+pub struct HistoricalIndex {
+    resident: Resident,
+    /// The last erasure that it reflects, or `None` during one.
+    erased: Option<Revision>,
 }
 
 impl Source for Historical {
@@ -158,9 +175,10 @@ impl Historical {
 }
 
 /// A database snapshot, read as of a revision.
-struct Frozen {
-    snapshot: Arc<DbSnapshot>,
-    revision: Revision,
+#[derive(Clone, Debug)]
+pub(super) struct Frozen {
+    pub(super) snapshot: Arc<DbSnapshot>,
+    pub(super) revision: Revision,
 }
 
 impl Frozen {
@@ -174,15 +192,16 @@ impl Frozen {
     }
 
     /// Fails if an incomplete erasure has renamed only some of the tenant's rows at the revision. An erased subject has no
-    /// live rows, so only the history is read.
+    /// live rows, so only the history is read. Returns whether any erasure is incomplete.
     fn refuse_partly_erased(
         &self,
         reads: &Reads,
         tenant: &TenantId,
         is_late: &dyn Fn() -> bool,
-    ) -> Result<(), HistoryError> {
-        let erasing: Option<BTreeSet<Object>> = self.snapshot.read(&ERASING.key(self.keys(), Global, ()))?;
-        for pseudonym in erasing.unwrap_or_default() {
+    ) -> Result<bool, HistoryError> {
+        let erasing: BTreeSet<Object> = self.snapshot.read(&ERASING.key(self.keys(), Global, ()))?.unwrap_or_default();
+        let is_erasing = !erasing.is_empty();
+        for pseudonym in erasing {
             let name: Option<String> = self.snapshot.read(&NAMED.key(self.keys(), Global, &pseudonym.to_string()))?;
             let Some(subject) = name.and_then(|name| name.parse::<Object>().ok()) else {
                 return Err(HistoryError::PartlyErased(pseudonym));
@@ -209,7 +228,7 @@ impl Frozen {
                 }
             }
         }
-        Ok(())
+        Ok(is_erasing)
     }
 
     /// When the last change up to the revision was made.
@@ -261,16 +280,6 @@ impl Frozen {
         })
     }
 
-    /// Collects the tenant's relationships that have been changed or deleted since the revision.
-    fn since(&self, tenant: &TenantId, counted: &Counted<'_>) -> Result<Earlier, HistoryError> {
-        let mut earlier = Earlier::new(self.revision);
-        for row in counted.count(self.gone(&TUPLE.prefix(self.keys(), tenant), None)) {
-            let (key, value) = row?;
-            earlier.add(suffix(&key), &value);
-        }
-        Ok(earlier)
-    }
-
     /// Returns the rows with a prefix, starting at the key suffix `after` inclusive.
     fn iterate<'a>(
         &'a self,
@@ -311,8 +320,9 @@ impl Seekable for Frozen {
     }
 
     fn row(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
-        let now = self.snapshot.get(key)?;
-        if let Some(value) = now.filter(|value| row::revision(value).is_ok_and(|made| made <= self.revision)) {
+        if let Some(value) = self.snapshot.get(key)?
+            && self.existed(key.as_bytes(), &value)?
+        {
             return Ok(Some(value.to_vec()));
         }
         for version in self.iterate(&key.history(), None) {

@@ -2,14 +2,15 @@
 
 mod parsed;
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
-use portcullis_model::{Grant, Role, TenantId};
+use portcullis_model::{Grant, Revision, Role, TenantId};
 
 use super::export::in_order_of_inheritance;
 use super::keys::{Key, suffix, texts};
-use super::open::Progress;
+use super::open::{Options, Progress};
 use super::reads::{RawRow, Reads, StoreError, decode};
+use super::row;
 use super::source::Source;
 use super::table::{Global, TableInfo};
 use super::tables;
@@ -20,7 +21,7 @@ use super::tables::moves::TRANSIT;
 use super::tables::relationships::{SCHEMA, TUPLE, compiled};
 use super::tables::roles::ROLE;
 use super::tables::shards::{RECOVERIES, WITHHELD};
-use super::tables::tenants::TENANT;
+use super::tables::tenants::{TENANT, TOTALS, USAGE};
 use crate::resident::{BulkLoad, Resident, TenantIndex, Usage, UsageDelta};
 use parsed::Parsed;
 
@@ -28,8 +29,6 @@ use parsed::Parsed;
 const PROGRESS_ROWS: u64 = 50_000;
 /// How many relationships are loaded between two checks of the memory budget.
 const BATCH_ROWS: usize = 1_000;
-/// How many batches may wait to be inserted.
-const BATCHES_QUEUED: usize = 4;
 
 /// A source of tenant rows, either current or historical.
 pub(super) trait Rows {
@@ -55,14 +54,13 @@ impl Rows for Reads {
     }
 }
 
-/// Loads the current state of all tenants, spilling the largest ones if the total would exceed `budget` bytes.
-pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> Result<Resident, StoreError> {
-    let mut loader =
-        Loader { rows: reads, resident: Resident::default(), budget, count: 0, usage: Usage::default(), progress };
+/// Loads the current state of all tenants. Those that are loaded in the background, or exceed the budget, are spilled.
+pub(super) fn everything(reads: &Reads, options: &Options, progress: Progress<'_>) -> Result<Resident, StoreError> {
+    let mut loader = Loader::new(reads, progress);
     for tenant in reads.all(&TENANT, Global)? {
         loader.resident.create_tenant(&tenant);
-        loader.tenant(&tenant.id)?;
-        spill_to_budget(&mut loader.resident, budget);
+        loader.tenant(&tenant.id, options)?;
+        spill_to_budget(&mut loader.resident, options.memory_budget_bytes);
     }
     let system = TenantId::system();
     for id in reads.last_texts(&GRANT_BY_GROUP.prefix(reads.keys, &system)) {
@@ -86,89 +84,119 @@ pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> 
     Ok(loader.resident)
 }
 
-pub(super) fn one<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, R::Error> {
-    let mut nobody = |_| {};
-    let mut loader = Loader::of_one(rows, &mut nobody);
-    loader.tenant(tenant)?;
-    Ok(loader.resident)
-}
-
 /// Loads one tenant without its relationships.
 pub(super) fn spilled<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, R::Error> {
     let mut nobody = |_| {};
-    let mut loader = Loader::of_one(rows, &mut nobody);
+    let mut loader = Loader::new(rows, &mut nobody);
     loader.all_but_relationships(tenant)?;
     loader.resident.spill(tenant);
     Ok(loader.resident)
 }
 
-/// Spills tenants until the index fits in `budget` bytes. Returns the indexes that the spilled tenants had before.
-pub(super) fn spill_to_budget(resident: &mut Resident, budget: u64) -> Vec<Arc<TenantIndex>> {
+/// Adds a tenant's stored relationships for as long as `goes_on`, which gets their number so far. Returns whether all were added.
+pub(super) fn relationships(
+    resident: &mut Resident,
+    tenant: &TenantId,
+    mut rows: impl Iterator<Item = Result<RawRow, StoreError>>,
+    mut goes_on: impl FnMut(&mut Resident, u64) -> bool,
+) -> Result<bool, StoreError> {
+    let mut load = BulkLoad::default();
+    let mut count = 0;
+    loop {
+        let mut batch = Parsed::default();
+        for row in rows.by_ref().take(BATCH_ROWS) {
+            let (key, value) = row?;
+            batch.push(&key, &value)?;
+        }
+        let mut added = Ok(());
+        resident.change(tenant, |index| added = batch.add_to(index, &mut load));
+        added?;
+        let is_last = batch.len() < BATCH_ROWS;
+        if is_last {
+            resident.change(tenant, |index| load.finish(index));
+        }
+        count += batch.len() as u64;
+        let may_go_on = goes_on(resident, count);
+        if is_last || !may_go_on {
+            return Ok(may_go_on);
+        }
+    }
+}
+
+/// Returns the row that spares a start from counting a tenant's relationships. It is valid while the tenant's rows have the same
+/// hash, so a build that does not maintain it cannot leave a wrong one.
+pub(super) fn usage_row(reads: &Reads, tenant: &TenantId, usage: Usage) -> Result<(Key, Vec<u8>), StoreError> {
+    let totals = reads.get(&TOTALS, tenant, ())?.unwrap_or_default();
+    Ok((USAGE.key(reads.keys, Global, tenant), row::encode(Revision(0), &(totals.sum, usage))))
+}
+
+/// Spills tenants until the index fits in `budget` bytes. Returns them, with the indexes that they had before.
+pub(super) fn spill_to_budget(resident: &mut Resident, budget: u64) -> Vec<(TenantId, Arc<TenantIndex>)> {
     let mut spilled = Vec::new();
-    while resident.bytes_estimate() > budget {
+    while resident.bytes_estimate() > budget || !resident.has_keys_for(0) {
         let Some((tenant, before)) = resident.spill_largest() else { break };
-        tracing::warn!(
-            %tenant, bytes = before.bytes_estimate(), budget,
-            "a tenant's relationships exceed the memory budget: checks read them from disk from now on"
-        );
-        spilled.push(before);
+        warn_spilled(&tenant, budget);
+        spilled.push((tenant, before));
     }
     spilled
+}
+
+pub(super) fn warn_spilled(tenant: &TenantId, budget: u64) {
+    tracing::warn!(%tenant, budget, "a tenant's relationships exceed the memory budget: checks read them from disk");
 }
 
 struct Loader<'a, R> {
     rows: &'a R,
     resident: Resident,
-    budget: u64,
     count: u64,
     /// The storage usage of the tenant being loaded.
     usage: Usage,
     progress: Progress<'a>,
 }
 
-impl<'a, R: Rows> Loader<'a, R> {
-    fn of_one(rows: &'a R, progress: Progress<'a>) -> Self {
-        Self { rows, resident: Resident::default(), budget: u64::MAX, count: 0, usage: Usage::default(), progress }
-    }
-
-    fn tenant(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
+impl Loader<'_, Reads> {
+    fn tenant(&mut self, tenant: &TenantId, options: &Options) -> Result<(), StoreError> {
+        let reads = self.rows;
+        let large = options.loading.relationships_min();
         self.all_but_relationships(tenant)?;
-        self.relationships(tenant)?;
-        self.resident.count(tenant, UsageDelta { gained: std::mem::take(&mut self.usage), lost: Usage::default() });
+        let mut usage = std::mem::take(&mut self.usage);
+        let is_current = |sum| Ok::<_, StoreError>(reads.get(&TOTALS, tenant, ())?.is_some_and(|now| now.sum == sum));
+        if let Some((sum, kept)) = reads.get(&USAGE, Global, tenant)?
+            && kept.relationships >= large
+            && is_current(sum)?
+        {
+            usage = kept;
+            self.resident.spill(tenant);
+        } else {
+            let mut resident = std::mem::take(&mut self.resident);
+            let mut rows = reads.of(tenant, &TUPLE.info).fuse().inspect(|row| {
+                usage = row.iter().fold(usage, |usage, (key, value)| usage.plus(TUPLE.info.measure(key, value)));
+                self.count();
+            });
+            relationships(&mut resident, tenant, rows.by_ref(), |resident, count| {
+                if count >= large {
+                    resident.spill(tenant);
+                }
+                spill_to_budget(resident, options.memory_budget_bytes);
+                !resident.is_spilled(tenant)
+            })?;
+            // Spilled relationships still count toward the tenant's usage.
+            rows.try_for_each(|row| row.map(drop))?;
+            drop(rows);
+            self.resident = resident;
+            if usage.relationships >= large {
+                let (key, value) = usage_row(reads, tenant, usage)?;
+                reads.db.put(key, value)?;
+            }
+        }
+        self.resident.count(tenant, UsageDelta { gained: usage, lost: Usage::default() });
         Ok(())
     }
+}
 
-    /// Loads the relationships. For a large tenant, a second thread inserts them while this one reads and parses.
-    fn relationships(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
-        let resident = std::mem::take(&mut self.resident);
-        let mut inserter = Inserter { resident, tenant, budget: self.budget, load: BulkLoad::default() };
-        let source = self.rows;
-        let mut rows = source.of(tenant, &TUPLE.info).fuse();
-        let mut read = || -> Result<Parsed, R::Error> {
-            let mut batch = Parsed::with_capacity(BATCH_ROWS);
-            for row in rows.by_ref().take(BATCH_ROWS) {
-                let (key, value) = row?;
-                // Spilled relationships still count toward the tenant's usage.
-                self.measure(&TUPLE.info, &key, &value);
-                self.count();
-                batch.push(&key, &value)?;
-            }
-            Ok(batch)
-        };
-        let first = read()?;
-        inserter.insert(&first)?;
-        if first.len() == BATCH_ROWS {
-            std::thread::scope(|scope| {
-                let (send, batches) = mpsc::sync_channel::<Parsed>(BATCHES_QUEUED);
-                let thread = scope.spawn(|| batches.into_iter().try_for_each(|batch| inserter.insert(&batch)));
-                // Sending fails only if the other thread has failed.
-                while Some(read()?).filter(|batch| batch.len() > 0).is_some_and(|batch| send.send(batch).is_ok()) {}
-                drop(send);
-                Ok::<(), R::Error>(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
-            })?;
-        }
-        self.resident = inserter.finish();
-        Ok(())
+impl<'a, R: Rows> Loader<'a, R> {
+    fn new(rows: &'a R, progress: Progress<'a>) -> Self {
+        Self { rows, resident: Resident::default(), count: 0, usage: Usage::default(), progress }
     }
 
     fn all_but_relationships(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
@@ -225,31 +253,5 @@ impl<'a, R: Rows> Loader<'a, R> {
         if self.count.is_multiple_of(PROGRESS_ROWS) {
             (self.progress)(self.count);
         }
-    }
-}
-
-/// Inserts the relationships of one tenant, for as long as it is not spilled.
-struct Inserter<'a> {
-    resident: Resident,
-    tenant: &'a TenantId,
-    budget: u64,
-    load: BulkLoad,
-}
-
-impl Inserter<'_> {
-    fn insert(&mut self, rows: &Parsed) -> Result<(), StoreError> {
-        let mut inserted = Ok(());
-        if !self.resident.is_spilled(self.tenant) {
-            self.resident.change(self.tenant, |index| inserted = rows.add_to(index, &mut self.load));
-            spill_to_budget(&mut self.resident, self.budget);
-        }
-        inserted
-    }
-
-    fn finish(mut self) -> Resident {
-        if !self.resident.is_spilled(self.tenant) {
-            self.resident.change(self.tenant, |index| self.load.finish(index));
-        }
-        self.resident
     }
 }

@@ -153,7 +153,10 @@ impl State for Reads {
     }
 
     fn locks(&self, tenant: &TenantId) -> Read<Arc<LockSet>> {
-        let resident = self.ahead.as_ref().and_then(|ahead| ahead.resident.as_ref());
+        let resident = self.ahead.as_ref().and_then(|ahead| {
+            let is_unchanged = |_: &_| !ahead.pending.changes(&LOCK.prefix(self.keys, tenant));
+            ahead.resident.as_ref().or_else(|| ahead.earlier.as_ref().filter(is_unchanged))
+        });
         Ok(match resident.and_then(|all| all.tenant(tenant)) {
             Some(index) => Arc::clone(index.lock_set()),
             None => Arc::new(self.all(&LOCK, tenant)?.into_iter().collect()),

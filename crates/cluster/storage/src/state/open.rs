@@ -18,6 +18,7 @@ use super::database::Database;
 use super::folder::Folder;
 use super::keys::Keys;
 use super::load;
+use super::loading::Loading;
 use super::reader::View;
 use super::reads::{Reads, StoreError};
 use super::reindex;
@@ -58,6 +59,7 @@ pub struct Options {
     /// The limit on the estimated size of the in-memory index, in bytes. Tenants with relationships that do not fit are
     /// spilled and read from disk.
     pub memory_budget_bytes: u64,
+    pub loading: Loading,
     /// Mutants to enable, to verify that tests detect them. Empty outside checking builds.
     pub faults: Faults,
     /// The failpoint observer. Unset outside tests.
@@ -75,6 +77,7 @@ impl Options {
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             memory_budget_bytes: u64::MAX,
+            loading: Loading::AtOpen,
             faults: Faults::default(),
             points: Points::default(),
         }
@@ -139,8 +142,9 @@ impl Store {
             view: ArcSwap::new(view),
             is_upgraded: false.into(),
             broken_invariant: ArcSwap::default(),
+            loading: Arc::default(),
         };
-        Ok(Self {
+        let mut store = Self {
             reads: owned,
             whole: true,
             leafless: None,
@@ -155,7 +159,10 @@ impl Store {
             generation,
             options: options.clone(),
             snapshots: 0,
-        })
+            loads: <_>::default(),
+        };
+        store.restart_loading().map_err(|source| OpenError::Store { path, source })?;
+        Ok(store)
     }
 }
 
@@ -179,16 +186,15 @@ impl Loaded {
             .map_err(|source| OpenError::RocksDb { path: path.to_owned(), source })?;
         let copy = Database::new(db, path.to_owned(), options);
         let reads = Reads::stored(Arc::new(copy), Keys { group: options.group });
-        Self::load(reads, options.memory_budget_bytes, progress)
-            .map_err(|source| OpenError::Store { path: path.to_owned(), source })
+        Self::load(reads, options, progress).map_err(|source| OpenError::Store { path: path.to_owned(), source })
     }
 
-    fn load(reads: Reads, budget: u64, progress: Progress<'_>) -> Result<Self, StoreError> {
+    fn load(reads: Reads, options: &Options, progress: Progress<'_>) -> Result<Self, StoreError> {
         let applied = reads.get(&APPLIED, Global, ())?.map(|(term, index)| LogId { term, index });
         let membership = reads.get(&MEMBERSHIP, Global, ())?;
         let sum = reads.get(&STATE_HASH, Global, ())?.map(Sum::from_bytes).unwrap_or_default();
         reindex::rebuild_if_stale(&reads, applied)?;
-        let resident = load::everything(&reads, budget, progress)?;
+        let resident = load::everything(&reads, options, progress)?;
         let pending_recovery = reads.pending_recovery()?;
         Ok(Self { reads, resident, applied, membership, sum, pending_recovery })
     }

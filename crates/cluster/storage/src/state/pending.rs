@@ -94,6 +94,12 @@ impl Pending {
         self.rows.range::<[u8], _>(range).next().map(|(key, _)| key)
     }
 
+    /// Whether any row with a key prefix is written or deleted.
+    pub(super) fn changes(&self, prefix: &Key) -> bool {
+        let first = self.first_in((Bound::Included(prefix.as_bytes()), Bound::Unbounded));
+        self.drops(prefix.as_bytes()) || first.into_iter().chain(&self.dropped).any(|key| key.begins_with(prefix))
+    }
+
     /// Whether the stored row with this key is deleted along with its prefix.
     pub(super) fn drops(&self, key: &[u8]) -> bool {
         self.dropped.iter().any(|beginning| key.starts_with(beginning.as_bytes()))

@@ -20,10 +20,10 @@ use portcullis_schema::Schema;
 
 use super::compaction::{self, CompactionRange};
 use super::db_snapshot::DbSnapshot;
-use super::historical::{Historical, HistoricalReader};
+use super::historical::{Frozen, Historical, HistoricalReader};
 use super::reads::{Reads, StoreError, decode};
 use super::source::{Source, TableReader};
-use super::spilled::{Earlier, Spilled, Stored};
+use super::spilled::{Spilled, Stored};
 use super::store::Shared;
 use super::sum::Sum;
 use super::table::Global;
@@ -43,8 +43,8 @@ pub struct View {
     pub revision: Revision,
     /// The matching database snapshot. Present only if a tenant is spilled.
     pub(super) snapshot: Option<Arc<DbSnapshot>>,
-    /// The relationships changed since `revision`, if the database snapshot is newer.
-    pub(super) earlier: Option<Earlier>,
+    /// For a version from the history, that snapshot as of `revision`, and the last revision that can be read from it.
+    pub(super) past: Option<(Frozen, Revision)>,
     /// The root's recovery, from the opening of the database until the first published version in which it has ended.
     pub pending_recovery: Option<RootRecovery>,
 }
@@ -53,7 +53,7 @@ impl View {
     /// Creates a view without a database snapshot. It must be entirely in memory, or never be used to read a spilled
     /// tenant.
     pub fn in_memory(resident: Resident, revision: Revision) -> Self {
-        Self { resident, revision, snapshot: None, earlier: None, pending_recovery: None }
+        Self { resident, revision, snapshot: None, past: None, pending_recovery: None }
     }
 
     /// Creates the latest view. Must be called right after its rows were written.
@@ -62,20 +62,28 @@ impl View {
         Self { snapshot, ..Self::in_memory(resident, revision) }
     }
 
-    /// Returns this view with one tenant's effects applied, for queries about that tenant. Returns `None` if the tenant
-    /// is spilled, because relationships on disk can be read only as of a stored revision.
+    /// Returns this view with one tenant's effects applied, for queries about that tenant. Returns `None` if the tenant's
+    /// relationships are read from a database snapshot that is older than `revision`.
     pub fn after<'a>(
         &self,
         tenant: &TenantId,
         effects: impl IntoIterator<Item = &'a Effect>,
         revision: Revision,
     ) -> Option<Self> {
-        if self.resident.tenant(tenant).is_none_or(|index| index.is_spilled()) {
-            return None;
+        let mut past = None;
+        if self.resident.tenant(tenant)?.is_spilled() {
+            let (frozen, last) = self.past.as_ref().filter(|(_, last)| revision <= *last)?;
+            past = Some((Frozen { revision, ..frozen.clone() }, *last));
         }
         let mut resident = self.resident.clone();
         update_all(&mut resident, effects);
-        Some(Self::in_memory(resident, revision))
+        let snapshot = past.as_ref().map(|(frozen, _)| Arc::clone(&frozen.snapshot));
+        Some(Self { snapshot, past, ..Self::in_memory(resident, revision) })
+    }
+
+    /// Returns whether this version was read from the history, so that it shares no memory with the latest.
+    pub fn is_from_history(&self) -> bool {
+        self.past.is_some()
     }
 
     /// Returns this version as it would be if the tenant had another schema. The schema must allow the stored relationships.
@@ -99,11 +107,7 @@ impl View {
         if resident.tenant(tenant).is_some() {
             change(&mut resident);
         }
-        Self {
-            snapshot: self.snapshot.clone(),
-            earlier: self.earlier.clone(),
-            ..Self::in_memory(resident, self.revision)
-        }
+        Self { snapshot: self.snapshot.clone(), past: self.past.clone(), ..Self::in_memory(resident, self.revision) }
     }
 
     /// A tenant, unless this shard does not own it or its import is incomplete. Every evaluation gets its data here.
@@ -114,7 +118,7 @@ impl View {
             return Some(Stored::Resident(index));
         }
         let snapshot = self.snapshot.as_ref().expect("INVARIANT: a view with a spilled tenant has a database snapshot");
-        Some(Stored::Spilled(Spilled { tenant, index, snapshot, earlier: self.earlier.as_ref() }))
+        Some(Stored::Spilled(Spilled { tenant, index, snapshot, past: self.past.as_ref().map(|(past, _)| past) }))
     }
 }
 
@@ -296,7 +300,7 @@ impl Reader {
         revision: Revision,
         envelope: &portcullis_machine::Envelope,
     ) -> Read<portcullis_machine::Demand> {
-        portcullis_machine::Demand::of(&**self.reads(), revision, envelope)
+        portcullis_machine::Demand::of(&*self.reads_with_locks(), revision, envelope)
     }
 
     /// Returns what each update may do to access in the latest state. Blocks on disk I/O.
@@ -305,9 +309,19 @@ impl Reader {
         tenant: &TenantId,
         updates: &[portcullis_machine::command::Update],
     ) -> Read<Vec<portcullis_machine::Impact>> {
+        let reads = self.reads_with_locks();
+        let classifier = portcullis_machine::Classifier::of(&*reads, tenant)?;
+        updates.iter().map(|update| classifier.classify(&*reads, tenant, update)).collect()
+    }
+
+    /// Returns the latest rows, with the locks of the published version.
+    fn reads_with_locks(&self) -> Arc<Reads> {
         let reads = self.reads();
-        let classifier = portcullis_machine::Classifier::of(&**reads, tenant)?;
-        updates.iter().map(|update| classifier.classify(&**reads, tenant, update)).collect()
+        if reads.ahead.is_some() {
+            Arc::clone(&reads)
+        } else {
+            Arc::new(reads.after(Some(self.view().resident.clone())))
+        }
     }
 
     /// Returns whether a fact is true of the latest state.

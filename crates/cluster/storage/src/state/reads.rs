@@ -92,6 +92,8 @@ pub(super) struct WriterState {
     pub(super) pending: Pending,
     /// The in-memory index as of the last change, if it is maintained.
     pub(super) resident: Option<Resident>,
+    /// Without `resident`, an index from before `pending`. It saves reading all of a tenant's locks from disk.
+    pub(super) earlier: Option<Resident>,
     pub(super) hot: RowCache,
     pub(super) oldest: Oldest,
     pub(super) schemas: Schemas,
@@ -113,6 +115,11 @@ impl Reads {
     pub(super) fn owned(&self, resident: Option<Resident>) -> Self {
         let ahead = WriterState { resident, ..WriterState::default() };
         Self { db: Arc::clone(&self.db), keys: self.keys, ahead: Some(ahead) }
+    }
+
+    /// Like [`Self::owned`] without an index, but it takes locks from one that equals the stored rows.
+    pub(super) fn after(&self, earlier: Option<Resident>) -> Self {
+        Self { ahead: Some(WriterState { earlier, ..WriterState::default() }), ..self.owned(None) }
     }
 
     pub(super) fn raw(&self, key: &Key) -> Result<Option<Cow<'_, [u8]>>, StoreError> {

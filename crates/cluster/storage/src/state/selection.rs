@@ -94,8 +94,13 @@ impl Selection<'_> {
             if misses < MISSES_MAX.max(MISSES_PER_MATCH_MAX * found.len()) || self.filter.resource_key.is_some() {
                 continue;
             }
-            // A search of the index visits every object, so it pays only once the misses have cost as much.
+            let is_first = index.is_none();
             let index = index.get_or_insert_with(|| (self.index)().filter(|index| !index.is_spilled()));
+            let predicate = self.ignores_ids.then_some(self.predicate);
+            if is_first && index.as_ref().is_some_and(|index| !index.has_shape(self.filter, predicate)) {
+                break;
+            }
+            // A search of the index visits every object, so it pays only once the misses have cost as much.
             if let Some(index) = index.as_ref().filter(|index| misses > index.objects_end() as usize / OBJECTS_PER_MISS)
             {
                 self.collect_by_index(index, &mut scan, &mut found, max)?;

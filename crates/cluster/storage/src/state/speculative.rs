@@ -35,6 +35,8 @@ impl SpeculativeState {
         let stored = reader.reads();
         let mut state = Self { reader: reader.clone(), reads: stored.owned(None), at: 0 };
         state.at = state.stored_at()?;
+        let view = reader.view();
+        state.reads = stored.after((view.revision.0 == state.at).then(|| view.resident.clone()));
         Ok(state)
     }
 
@@ -100,6 +102,7 @@ impl SpeculativeState {
         let mut reads = self.reads.owned(None);
         if let (Some(copy), Some(own)) = (&mut reads.ahead, &self.reads.ahead) {
             copy.pending = own.pending.clone();
+            copy.earlier.clone_from(&own.earlier);
         }
         Reader { ahead: Some((Revision(self.at), Arc::new(reads))), ..self.reader.clone() }
     }

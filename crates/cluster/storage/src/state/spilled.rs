@@ -6,7 +6,6 @@
 //! Names are assigned keys for the duration of one evaluation: first those in the in-memory index, then those in the
 //! pending-write overlay, then those that the evaluation encounters.
 
-mod earlier;
 mod interner;
 mod kinds;
 mod reading;
@@ -14,10 +13,10 @@ mod rows;
 
 use portcullis_model::TenantId;
 
-pub(super) use earlier::Earlier;
 pub use reading::Reading;
 
 use super::db_snapshot::DbSnapshot;
+use super::historical::Frozen;
 use crate::resident::{TenantIndex, TenantOverlay};
 
 /// A tenant at one version, with its relationships either in memory or on disk.
@@ -33,8 +32,8 @@ pub struct Spilled<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) index: &'a TenantIndex,
     pub(super) snapshot: &'a DbSnapshot,
-    /// The relationships changed since the version, if the database snapshot is newer.
-    pub(super) earlier: Option<&'a Earlier>,
+    /// The same snapshot as of the version, if it is newer.
+    pub(super) past: Option<&'a Frozen>,
 }
 
 impl<'a> Stored<'a> {

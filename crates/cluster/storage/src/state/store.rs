@@ -17,6 +17,7 @@ use super::batch::Batch;
 use super::folder::Folder;
 use super::incoming::{Inbox, Received};
 use super::load;
+use super::loading::{self, Loads};
 use super::open::{Loaded, OpenError, Options};
 use super::reader::{Reader, View};
 use super::reads::{Reads, StoreError};
@@ -92,6 +93,7 @@ pub struct Store {
     pub(super) options: Options,
     /// How many snapshots this process has made.
     pub(super) snapshots: u64,
+    pub(super) loads: Loads,
 }
 
 /// State shared between the store's owner and readers.
@@ -106,6 +108,7 @@ pub(super) struct Shared {
     /// Retained versions for some recent entries, published or not. Readers receive only published ones.
     pub(super) versions: std::sync::Mutex<VecDeque<Arc<View>>>,
     pub(super) erasures: super::erasure_notices::Notices,
+    pub(super) loading: Arc<loading::Shown>,
 }
 
 /// Appends to a queue that keeps the last `max` items.
@@ -188,6 +191,7 @@ impl Store {
             self.reads.db.begin_erasure();
         }
         self.write(id, None, Some((change, version)))?;
+        self.queue_for_load(&change.effects);
         let turnovers = self.reads.ahead.as_mut().map(|ahead| std::mem::take(&mut ahead.turnovers));
         for effect in &change.effects {
             let Effect::EraseSubject { subject, .. } = effect else { continue };
@@ -205,15 +209,12 @@ impl Store {
             }
         }
         update_all(resident, change.effects.iter().flat_map(Effect::unwrapped));
-        if !dropped.is_empty() {
-            free_in_background(dropped, VecDeque::new());
-        }
+        free_in_background(dropped, VecDeque::new());
         for (tenant, turnover) in turnovers.into_iter().flatten() {
-            resident.count(&tenant, turnover);
+            self.resident_mut().count(&tenant, turnover);
+            self.keep_usage(&tenant)?;
         }
-        if resident.bytes_estimate() > self.options.memory_budget_bytes {
-            self.spill();
-        }
+        self.spill();
         self.changes += 1;
         if self.changes == VERSIONS_APART {
             self.changes = 0;
@@ -251,11 +252,32 @@ impl Store {
         let budget = self.options.memory_budget_bytes;
         let spilled = load::spill_to_budget(self.resident_mut(), budget);
         if !spilled.is_empty() {
-            let mut versions =
-                self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions");
-            let versions = std::mem::take(&mut *versions);
-            free_in_background(spilled, versions);
+            self.loads.note_spilled(&spilled);
+            free_in_background(spilled.into_iter().map(|(_, index)| index).collect(), self.take_versions());
         }
+    }
+
+    pub(super) fn take_versions(&self) -> VecDeque<Arc<View>> {
+        std::mem::take(&mut *self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions"))
+    }
+
+    /// Stores a large tenant's usage, so that a start need not count its relationships.
+    fn keep_usage(&mut self, tenant: &TenantId) -> Result<(), StoreError> {
+        let usage = self.resident().tenant(tenant).map(|index| index.usage()).unwrap_or_default();
+        if usage.relationships >= self.options.loading.relationships_min() {
+            let (key, value) = load::usage_row(&self.reads, tenant, usage)?;
+            Batch::new(&mut self.reads, Revision(0), self.sum).write(key, Some(value));
+        }
+        Ok(())
+    }
+
+    /// Begins to load the spilled tenants of a database that was just opened.
+    pub(super) fn restart_loading(&mut self) -> Result<(), StoreError> {
+        let resident = self.resident().clone();
+        self.loads.reset(&resident);
+        self.advance_load()?;
+        self.show_progress();
+        Ok(())
     }
 
     /// Applies an entry that has no command.
@@ -271,12 +293,14 @@ impl Store {
     /// Writes everything applied so far and makes it visible to readers.
     pub fn publish(&mut self) -> Result<(), StoreError> {
         self.flush()?;
+        self.advance_load()?;
         self.shared.erasures.publish();
         let mut view = View::published(self.resident().clone(), self.revision(), &self.reads);
         if self.shared.view.load().pending_recovery.is_some() {
             view.pending_recovery = self.reads.pending_recovery()?;
         }
         self.shared.view.store(Arc::new(view));
+        self.show_progress();
         self.options.points.pass(Point::StateViewPublished);
         Ok(())
     }
@@ -374,18 +398,22 @@ impl Store {
         }
         let old = std::mem::replace(&mut self.reads, loaded.reads.owned(Some(loaded.resident)));
         old.db.mark_obsolete();
+        let outdated = old.ahead.iter().flat_map(|ahead| &ahead.resident).flat_map(Resident::indexes);
+        let outdated = outdated.filter(|index| index.bytes_estimate() > FREED_INLINE_BYTES).cloned().collect();
+        free_in_background(outdated, VecDeque::new());
         self.generation = generation;
         self.changes = 0;
         self.applied = loaded.applied;
         self.unflushed = None;
         self.membership = loaded.membership;
         self.sum = loaded.sum;
+        self.restart_loading().map_err(|source| OpenError::Store { path: path.clone(), source })?;
         self.shared.switch_database(loaded.reads, view, self.sum);
         self.options.points.pass(Point::SnapshotInstallShown);
         Ok(())
     }
 
-    fn resident(&self) -> &Resident {
+    pub(super) fn resident(&self) -> &Resident {
         let ahead = self.reads.ahead.as_ref();
         ahead.and_then(|ahead| ahead.resident.as_ref()).expect("INVARIANT: the store maintains the in-memory index")
     }
@@ -443,7 +471,10 @@ impl Store {
 
 /// Frees the indexes of spilled or deleted tenants once they have no readers. Freeing may take seconds, which must not stall apply or a reader,
 /// so it runs on a dedicated thread.
-fn free_in_background(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<View>>) {
+pub(super) fn free_in_background(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<View>>) {
+    if spilled.is_empty() {
+        return;
+    }
     let free = move || {
         drop(versions);
         for index in spilled {

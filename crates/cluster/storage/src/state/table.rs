@@ -235,6 +235,11 @@ impl Table<Global, String, ()> {
     pub(super) const fn single<S, V>(&self, name: &'static str) -> Table<S, (), V> {
         Table { info: self.info, name: Some(name), types: PhantomData }
     }
+
+    /// Declares rows with their own types, stored in this table under `name`.
+    pub(super) const fn section<K, V>(&self, name: &'static str) -> Table<Global, K, V> {
+        Table { info: self.info, name: Some(name), types: PhantomData }
+    }
 }
 
 impl TableInfo {

@@ -145,6 +145,7 @@ impl Batch<'_> {
             Effect::RetireNode(node) => self.put(&cluster::RETIRED_NODE, Global, *node, &()),
             Effect::HistoryFloor(floor) => self.compact_history(*floor),
             Effect::PruneChanges { upto, kept } => self.prune_changes(*upto, kept),
+            Effect::PruneAudit { before } => self.prune_audit(*before),
             Effect::Import { tenant, progress } => self.put(&imports::IMPORT, tenant, (), progress),
             Effect::SigningKeys(keys) => self.set(&audit::SIGNING_KEYS, keys),
             Effect::WitnessHead(head) => self.put(&audit::WITNESSED_HEAD, Global, &head.log, head),

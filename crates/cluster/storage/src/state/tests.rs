@@ -2,6 +2,7 @@
 
 mod age;
 mod audit;
+mod audit_pruning;
 mod audit_records;
 mod batches;
 mod changes;
@@ -14,6 +15,7 @@ mod gaps;
 mod history;
 mod idp;
 mod lists;
+mod loading;
 mod memberships;
 mod models;
 mod moments;

@@ -215,8 +215,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 subjects.finish_groups(snapshot, order, self.checked, Targets::Locks(NodeKey::USERSETS), meter)?;
             }
         }
-        // An explanation evaluates every lock, because the paths that it shows depend on what was evaluated.
-        if count <= self.budget().wide || order == Order::ByName {
+        // An explanation evaluates every lock if it can, because the paths that it shows depend on what was evaluated.
+        if count <= self.budget().wide || (order == Order::ByName && count <= portcullis_model::limit::LOCKS_MAX) {
             return self.visit_covering(snapshot.locks(NodeKey::USERSETS), subjects, visit);
         }
         let candidates = self.candidate_locks(subjects)?;

@@ -23,16 +23,13 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let Some(item) = self.program.item_of(self.snapshot.type_of(first.object), first.relation) else {
             return Ok(());
         };
-        if self.program.item(item).kind.is_group() {
-            if self.collected_for_locks()? {
-                self.memory.reached.intersect(targets, &mut self.meter, found);
-                return Ok(());
-            }
+        if self.program.item(item).kind.is_group() && self.collected_for_locks()? {
+            self.memory.reached.intersect(targets, &mut self.meter, found);
         } else if let Some(reached) = self.climb_to_locks(item, targets.len())? {
             found.extend(reached.into_iter().filter(|node| is_among(*node, targets)));
-            return Ok(());
+        } else {
+            found.extend_from_slice(targets);
         }
-        found.extend_from_slice(targets);
         Ok(())
     }
 

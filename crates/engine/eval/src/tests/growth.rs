@@ -178,6 +178,15 @@ fn a_subject_in_many_usersets_pays_only_for_the_few_locks() {
     }
 }
 
+#[test]
+fn a_subject_in_many_groups_stays_within_its_budget_among_many_locks() {
+    let rows = "grant user:* shop:s, group:N#member@user:yes, group:N#member@user:no, group:l7#member@user:no,
+        lock group:lN#member, lock group:mN#member";
+    let (memory, budget) = (tenant(LOCKABLE, rows, 1_500), Budget { visited: 2_500, ..Budget::new(&in_time) });
+    visits(&memory, "user:yes", true, &budget);
+    visits(&memory, "user:no", false, &budget);
+}
+
 /// No list of this tree is wide.
 #[test]
 fn a_deep_tree_is_joined_from_the_subject() {

@@ -4,6 +4,7 @@ pub(crate) mod admit_node;
 pub(crate) mod compact_history;
 pub(crate) mod configure_leases;
 pub(crate) mod initialise;
+pub(crate) mod prune_audit;
 pub(crate) mod prune_changes;
 pub(crate) mod raise_version;
 pub(crate) mod reset_time;

@@ -81,6 +81,7 @@ macro_rules! inert_effect {
             | $crate::Effect::HistoryRetention { .. }
             | $crate::Effect::LeaderPreference(_)
             | $crate::Effect::PruneChanges { .. }
+            | $crate::Effect::PruneAudit { .. }
             | $crate::Effect::WitnessHead(_)
             | $crate::Effect::RightsReduced(_)
             | $crate::Effect::HoldingsReduced(..)
@@ -164,6 +165,7 @@ impl Effect {
             | Self::HistoryRetention { .. }
             | Self::LeaderPreference(_)
             | Self::PruneChanges { .. }
+            | Self::PruneAudit { .. }
             | Self::WitnessHead(_)
             | Self::Shard(_)
             | Self::EraseSubject { .. } => cluster(Neutral),

@@ -46,15 +46,14 @@ impl<'a> LockPaths<'a> {
             return Ok(paths);
         }
         paths.above = Graph::of(context)?.lock_on_resource(&locks, object)?.map(|lock| lock.id.clone());
-        let mut kinds: BTreeMap<_, BTreeMap<&Object, &Lock>> = BTreeMap::new();
-        for lock in locks.iter() {
-            if let Subject::Userset { object, relation } = lock.target.as_subject() {
-                kinds.entry((&object.object_type, relation)).or_default().insert(object, lock);
-            }
-        }
-        for ((object_type, relation), locked) in kinds {
+        for (object_type, relation, of_kind) in locks.userset_kinds() {
             let sources = MemberSources::of(paths.containers.schemas(), object_type, relation);
-            paths.usersets.extend(LockedKind::fed_by(context, object, sources, &locked)?);
+            let on = |object: &Object| {
+                let target = Subject::Userset { object: object.clone(), relation: relation.clone() };
+                locks.on(&target).last().filter(|_| object.object_type == *object_type)
+            };
+            let any = || locks.on(of_kind.iter().map(|lock| lock.target.as_subject()).min()?).last();
+            paths.usersets.extend(LockedKind::fed_by(context, object, sources, &on, &any)?);
         }
         Ok(paths)
     }
@@ -91,23 +90,25 @@ impl<'a> LockPaths<'a> {
 }
 
 impl LockedKind {
-    /// Returns `None` if no locked userset takes members from the object. `locked` has the objects of the usersets.
-    fn fed_by<S: State>(
+    /// Returns `None` if no locked userset takes members from the object. `lock_on` returns the lock on an object's userset, and
+    /// `any` the lock to name when a search reaches its limit.
+    fn fed_by<'l, S: State>(
         context: &Context<'_, S>,
         object: &Object,
         sources: MemberSources,
-        locked: &BTreeMap<&Object, &Lock>,
+        lock_on: &dyn Fn(&Object) -> Option<&'l Lock>,
+        any: &dyn Fn() -> Option<&'l Lock>,
     ) -> Read<Option<Self>> {
         let new_search = || ReferrerSearch::new(context.state, context.tenant, &sources.relations);
         let leads_on = |link: &Relationship| sources.leads_on(link);
         let lock_fed_by = |search: &mut ReferrerSearch<'_, S>, object: &Object| -> Read<Option<LockId>> {
             let has_members = sources.relations.iter().any(|(of, _)| of.iter().all(|of| *of == object.object_type));
-            if !has_members || locked.contains_key(object) {
-                return Ok(locked.get(object).map(|lock| lock.id.clone()));
+            if !has_members || lock_on(object).is_some() {
+                return Ok(lock_on(object).map(|lock| lock.id.clone()));
             }
             search.seen.clear();
-            let found = search.find(object, &leads_on, &|link| locked.contains_key(&link.resource))?;
-            Ok(found.and_then(|link| locked.get(&link.resource).or(locked.values().next())).map(|lock| lock.id.clone()))
+            let found = search.find(object, &leads_on, &|link| lock_on(&link.resource).is_some())?;
+            Ok(found.and_then(|link| lock_on(&link.resource).or_else(any)).map(|lock| lock.id.clone()))
         };
         let Some(lock) = lock_fed_by(&mut new_search(), object)? else { return Ok(None) };
         let mut parents = BTreeMap::new();

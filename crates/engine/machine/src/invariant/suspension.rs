@@ -65,6 +65,12 @@ impl NotSuspended {
             }
         }
         let deactivated = state.deactivation(tenant, subject)?.map(|deactivation| deactivation.created);
-        Ok(locks.iter().filter(may_cover).map(|lock| lock.created).chain(deactivated).max())
+        let on_groups = locks.userset_kinds().flat_map(|(.., of_kind)| of_kind.iter());
+        Ok(locks
+            .on(&Subject::Object(subject.clone()))
+            .chain(on_groups)
+            .map(|lock| lock.created)
+            .chain(deactivated)
+            .max())
     }
 }

@@ -1,6 +1,6 @@
 //! Which of a tenant's relationships extend its locks.
 
-use portcullis_model::{Lock, Relationship, TenantId};
+use portcullis_model::{Relationship, TenantId};
 use portcullis_schema::{Schema, is_container_link, may_extend_lock};
 
 use super::GraphSource;
@@ -17,7 +17,7 @@ pub(crate) struct Containers {
 
 impl Containers {
     /// Reads the schemas, unless there is no lock.
-    pub(crate) fn for_locks<S: State>(state: &S, tenant: &TenantId, locks: &[Lock]) -> Read<Self> {
+    pub(crate) fn for_locks<S: State>(state: &S, tenant: &TenantId, locks: &LockSet) -> Read<Self> {
         if locks.is_empty() {
             return Ok(Self::default());
         }

@@ -33,8 +33,8 @@ pub struct LockReach {
     containers: BTreeSet<(TypeName, RelationName)>,
     /// One for each kind of locked userset, in the order of [`LockSet::userset_kinds`].
     sources: Vec<MemberSources>,
-    /// The positions of the locks above an object, or of those of one kind that take members from it.
-    known: RefCell<BTreeMap<Question, Vec<usize>>>,
+    /// The locked objects above an object, or the locked usersets of one kind that take members from it. `None` stands for all.
+    known: RefCell<BTreeMap<Question, Option<Vec<Subject>>>>,
 }
 
 /// An object, with the position of a kind if the question is about its members.
@@ -157,42 +157,53 @@ impl LockReach {
         }
     }
 
-    fn remembered(&self, question: Question, search: impl FnOnce() -> Read<Vec<usize>>) -> Read<Vec<&Lock>> {
+    fn remembered(&self, question: Question, search: impl FnOnce() -> Read<Option<Vec<Subject>>>) -> Read<Vec<&Lock>> {
+        let kind = question.1;
         let mut known = self.known.borrow_mut();
-        let positions = match known.entry(question) {
+        let targets = match known.entry(question) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => unknown.insert(search()?),
         };
-        Ok(positions.iter().map(|position| &self.locks[*position]).collect())
+        Ok(match (targets, kind) {
+            (Some(targets), _) => targets.iter().flat_map(|target| self.locks.on(target)).collect(),
+            (None, Some(kind)) => {
+                self.locks.userset_kinds().nth(kind).iter().flat_map(|&(.., all)| all.iter()).collect()
+            }
+            (None, None) => {
+                self.locks.iter().filter(|it| matches!(it.target.as_subject(), Subject::Object(_))).collect()
+            }
+        })
     }
 
-    fn above<S: GraphSource>(&self, state: &S, object: &Object) -> Read<Vec<usize>> {
-        let is_object = |lock: &Lock| matches!(lock.target.as_subject(), Subject::Object(_));
-        if !self.locks.one_of_each_kind().any(is_object) {
-            return Ok(Vec::new());
+    fn above<S: GraphSource>(&self, state: &S, object: &Object) -> Read<Option<Vec<Subject>>> {
+        if self.locks.first_on_object().is_none() {
+            return Ok(Some(Vec::new()));
         }
         let found = RefCell::new(Vec::new());
         let visit = |above: &Object| {
-            found.borrow_mut().extend(self.locks.positions_of(&Subject::Object(above.clone())));
+            found.borrow_mut().extend(self.if_locked(Subject::Object(above.clone())));
             false
         };
         let graph = Graph::under(None, state, &self.tenant, END_OF_TIME)?;
-        if (Graph { more_containers: Some(&self.containers), ..graph }).is_within(object, &visit, Bound::Upper)? {
-            return Ok((0..self.locks.len()).filter(|position| is_object(&self.locks[*position])).collect());
-        }
-        Ok(found.into_inner())
+        let graph = Graph { more_containers: Some(&self.containers), ..graph };
+        let is_exhausted = graph.is_within(object, &visit, Bound::Upper)?;
+        Ok((!is_exhausted).then(|| found.into_inner()))
     }
 
-    fn fed_by<S: GraphSource>(&self, state: &S, kind: usize, object: &Object) -> Read<Vec<usize>> {
-        let Some((of, relation, all)) = self.locks.userset_kinds().nth(kind) else { return Ok(Vec::new()) };
+    fn fed_by<S: GraphSource>(&self, state: &S, kind: usize, object: &Object) -> Read<Option<Vec<Subject>>> {
+        let Some((of, relation, _)) = self.locks.userset_kinds().nth(kind) else { return Ok(None) };
         let sources = &self.sources[kind];
         let mut search = ReferrerSearch::new(state, &self.tenant, &sources.relations);
         if search.find(object, &|link| sources.leads_on(link), &|_| false)?.is_some() {
-            return Ok(all.to_vec());
+            return Ok(None);
         }
         let reached = search.seen.into_iter().chain([object.clone()]).filter(|it| it.object_type == *of);
         let usersets = reached.map(|object| Subject::Userset { object, relation: relation.clone() });
-        Ok(usersets.flat_map(|userset| self.locks.positions_of(&userset).to_vec()).collect())
+        Ok(Some(usersets.filter_map(|userset| self.if_locked(userset)).collect()))
+    }
+
+    fn if_locked(&self, target: Subject) -> Option<Subject> {
+        self.locks.on(&target).next().map(|_| target)
     }
 }
 

@@ -17,6 +17,7 @@ use super::cache::{GroupIndex, Kind, Link, SubjectKey};
 use super::relationships::Edge;
 use super::{Bound, Graph, Truth};
 use crate::command::relationships::schemaless::MEMBER;
+use crate::lock_set::order_of;
 use crate::{LockSet, Read, since};
 
 /// The most rows and lookups that all downward searches for one subject take.
@@ -86,15 +87,17 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         if self.graph.relationships.edition < Edition::of(since::INDEXED_LOCKS) {
             return Ok(locks.iter().collect());
         }
-        let mut found: BTreeSet<usize> = self.own().iter().flat_map(|own| locks.positions_of(own)).copied().collect();
-        for (object_type, relation, positions) in locks.userset_kinds() {
+        let mut found: Vec<&Lock> = self.own().iter().flat_map(|own| locks.on(own)).collect();
+        for (object_type, relation, of_kind) in locks.userset_kinds() {
             // Reading more memberships than there are locks would cost more than trying each lock.
-            match self.usersets_of_kind(object_type, relation, positions.len())? {
-                Some(usersets) => found.extend(usersets.iter().flat_map(|userset| locks.positions_of(userset))),
-                None => found.extend(positions),
+            match self.usersets_of_kind(object_type, relation, of_kind.len())? {
+                Some(usersets) => found.extend(usersets.iter().flat_map(|userset| locks.on(userset))),
+                None => found.extend(of_kind.iter()),
             }
         }
-        Ok(found.into_iter().filter_map(|position| locks.get(position)).collect())
+        found.sort_by_key(|lock| order_of(lock));
+        found.dedup_by_key(|lock| order_of(lock));
+        Ok(found)
     }
 
     /// Returns usersets that include all of one kind that the subject may be in. Returns `None` if no upward search finds them, or if
@@ -184,20 +187,7 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
     /// Returns the relations through which a subject can be in a relation, or `None` if a permission matters too.
     fn nested_kinds(&self, object_type: &TypeName, relation: &RelationName) -> Option<BTreeSet<Kind>> {
         let Some(schema) = &self.graph.schema else { return Some(BTreeSet::from([(None, relation.clone())])) };
-        let mut kinds = BTreeSet::new();
-        let mut ahead = vec![(object_type, relation)];
-        while let Some((object_type, relation)) = ahead.pop() {
-            for (object_type, name) in usersets_allowed(schema, object_type, relation) {
-                if member_of(schema, object_type, name).is_some_and(Member::is_permission) {
-                    if self.bound == Bound::Upper || schema.sufficient_tuples(object_type, name).is_some() {
-                        return None;
-                    }
-                } else if kinds.insert((Some(object_type.clone()), name.clone())) {
-                    ahead.push((object_type, name));
-                }
-            }
-        }
-        Some(kinds)
+        nested_kinds(schema, object_type, relation, self.bound)
     }
 
     /// Collects the subject's groups of the given kinds, unless there are too many.
@@ -444,6 +434,34 @@ impl<S> Drop for Search<'_, '_, S> {
             self.graph.groups.set(std::mem::take(&mut self.index));
         }
     }
+}
+
+/// Returns whether the members of a userset of this kind are found only by evaluating a permission.
+pub(crate) fn needs_permission(schema: &Schema, object_type: &TypeName, name: &RelationName) -> bool {
+    member_of(schema, object_type, name).is_some_and(Member::is_permission)
+        || nested_kinds(schema, object_type, name, Bound::Upper).is_none()
+}
+
+fn nested_kinds(
+    schema: &Schema,
+    object_type: &TypeName,
+    relation: &RelationName,
+    bound: Bound,
+) -> Option<BTreeSet<Kind>> {
+    let mut kinds = BTreeSet::new();
+    let mut ahead = vec![(object_type, relation)];
+    while let Some((object_type, relation)) = ahead.pop() {
+        for (object_type, name) in usersets_allowed(schema, object_type, relation) {
+            if member_of(schema, object_type, name).is_some_and(Member::is_permission) {
+                if bound == Bound::Upper || schema.sufficient_tuples(object_type, name).is_some() {
+                    return None;
+                }
+            } else if kinds.insert((Some(object_type.clone()), name.clone())) {
+                ahead.push((object_type, name));
+            }
+        }
+    }
+    Some(kinds)
 }
 
 fn member_of<'s>(schema: &'s Schema, object_type: &TypeName, name: &RelationName) -> Option<Member<'s>> {

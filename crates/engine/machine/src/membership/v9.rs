@@ -11,7 +11,7 @@ use portcullis_model::{
 
 use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Stop};
-use crate::{Effect, Read, State, elevation};
+use crate::{Effect, LockSet, Read, State, elevation};
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
@@ -74,7 +74,7 @@ const REACHED_MAX: usize = 1_000;
 /// Locks in `system`, and the relationships that a command is about to add.
 pub(crate) struct Locked<'a, S> {
     pub(crate) state: &'a S,
-    pub(crate) locks: &'a [Lock],
+    pub(crate) locks: &'a LockSet,
     pub(crate) added: Vec<&'a Relationship>,
 }
 
@@ -97,7 +97,7 @@ impl<S: State> Locked<'_, S> {
         let mut known: BTreeSet<Subject> = reached.iter().cloned().collect();
         let mut position = 0;
         while let Some(node) = reached.get(position) {
-            if self.locks.iter().any(|lock| lock.target.as_subject() == node) {
+            if self.locks.on(node).next().is_some() {
                 return Ok(true);
             }
             let filter = next(node);

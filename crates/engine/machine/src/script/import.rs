@@ -4,10 +4,11 @@ use portcullis_model::Revision;
 
 use super::{LineError, number};
 use crate::Command;
-use crate::command::{BeginImport, ImportRecords, PruneChanges};
+use crate::command::{BeginImport, ImportRecords, PruneAudit, PruneChanges};
 use crate::import::{Content, Record};
 
-/// `begin-import acme 3`, `import-records 3 0 RELATIONSHIP…` with the total and the offset, and `prune-changes 7`.
+/// `begin-import acme 3`, `import-records 3 0 RELATIONSHIP…` with the total and the offset, `prune-changes 7` and
+/// `prune-audit 7`.
 pub(super) fn command(words: &[&str]) -> Result<Option<Command>, LineError> {
     let content = |records: &str| number(records).map(|records| Content { checksum: [0; 32], records });
     Ok(Some(match words {
@@ -20,6 +21,7 @@ pub(super) fn command(words: &[&str]) -> Result<Option<Command>, LineError> {
         ["prune-changes", upto] => {
             Command::PruneChanges(PruneChanges { upto: Revision(number(upto)?), kept: Vec::new() })
         }
+        ["prune-audit", before] => Command::PruneAudit(PruneAudit { before: number(before)? }),
         _ => return Ok(None),
     }))
 }

@@ -22,7 +22,7 @@ pub(crate) struct Export {
     /// Output file, which must not exist.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Index of the first leaf.
+    /// Index of the first leaf. With 0, an export begins after the pruned leaves.
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     from: u64,
     /// Index to stop before; by default the end of the log.
@@ -49,7 +49,7 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Export) -> anyh
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let file = BufWriter::new(NamedTempFile::new_in(folder).with_context(unmade)?);
     let mut io = ToFile { client: &shard.client(client).await?, file };
-    let head = audit_export::write::<Error>(&mut io, (from, to), records).await?;
+    let (from, head) = audit_export::write::<Error>(&mut io, (from, to), records).await?;
     let file = io.file.into_inner()?;
     file.as_file().sync_all()?;
     file.persist_noclobber(&out).with_context(unmade)?;

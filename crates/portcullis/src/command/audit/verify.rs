@@ -18,8 +18,9 @@ use crate::command::witness;
 /// `portcullis audit verify`.
 #[derive(Args, Debug)]
 pub(crate) struct Verify {
-    /// Export file.
-    file: PathBuf,
+    /// Export file. Several files, oldest first, must together be one log without a gap.
+    #[arg(required = true)]
+    file: Vec<PathBuf>,
     /// Public key of the log, as printed by `audit keys`. Use your own copy, not one supplied with the export. If the
     /// key was rotated, repeat the flag for each signing key.
     #[arg(long = "key", value_name = "PUBLIC_KEY", required = true)]
@@ -36,21 +37,7 @@ pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode
     let is_of_log = |key: &&PublicKey| earlier.is_none_or(|(_, signer)| signer.name() == key.name());
     let keys = &keys.iter().filter(is_of_log).cloned().collect::<Vec<_>>();
     let earlier = earlier.map(|(head, _)| head);
-    let opened = portcullis_input::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
-    let describe = |index: u64, evidence: &[u8]| Some(AuditRecord::from_evidence(evidence)?.to_json(index, None));
-    let found = match verify_with_records(opened.with_one_final_newline(), keys, earlier, &describe) {
-        Err(VerifyError::Unreadable(error)) => {
-            return Err(error).with_context(|| format!("cannot read `{}`", file.display()));
-        }
-        Err(VerifyError::Head(HeadError::OtherLog { found, expected })) if witness::is_sibling(&found, &expected) => {
-            bail!(
-                "`{}` is the log of another shard, `{}`, not `{expected}`: give that shard's --key and --previous-head",
-                file.display(),
-                output::inline(&found)
-            );
-        }
-        found => found,
-    };
+    let found = check_all(file, keys, earlier)?;
     let finding = Finding::of(found.as_ref().err().map(VerifyError::shows_change));
     let (verified, contents) = found.as_ref().ok().copied().unzip();
     match (output, &found) {
@@ -77,8 +64,64 @@ pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode
     Ok(finding.exit_code())
 }
 
+type Found = Result<(Verified, Contents), VerifyError>;
+
+/// Verifies each file against the head of the one before, and against an earlier head that it covers.
+fn check_all(files: &[PathBuf], keys: &[PublicKey], mut earlier: Option<Head>) -> anyhow::Result<Found> {
+    if let [file] = files {
+        return check(file, keys, earlier);
+    }
+    let mut all: Option<(Verified, Contents)> = None;
+    for file in files {
+        let mut found = check(file, keys, all.map(|(verified, _)| verified.head))?;
+        if let Ok((Verified { from, head, .. }, _)) = found
+            && let Some(covered) = earlier.take_if(|earlier| (from..=head.size).contains(&earlier.size))
+        {
+            found = check(file, keys, Some(covered))?;
+        }
+        match found {
+            Ok((verified, contents)) => {
+                all = Some(all.map_or((verified, contents), |(first, sum)| {
+                    (Verified { from: first.from, ..verified }, sum.plus(contents))
+                }));
+            }
+            Err(flaw) => {
+                eprintln!("the problem is in `{}`", file.display());
+                if let VerifyError::Elsewhere { size, .. } = flaw {
+                    eprintln!(
+                        "the file before it ends before leaf {size}: give the files oldest first, and without a gap"
+                    );
+                }
+                return Ok(Err(flaw));
+            }
+        }
+    }
+    let (verified, contents) = all.context("no file is given")?;
+    Ok(earlier.map_or(Ok((verified, contents)), |Head { size, .. }| {
+        Err(VerifyError::Elsewhere { size, from: verified.from, to: verified.head.size })
+    }))
+}
+
+/// Verifies one file. Fails if it cannot be read, or is of another shard.
+pub(in crate::command) fn check(file: &Path, keys: &[PublicKey], earlier: Option<Head>) -> anyhow::Result<Found> {
+    let opened = portcullis_input::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
+    let describe = |index: u64, evidence: &[u8]| Some(AuditRecord::from_evidence(evidence)?.to_json(index, None));
+    match verify_with_records(opened.with_one_final_newline(), keys, earlier, &describe) {
+        Err(VerifyError::Unreadable(error)) => Err(error).with_context(|| format!("cannot read `{}`", file.display())),
+        Err(VerifyError::Head(HeadError::OtherLog { found, expected })) if witness::is_sibling(&found, &expected) => {
+            bail!(
+                "`{}` is the log of another shard, `{}`, not `{expected}`: give that shard's --key and --previous-head",
+                file.display(),
+                output::inline(&found)
+            );
+        }
+        found => Ok(found),
+    }
+}
+
 fn omitted_records(verified: Verified, contents: Contents) -> u64 {
-    verified.head.size - verified.from - contents.records.map_or(0, |counts| counts.verified)
+    // Files may overlap.
+    (verified.head.size - verified.from).saturating_sub(contents.records.map_or(0, |counts| counts.verified))
 }
 
 fn print(verified: Verified, contents: Contents) {

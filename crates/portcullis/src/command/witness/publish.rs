@@ -156,7 +156,7 @@ impl Publisher {
         let proof = match proof {
             Ok(proof) => proof,
             // The log is shorter than the stored head, so leaves were lost.
-            Err(error) if error.kind() == Kind::Invalid => {
+            Err(error) if error.kind() == Kind::Invalid && !super::export::is_needed(&error) => {
                 let node = last.node.clone();
                 let size = last.head.size;
                 let before = self.name.clone();

@@ -80,6 +80,7 @@ pub(crate) async fn start_node(folder: &std::path::Path) -> Arc<Node> {
         watcher_patience: Duration::from_secs(limit::WATCHER_PATIENCE_S),
         timing: Timing::LAN,
         snapshot_every: u64::MAX,
+        log_retention: std::time::Duration::ZERO,
         databases: Databases::default(),
     };
     let node = Node::start(config, portcullis_node::Dependencies::system(GrpcTransport::new(NodeId(1)))).await.unwrap();

@@ -46,14 +46,19 @@ async fn read(cx: &Context, page_size: u32, page_token: &str) -> Result<v1::List
     .await
 }
 
-/// Returns the locks that name `target`, one of its usersets, or one of the groups and ancestors in `covering`. The default page holds
-/// all locks of a tenant.
+/// Returns the locks that name `target`, one of its usersets, or one of the groups and ancestors in `covering`.
 pub(super) async fn on(cx: &Context, target: &str, covering: &[String]) -> Result<Vec<v1::Lock>, Error> {
-    let mut locks = read(cx, 0, "").await?.locks;
-    locks.retain(|lock| {
-        lock.target == target || lock.target.split('#').next() == Some(target) || covering.contains(&lock.target)
-    });
-    Ok(locks)
+    let (mut locks, mut token) = (Vec::new(), String::new());
+    loop {
+        let page = read(cx, 0, &token).await?;
+        locks.extend(page.locks.into_iter().filter(|lock| {
+            lock.target == target || lock.target.split('#').next() == Some(target) || covering.contains(&lock.target)
+        }));
+        token = page.next_page_token;
+        if token.is_empty() {
+            return Ok(locks);
+        }
+    }
 }
 
 pub(super) fn notice(cx: &Context, lock: &v1::Lock) -> Markup {

@@ -107,8 +107,11 @@ async fn read(cx: &Context, message: v1::ReadRecordsRequest) -> Result<Stream<v1
 /// Returns the index of the first record at or after `time`, by reading an empty range.
 async fn index_at(cx: &Context, filter: &v1::ReadRecordsRequest, time: Timestamp) -> Result<u64, Error> {
     let time = wire_timestamp(time);
-    let message = v1::ReadRecordsRequest { from: Some(From::Time(time)), until: Some(time), ..filter.clone() };
-    Ok(read(cx, message).await?.try_next().await?.unwrap_or_default().next_index)
+    end_of(cx, v1::ReadRecordsRequest { from: Some(From::Time(time)), until: Some(time), ..filter.clone() }).await
+}
+
+async fn end_of(cx: &Context, empty_range: v1::ReadRecordsRequest) -> Result<u64, Error> {
+    Ok(read(cx, empty_range).await?.try_next().await?.unwrap_or_default().next_index)
 }
 
 async fn search(cx: &Context, is_alerts: bool) -> Result<Found, Error> {
@@ -116,7 +119,10 @@ async fn search(cx: &Context, is_alerts: bool) -> Result<Found, Error> {
     let size = ui::PAGE_SIZE as usize;
     let (since, until) = period(cx)?;
     let until = until.unwrap_or(Timestamp::MAX);
-    let first = if let Some(since) = since { index_at(cx, &filter, since).await? } else { 0 };
+    let first = match since {
+        Some(since) => index_at(cx, &filter, since).await?,
+        None => end_of(cx, v1::ReadRecordsRequest { to: Some(0), ..filter.clone() }).await?,
+    };
     let mut end = index_at(cx, &filter, until).await?.min(number(cx, "before")?.unwrap_or(u64::MAX));
     let (window, budget) = if cx.param("deep").is_empty() { (FIRST_WINDOW, Duration::ZERO) } else { (WINDOW, BUDGET) };
     let deadline = Instant::now() + budget;

@@ -41,10 +41,6 @@ impl Blockers {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.kinds.is_empty()
-    }
-
     /// Returns a line for each of the first `max` references of each kind.
     fn text(&self, max: usize) -> String {
         let mut lines = Vec::new();

@@ -6,6 +6,7 @@
 //!
 //! INVARIANT: a resumed erasure lifts no deactivation and drops no not-before time that is newer than the erasure.
 
+use std::slice::from_ref;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -115,9 +116,9 @@ impl History<'_> {
         while let Some(erasing) = next {
             // A caller may have completed it meanwhile.
             let Some(current) = self.unfinished(subject).await? else { return Ok(()) };
-            let step = self.erase(subject.clone(), erasing, current.forgets_not_before, deadline()).await?;
+            let step = self.erase(from_ref(subject), erasing, current.forgets_not_before, deadline()).await?;
             // The root's erasure has lifted the older deactivations in the other shards.
-            next = self.write_step(subject, step, self.node.is_root().then_some(current.began_at)).await?;
+            next = self.write_step(step, self.node.is_root().then_some(current.began_at)).await?;
         }
         tracing::info!(began_at = %erasure.began_at, "an interrupted erasure is complete");
         Ok(())
@@ -156,8 +157,8 @@ impl History<'_> {
     pub(crate) async fn rename(self, step: RenameStep, deadline: Instant) -> Result<Option<Erasing>, ResumeError> {
         let RenameStep { subject, erasing, began_at } = step;
         // Only a last step drops the not-before time, and none is taken before the root's.
-        let step = self.erase(subject.clone(), erasing, true, deadline).await?.unfinished();
-        self.write_step(&subject, step, Some(began_at)).await
+        let step = self.erase(from_ref(&subject), erasing, true, deadline).await?.unfinished();
+        self.write_step(step, Some(began_at)).await
     }
 
     /// Returns the unfinished erasure of a subject. It is linearizable.
@@ -169,14 +170,13 @@ impl History<'_> {
     /// Writes a step, which may lift the deactivations that were made up to `lifts_until`.
     async fn write_step(
         self,
-        subject: &Object,
         step: ErasureStep,
         lifts_until: Option<Timestamp>,
     ) -> Result<Option<Erasing>, ResumeError> {
-        for tenant in step.reactivate_in {
-            self.reactivate(tenant, subject, lifts_until).await?;
+        for (tenant, subject) in step.reactivations {
+            self.reactivate(tenant, &subject, lifts_until).await?;
         }
-        if let Some(command) = step.command {
+        for command in step.commands {
             self.node.writes().write_internal(command, deadline()).await?;
         }
         Ok(step.next)

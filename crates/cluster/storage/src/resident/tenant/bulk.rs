@@ -41,7 +41,7 @@ impl BulkLoad {
         let is_qualified = index.qualifiers.add((userset, subject), qualifier);
         self.waiting.insert(&mut index.links, Side::Down, userset, Row { node: subject, qualified: is_qualified });
         self.waiting.insert(&mut index.links, Side::Up, subject, Row { node: userset, qualified: is_qualified });
-        index.relationships += 1;
+        index.count_added(userset, Row { node: subject, qualified: is_qualified });
         if self.waiting.len() >= WAITING_MAX {
             self.finish(index);
         }

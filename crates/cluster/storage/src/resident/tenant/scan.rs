@@ -1,17 +1,11 @@
 //! Searches all relationships or names in memory, for the filters that no index on disk answers.
 
-use std::collections::HashMap;
-
-use foldhash::fast::FixedState;
-use portcullis_eval::{NodeKey, ObjectKey, RelationKey, Snapshot, TypeKey};
-use portcullis_model::{RelationName, Relationship, SubjectFilter, Tuple, TupleFilter, TypeName, Which};
+use portcullis_eval::{NodeKey, ObjectKey, RelationKey, Snapshot};
+use portcullis_model::{Tuple, TupleFilter, TypeName, Which};
 
 use super::TenantIndex;
 use crate::resident::links::{Row, Side};
 use crate::resident::names::WILDCARD;
-
-/// A relationship without its IDs: the resource's type and relation, the subject's, and whether it is a wildcard.
-type Shape = (TypeKey, RelationKey, TypeKey, RelationKey, bool);
 
 impl TenantIndex {
     /// Returns the type and ID of at least every resource with a relationship that matches `filter` and `predicate`, in
@@ -28,31 +22,15 @@ impl TenantIndex {
         }
         let object_type = object_type.flatten();
         let relation = relation.flatten();
-        let subject = filter.subject.clone().map(|subject| SubjectFilter { which: None, ..subject });
-        let wildcards: Vec<(TypeKey, ObjectKey)> = self.wildcards.iter().map(|(of, key)| (*of, *key)).collect();
-        let mut verdicts: HashMap<(Shape, bool), bool, FixedState> = HashMap::default();
-        let mut may_match = |userset: NodeKey, row: Row| {
-            if subject.is_none() && predicate.is_none() {
-                return true;
-            }
-            let of_resource = self.links.type_of(userset.object);
-            let of_subject = self.links.type_of(row.node.object);
-            let is_wildcard = wildcards.contains(&(of_subject, row.node.object));
-            let shape = (of_resource, userset.relation, of_subject, row.node.relation, is_wildcard);
-            *verdicts.entry((shape, row.qualified)).or_insert_with(|| {
-                self.relationship(userset, row.node).is_none_or(|sample| {
-                    subject.as_ref().is_none_or(|subject| subject.matches(&sample.subject))
-                        && (row.qualified || predicate.is_none_or(|predicate| predicate(&sample.into())))
-                })
-            })
-        };
+        let shapes = self.shapes_matching(filter, predicate);
+        let may_match = |userset: NodeKey, row: Row| shapes.binary_search(&self.shape(userset, row)).is_ok();
         let mut found = Vec::new();
         let relations_end = self.relations_end();
         for object in (0..self.links.end()).map(ObjectKey) {
             if object_type.is_some_and(|expected| expected != self.links.type_of(object)) {
                 continue;
             }
-            let mut has_match = |relation: RelationKey| {
+            let has_match = |relation: RelationKey| {
                 let userset = NodeKey { relation, object };
                 self.links.list(Side::Down, userset).any(|row| may_match(userset, row))
             };
@@ -108,13 +86,5 @@ impl TenantIndex {
     /// Returns every relation that the tenant has named.
     pub fn relation_names(&self) -> impl Iterator<Item = &str> {
         (0..self.names.relations_end()).map(|key| &**self.names.relation_name(portcullis_eval::RelationKey(key)))
-    }
-
-    fn relationship(&self, userset: NodeKey, subject: NodeKey) -> Option<Relationship> {
-        Some(Relationship {
-            resource: self.name(NodeKey::object(userset.object)).parse().ok()?,
-            relation: RelationName::new(self.names.relation_name(userset.relation)).ok()?,
-            subject: self.name(subject).parse().ok()?,
-        })
     }
 }

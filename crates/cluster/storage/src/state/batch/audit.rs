@@ -2,7 +2,7 @@
 
 use portcullis_audit::{Leaf, Opening, tree};
 use portcullis_machine::elevation::{Progress, Put};
-use portcullis_machine::{Change, Direction, Effect, WebhookEffect, since};
+use portcullis_machine::{Change, Direction, Effect, WebhookEffect, shard, since};
 use portcullis_model::{Actor, Alert, EventPlace, WebhookId};
 
 use super::Batch;
@@ -28,6 +28,10 @@ impl Batch<'_> {
             self.put(&TREE_HASH, Global, position, &hash)?;
         }
         self.put(&LEAF, Global, index, &leaf.into())?;
+        let is_followed = |effect: &Effect| matches!(effect, Effect::Shard(shard::Put::Head { .. }));
+        if change.effects.iter().any(is_followed) && self.may_prune_audit()? {
+            self.keep_history_hash(change.revision, index + 1)?;
+        }
         self.set(&TREE_SIZE, &(index + 1))
     }
 
@@ -135,6 +139,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         }
         Effect::HistoryRetention { seconds } => format!("history kept for {seconds} s"),
         Effect::HistoryFloor(revision) => format!("history before {revision} deleted"),
+        Effect::PruneAudit { before } => format!("pruning of the audit log before leaf {before}"),
         Effect::PruneChanges { upto, .. } => format!("change records up to {upto} pruned"),
         Effect::Import { tenant, progress } => {
             let imported = progress.imported;

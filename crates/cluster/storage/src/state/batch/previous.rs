@@ -114,6 +114,7 @@ impl Replaced {
             | Effect::Import { .. }
             | Effect::Shard(_)
             | Effect::Move { .. }
+            | Effect::PruneAudit { .. }
             | Effect::PruneChanges { .. } => None,
         })
     }

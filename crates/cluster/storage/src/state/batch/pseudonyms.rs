@@ -3,13 +3,14 @@
 //! A salt is generated when a subject first appears, and is stored with the name until the subject is erased. A leaf
 //! therefore costs a few point reads, and an erasure deletes two rows regardless of the number of leaves.
 
+use std::borrow::Cow;
+
 use portcullis_audit::{Salt, commit, tree};
 use portcullis_machine::{Change, since};
 use portcullis_model::{Actor, Context, Object, ObjectKey, Relationship, Subject, Tuple, TypeName, Verified};
 
 use super::Batch;
-use crate::state::reads::StoreError;
-use crate::state::source::Source;
+use crate::state::reads::{StoreError, decode};
 use crate::state::table::Global;
 use crate::state::tables::audit::{NAMED, SALT};
 
@@ -98,11 +99,15 @@ impl Batch<'_> {
             return Ok(erasure.stand_in().clone());
         }
         let name = name_of(object);
-        let known = self.reads.get(&SALT, Global, object)?;
+        let key = SALT.key(self.keys, Global, object);
+        let stored = self.reads.raw(&key)?.map(Cow::into_owned);
+        let known = stored.as_ref().map(|stored| decode::<Salt>(key.as_bytes(), stored)).transpose()?;
         let salt = known.unwrap_or_else(|| salt(drawn, &name));
         let stand_in =
             Object { object_type: object.object_type.clone(), key: ObjectKey::stand_in(&commit(&salt, &name)) };
-        if known.is_none() {
+        if let Some(stored) = stored {
+            self.note_salt_use(key, &stored)?;
+        } else {
             self.put(&SALT, Global, object, &salt)?;
             self.put(&NAMED, Global, &name_of(&stand_in), &name)?;
         }

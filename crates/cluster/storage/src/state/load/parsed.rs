@@ -9,6 +9,7 @@ use crate::state::reads::StoreError;
 use crate::state::tables::relationships::qualifier;
 
 /// The relationships of one tenant, in a few allocations.
+#[derive(Default)]
 pub(super) struct Parsed {
     /// The start that all keys share.
     prefix: Vec<u8>,
@@ -19,10 +20,6 @@ pub(super) struct Parsed {
 }
 
 impl Parsed {
-    pub(super) fn with_capacity(rows: usize) -> Self {
-        Self { prefix: Vec::new(), text: String::new(), rows: Vec::with_capacity(rows) }
-    }
-
     pub(super) fn len(&self) -> usize {
         self.rows.len()
     }

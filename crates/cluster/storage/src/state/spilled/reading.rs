@@ -17,12 +17,12 @@ use portcullis_schema::{AllowedSubject, Schema};
 use super::Spilled;
 use super::interner::Interner;
 use super::kinds;
-use super::rows::{Iterators, Range};
+use super::rows::{Iterators, PastCursor, Range};
 use crate::codec::DecodeError;
 use crate::resident::{IndexedSnapshot, TenantIndex, TenantOverlay};
+use crate::state::cursor::Seekable;
 use crate::state::keys::Key;
 use crate::state::reads::StoreError;
-use crate::state::row;
 use crate::state::tables::relationships::{TUPLE, TUPLE_BY_SUBJECT, qualifier};
 
 type Relation = (TypeKey, RelationKey);
@@ -103,26 +103,18 @@ impl<'a> Reading<'a> {
         key.text(&self.interner.relation_name(userset.relation))
     }
 
-    /// Maps `read` over the rows in a range, including those that existed at the version and have since changed.
+    /// Maps `read` over the rows in a range.
     fn scan<'s>(
         &'s self,
         range: Range,
-        read: impl Fn(&[u8], Row<'_>) -> Result<Option<Edge>, StoreError> + 's,
+        read: impl Fn(&[u8], &[u8]) -> Result<Option<Edge>, StoreError> + 's,
     ) -> impl Iterator<Item = Edge> + 's {
-        let mut gone = self.of.earlier.map(|earlier| {
-            let of_tenant = if range.by_subject { &self.by_subject } else { &self.by_resource }.as_bytes().len();
-            let beginning = &range.prefix.as_bytes()[of_tenant..];
-            let skip = range.skip - of_tenant;
-            earlier.beginning(range.by_subject, beginning.to_vec()).map(move |(suffix, value)| (&suffix[skip..], value))
-        });
+        let mut past = self.of.past.map(|past| Box::new(PastCursor::new(past, &range)));
         let mut cursor = self.iterators.cursor(range);
         std::iter::from_fn(move || {
             loop {
-                let edge = match cursor.next() {
-                    Ok(Some((rest, value))) => read(rest, Row::Now(value)),
-                    Ok(None) => gone.as_mut()?.next().map(|(rest, value)| read(rest, Row::Gone(value)))?,
-                    Err(error) => Err(error),
-                };
+                let row = if let Some(past) = &mut past { past.next() } else { cursor.next() };
+                let edge = row.transpose()?.and_then(|(rest, value)| read(rest, value));
                 match edge {
                     Ok(Some(edge)) => return Some(edge),
                     Ok(None) => {}
@@ -138,66 +130,35 @@ impl<'a> Reading<'a> {
         None
     }
 
-    /// Converts a by-resource row to an edge. Returns `None` if the row was written after the version.
-    fn downward(&self, rest: &[u8], row: Row<'_>) -> Result<Option<Edge>, StoreError> {
-        let Some(value) = self.visible_value(rest, row)? else { return Ok(None) };
+    /// Converts a by-resource row to an edge.
+    fn downward(&self, rest: &[u8], value: &[u8]) -> Result<Option<Edge>, StoreError> {
         let subject = text(rest).and_then(|subject| self.interner.subject(subject));
         let node = subject.ok_or_else(|| damaged(rest))?;
         Ok(Some(Edge { node, certainty: Bounds::YES, qualifier: self.qualifier_in(rest, value)? }))
     }
 
     /// Converts a by-subject row to an edge. Returns `None` if the row was written after the version.
-    fn upward(
-        &self,
-        subject: NodeKey,
-        relation: RelationKey,
-        rest: &[u8],
-        row: Row<'_>,
-    ) -> Result<Option<Edge>, StoreError> {
+    fn upward(&self, subject: NodeKey, relation: RelationKey, rest: &[u8]) -> Result<Option<Edge>, StoreError> {
         let object = text(rest).and_then(|object| self.interner.object(object));
         let node = NodeKey { relation, object: object.ok_or_else(|| damaged(rest))? };
-        let edge = |qualifier| Edge { node, certainty: Bounds::YES, qualifier };
-        match row {
-            Row::Gone(value) => Ok(Some(edge(self.qualifier_in(rest, value)?))),
-            Row::Now(_)
-                if self.of.earlier.is_none()
-                    && !self.of.index.has_model()
-                    && !kinds::may_be_qualified(self.allowed(node)) =>
-            {
-                Ok(Some(edge(None)))
-            }
-            // Only the by-resource row holds the qualifier and the revision.
-            Row::Now(_) => {
-                let key = self.prefix_of(node).text(&self.interner.name(subject));
-                let now = self.of.snapshot.get(&key)?;
-                let value = now.as_deref().ok_or_else(|| damaged(key.as_bytes()))?;
-                let visible = self.visible_value(key.as_bytes(), Row::Now(value))?;
-                visible.map(|value| Ok(edge(self.qualifier_in(key.as_bytes(), value)?))).transpose()
-            }
+        if self.of.past.is_none() && !self.of.index.has_model() && !kinds::may_be_qualified(self.allowed(node)) {
+            return Ok(Some(Edge { node, certainty: Bounds::YES, qualifier: None }));
+        }
+        // Only the by-resource row holds the qualifier and the revision.
+        match self.joining(node, subject)? {
+            None if self.of.past.is_none() => Err(damaged(rest)),
+            edge => Ok(edge.map(|edge| Edge { node, ..edge })),
         }
     }
 
     fn joining(&self, userset: NodeKey, subject: NodeKey) -> Result<Option<Edge>, StoreError> {
         let key = self.prefix_of(userset).text(&self.interner.name(subject));
-        let now = self.of.snapshot.get(&key)?;
-        let mut found = None;
-        if let Some(value) = &now {
-            found = self.visible_value(key.as_bytes(), Row::Now(value))?;
-        }
-        let gone = || self.of.earlier?.get(&key.as_bytes()[self.by_resource.as_bytes().len()..]);
-        let Some(value) = found.or_else(gone) else { return Ok(None) };
-        let qualifier = self.qualifier_in(key.as_bytes(), value)?;
-        Ok(Some(Edge { node: subject, certainty: Bounds::YES, qualifier }))
-    }
-
-    /// Returns a row's value if it was current at the version.
-    fn visible_value<'r>(&self, key: &[u8], row: Row<'r>) -> Result<Option<&'r [u8]>, StoreError> {
-        match (row, self.of.earlier) {
-            (Row::Gone(value), _) | (Row::Now(value), None) => Ok(Some(value)),
-            (Row::Now(value), Some(earlier)) => {
-                let made = row::revision(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;
-                Ok((made <= earlier.revision).then_some(value))
-            }
+        let edge = |value: &[u8]| {
+            Ok(Edge { node: subject, certainty: Bounds::YES, qualifier: self.qualifier_in(key.as_bytes(), value)? })
+        };
+        match self.of.past {
+            Some(past) => past.row(&key)?.as_deref().map(edge).transpose(),
+            None => self.of.snapshot.get(&key)?.as_deref().map(edge).transpose(),
         }
     }
 
@@ -210,14 +171,6 @@ impl<'a> Reading<'a> {
         let number = u32::try_from(self.qualifiers.len()).ok().and_then(std::num::NonZeroU32::new);
         Ok(Some(QualifierKey(number.expect("INVARIANT: an evaluation visits fewer than 2^32 rows"))))
     }
-}
-
-#[derive(Clone, Copy)]
-enum Row<'r> {
-    /// The value in the database snapshot.
-    Now(&'r [u8]),
-    /// The value at the version, which has since been replaced or deleted.
-    Gone(&'r [u8]),
 }
 
 fn damaged(key: &[u8]) -> StoreError {
@@ -266,17 +219,17 @@ impl Snapshot for Reading<'_> {
         let may_be = self.schema().is_none_or(|schema| kinds::may_be_in_any(schema, &relation_name, &name));
         let rows = may_be.then(|| {
             let prefix = self.by_subject.clone().text(&name).text(&relation_name);
-            self.scan(Range::by_subject(prefix), move |rest, row| self.upward(subject, relation, rest, row))
+            self.scan(Range::after(prefix), move |rest, _| self.upward(subject, relation, rest))
         });
         rows.into_iter().flatten()
     }
 
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        self.scan(Range::by_resource(self.prefix_of(userset)), |rest, row| self.downward(rest, row))
+        self.scan(Range::after(self.prefix_of(userset)), |rest, row| self.downward(rest, row))
     }
 
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        let all = Range::by_resource(self.prefix_of(userset));
+        let all = Range::after(self.prefix_of(userset));
         let ranges: Vec<Range> = match self.userset_types(userset) {
             None => vec![all],
             Some(types) => types.into_iter().map(|object_type| all.narrowed(&format!("{object_type}:"))).collect(),

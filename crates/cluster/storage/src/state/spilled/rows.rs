@@ -8,8 +8,10 @@ use std::cell::RefCell;
 use rocksdb::{ErrorKind, ReadOptions};
 
 use crate::rocks::Iterator;
+use crate::state::cursor::{self, Seekable, after_all};
 use crate::state::db_snapshot::DbSnapshot;
 use crate::state::gaps::TOMBSTONES_MIN;
+use crate::state::historical::Frozen;
 use crate::state::keys::Key;
 use crate::state::reads::StoreError;
 use crate::state::scan::Scan;
@@ -44,18 +46,12 @@ pub(super) struct Range {
     pub(super) prefix: Key,
     /// The number of leading key bytes to omit from results.
     pub(super) skip: usize,
-    pub(super) by_subject: bool,
 }
 
 impl Range {
-    /// A range of the by-resource table that yields the key suffixes after `prefix`.
-    pub(super) fn by_resource(prefix: Key) -> Self {
-        Self { skip: prefix.as_bytes().len(), prefix, by_subject: false }
-    }
-
-    /// A range of the by-subject table that yields the key suffixes after `prefix`.
-    pub(super) fn by_subject(prefix: Key) -> Self {
-        Self { by_subject: true, ..Self::by_resource(prefix) }
+    /// A range that yields the key suffixes after `prefix`.
+    pub(super) fn after(prefix: Key) -> Self {
+        Self { skip: prefix.as_bytes().len(), prefix }
     }
 
     /// Narrows the range to the keys that continue with `beginning`.
@@ -116,5 +112,36 @@ impl Drop for Cursor<'_, '_> {
     fn drop(&mut self) {
         // An error does not matter to a caller that has stopped reading.
         let _ = self.end();
+    }
+}
+
+/// The rows of a range at an earlier revision. An index also lists the rows that were created later.
+pub(super) struct PastCursor<'a> {
+    rows: cursor::Cursor<'a>,
+    /// The next row is not before this suffix.
+    target: Vec<u8>,
+    row: (Vec<u8>, Vec<u8>),
+}
+
+impl<'a> PastCursor<'a> {
+    pub(super) fn new(past: &'a Frozen, range: &Range) -> Self {
+        let (prefix, beginning) = range.prefix.as_bytes().split_at(range.skip);
+        let rows = past.cursor(&Key::read(prefix), Some(&after_all(beginning)));
+        Self { rows, target: beginning.to_vec(), row: <_>::default() }
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<EndAndValue<'_>>, StoreError> {
+        while let Some(suffix) = self.rows.advance(&self.target)? {
+            suffix.clone_into(&mut self.row.0);
+            // A suffix ends with a zero byte, so this passes all versions of the row with one seek.
+            suffix.clone_into(&mut self.target);
+            self.target.pop();
+            self.target.push(1);
+            if let Some(value) = self.rows.value()? {
+                value.clone_into(&mut self.row.1);
+                return Ok(Some((&self.row.0, &self.row.1)));
+            }
+        }
+        Ok(None)
     }
 }

@@ -15,29 +15,32 @@ use crate::state::table::{Erase, Global, Kind, Single, Table, tables};
 
 tables! {
     /// Leaves by index, as the exact bytes that were hashed.
-    #[kept(Forever("the audit log"))]
+    #[kept(Forever("the audit log, until `audit prune`"))]
     LEAF: Table<Global, u64, ByteBuf> = Table::opaque(0x0c, Kind::Hashed, Erase::Skip).written_once();
     /// Hashes of complete subtrees, by position.
-    #[kept(Forever("the audit log"))]
+    #[kept(Forever("the audit log, until `audit prune`"))]
     TREE_HASH: Table<Global, u64, Hash> = Table::opaque(0x0d, Kind::Unhashed, Erase::Skip).written_once();
     /// The salts of name commitments, by name.
-    #[kept(Forever("the audit log"))]
+    #[kept(Forever("the audit log, until `audit prune`"))]
     SALT: Table<Global, Object, Salt> = Table::opaque(0x80, Kind::Hashed, Erase::Skip).written_once();
     /// Real names by pseudonym.
-    #[kept(Forever("the audit log"))]
+    #[kept(Forever("the audit log, until `audit prune`"))]
     NAMED: Table<Global, String, String> = Table::opaque(0x81, Kind::Unhashed, Erase::Skip).written_once();
     /// The reasons that leaves commit to, by leaf.
-    #[kept(Forever("the audit log"))]
+    #[kept(Forever("the audit log, until `audit prune`"))]
     LEAF_REASON: Table<Global, u64, (Salt, String)> =
         Table::opaque(0x82, Kind::Hashed, Erase::With(erase_reason)).written_once();
     /// Salted digests of the names in a pruned record whose leaf has a reason, by revision.
-    #[kept(Forever("the audit log"))]
+    #[kept(Forever("the audit log, until `audit prune`"))]
     PRUNED_NAMES: Table<Global, Revision, PrunedNames> =
         Table::opaque(0x8b, Kind::Hashed, Erase::With(erase_pruned_names)).written_once();
     /// The values that each change replaced, by revision. A change that replaced none has no row.
     #[kept(Limit("change-retention-s"))]
     PREVIOUS: Table<Global, Revision, Previous> =
         Table::new(0x8a, Kind::Hashed, Erase::With(rename_value::<Previous>)).written_once();
+    /// In the root, the audit log's hash at each position that a shard can have, because the leaves may be pruned.
+    #[kept(Forever("a shard may be restored to any of its positions"))]
+    HISTORY_HASH: Table<Global, Revision, Hash> = Table::opaque(0x8f, Kind::Hashed, Erase::Skip);
     /// The last witnessed head of each external audit log, by log name.
     #[kept(Live)]
     WITNESSED_HEAD: Table<Global, String, WitnessedHead> = Table::new(0x7a, Kind::Hashed, Erase::Skip);
@@ -45,6 +48,7 @@ tables! {
 
 /// The number of leaves.
 pub(crate) static TREE_SIZE: Single<u64> = CLUSTER.single("tree");
+pub(crate) static AUDIT_FLOOR: Single<crate::state::AuditFloor> = CLUSTER.single("audit-floor");
 pub(crate) static SIGNING_KEYS: Single<SigningKeys> = CLUSTER.single("signing-keys");
 
 impl LatestReader {

@@ -320,7 +320,7 @@ pub(in crate::state) fn parse_suffix(suffix: &[u8], order: Order) -> Option<Rela
 }
 
 /// Converts a key suffix of [`TUPLE`] to that of [`TUPLE_BY_SUBJECT`].
-pub(in crate::state) fn by_subject(tuple_suffix: &[u8]) -> Option<Vec<u8>> {
+fn by_subject(tuple_suffix: &[u8]) -> Option<Vec<u8>> {
     let mut parts = tuple_suffix.split(|byte| *byte == 0);
     let [Some(object_type), Some(id), Some(relation), Some(subject), Some([]), None] =
         std::array::from_fn(|_| parts.next())

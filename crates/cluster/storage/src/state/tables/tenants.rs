@@ -3,8 +3,8 @@
 use portcullis_machine::since;
 use portcullis_model::{Quotas, Tenant, TenantId};
 
-use super::cluster::VERSION;
-use crate::resident::Resident;
+use super::cluster::{META, VERSION};
+use crate::resident::{Resident, Usage};
 use crate::state::batch::{Batch, Totals};
 use crate::state::keys::Key;
 use crate::state::latest::LatestReader;
@@ -25,6 +25,9 @@ tables! {
     #[kept(Live)]
     STALE_DUES: Table<Global, TenantId, StaleDues> = Table::opaque(0x19, Kind::Unhashed, Erase::Skip);
 }
+
+/// The usage of each large tenant, with the hash of the rows that it was counted from.
+pub(crate) static USAGE: Table<Global, TenantId, ([u8; 32], Usage)> = META.section("usage");
 
 impl LatestReader {
     pub fn tenant(&self, tenant: &TenantId) -> Result<Option<Tenant>, StoreError> {
@@ -67,6 +70,7 @@ impl Batch<'_> {
         for key in dues.into_iter().flatten() {
             self.index(key, false);
         }
+        self.write(USAGE.key(self.keys, Global, tenant), None);
         let range = Key::tenant(self.keys.group, tenant);
         self.ahead().pending.drop_all(range);
         self.delete(&TENANT, Global, tenant)

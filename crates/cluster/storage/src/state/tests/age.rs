@@ -85,7 +85,7 @@ fn ended_grants(size: usize) -> Costs {
         bench.done(revoke());
     });
     costs.repeated("a view of the past", &mut bench, |bench| {
-        let view = bench.store.reader().past(then).view(&here, false, &in_time).unwrap();
+        let view = bench.store.reader().past(then).view(&here, None, &in_time).unwrap().0;
         assert_eq!(view.resident.tenant(&here).unwrap().grants(), 1);
     });
     costs.of("a start", || bench.reopen());

@@ -1,13 +1,15 @@
 //! Counts the rows that reads and commands visit, among N rows and among 10 N.
 
-use portcullis_machine::command::{CreateGrant, CreateRole, DeleteTuples, End, RevokeByFilter, WriteSchema};
+use portcullis_machine::command::{
+    CreateGrant, CreateLock, CreateRole, DeleteTuples, End, RevokeByFilter, WriteSchema,
+};
 use portcullis_machine::elevation::{Elevation, GrantLabelled, Group};
 use portcullis_machine::{Precondition, Target, VERSION_SUPPORTED};
 use portcullis_model::{GrantFilter, TupleFilter};
 
 use super::*;
-use crate::state::GrantSelection;
 use crate::state::cursor::VISITS;
+use crate::state::{GrantSelection, SpeculativeState};
 
 const SCHEMA: &str = "definition user {} definition team { relation member: user }
     definition doc { relation viewer: user | team#member  relation owner: user  relation unused: user }";
@@ -58,7 +60,7 @@ pub(super) fn delete(filter: &str, max: u64) -> Envelope {
 
 /// Stores `size` rows each of: a document with its own user, a document of `user:bot`, and a member of `team:all`. The few
 /// other rows sort after them.
-fn documents(size: usize, budget: u64) -> Bench {
+pub(super) fn documents(size: usize, budget: u64) -> Bench {
     let mut bench = Bench::within(budget);
     bench.done(initialise());
     bench.done(create_tenant("t"));
@@ -157,6 +159,19 @@ fn other_filters_and_schema_writes_read_a_bounded_number_of_rows() {
     assert_flat(other_filters, 1_100);
 }
 
+#[test]
+fn a_shape_that_no_longer_occurs_needs_no_search() {
+    let mut bench = documents(20_000, u64::MAX);
+    bench.reopen();
+    let narrowed = || schema(&SCHEMA.replace(" | team#member", ""));
+    assert!(bench.apply(narrowed()).result.is_err());
+    bench.done(delete("doc:z#viewer", 10));
+    let mut costs = Costs::default();
+    costs.of("", || bench.done(narrowed()));
+    // A search of the index would begin after one miss for every 32 objects, or 1,875.
+    assert!(costs.0[0].1 < 1_500, "{:?}", costs.0);
+}
+
 /// A spilled tenant has no other way to avoid a second scan.
 #[test]
 fn a_repeated_deletion_resumes_and_still_sees_new_rows() {
@@ -226,4 +241,32 @@ fn grant_lists(size: usize) -> Costs {
 #[test]
 fn grant_filters_cost_the_same_at_any_size() {
     assert_flat(grant_lists, 50);
+}
+
+/// Also covers the readers that have no index of their own.
+#[test]
+fn a_command_reads_no_unrelated_locks() {
+    let measure = |size: usize| {
+        let (mut bench, mut costs) = (documents(10, u64::MAX), Costs::default());
+        let lock = |nth: usize| {
+            let target = if nth.is_multiple_of(2) { format!("team:t{nth}#member") } else { format!("doc:locked{nth}") };
+            let (id, target) = (format!("l{nth}").parse().unwrap(), target.parse().unwrap());
+            command(Command::CreateLock(CreateLock { id, target, end: End::Never }))
+        };
+        for nth in 0..size {
+            bench.apply(lock(nth)).change.result.unwrap();
+        }
+        let reader = bench.store.reader();
+        let updates = vec![Update::Touch("team:t0#member@user:new".parse().unwrap())];
+        costs.of("classify", || reader.classify(&tenant("t"), &updates).unwrap());
+        let write = command(Command::WriteRelationships(WriteRelationships { updates }));
+        let mut ahead = SpeculativeState::begin(&reader).unwrap();
+        let next = ahead.at() + 1;
+        assert!(costs.of("demand", || reader.demand(Revision(next), &write).unwrap()).narrows);
+        let early = costs.of("speculation", || ahead.decide(next, write.clone()).unwrap());
+        assert_eq!(early, Some(costs.of("write", || bench.apply(write))));
+        costs.of("lock", || bench.apply(lock(size)).change.result.unwrap());
+        costs
+    };
+    assert_flat(measure, 120);
 }

@@ -161,10 +161,10 @@ fn compare_past(past: &HistoricalReader, then: &Then) {
             continue;
         };
         assert_eq!(stamp, then.stamp);
-        for is_spilled in [false, true] {
-            let ours = answers(&past.view(&tenant, is_spilled, &|| false).unwrap());
+        let (first, known) = past.view(&tenant, None, &in_time).unwrap();
+        for view in [first, past.view(&tenant, Some(known), &in_time).unwrap().0] {
             let theirs = then.answers.iter().filter(|(question, _)| question.starts_with(&format!("{name}: ")));
-            assert!(ours.iter().eq(theirs), "{name} at {}, spilled: {is_spilled}", past.rows.revision);
+            assert!(answers(&view).iter().eq(theirs), "{name} at {}", past.rows.revision);
         }
     }
 }
@@ -192,12 +192,15 @@ fn deleted_tenant_has_no_history() {
 #[test]
 fn historical_view_respects_the_deadline() {
     let mut bench = Bench::new();
-    let here = TenantId::default_tenant();
-    let members = |to: usize| (0..to).map(|nth| touch(&format!("group:g#member@user:u{nth}"))).collect();
-    let at = bench.done(write(&here, members(1_000)));
-    let past = bench.store.reader().past(at);
-    assert!(past.view(&here, false, &|| false).is_ok());
-    assert!(matches!(past.view(&here, false, &|| true), Err(HistoryError::Late)));
+    let here = tenant("t");
+    bench.done(create_tenant("t"));
+    let reader = portcullis_machine::command::CreateRole { id: role("r"), permissions: [].into(), inherits: [].into() };
+    bench.done(costs::command(Command::CreateRole(reader)));
+    let grants = (0..1_000).map(|nth| bench.done(costs::grant(&format!("g{nth}"), "user:a", "r", "doc:d", "tag")));
+    let last = grants.max().unwrap();
+    let past = bench.store.reader().past(last);
+    assert!(past.view(&here, None, &in_time).is_ok());
+    assert!(matches!(past.view(&here, None, &|| true), Err(HistoryError::Late)));
 }
 
 /// Compactable changes are found in bounded steps, each resuming where the previous one ended.

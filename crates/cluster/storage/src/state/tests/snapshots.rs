@@ -56,6 +56,11 @@ fn receive(inbox: &Inbox, snapshot: &Snapshot) -> Received {
     incoming.finish().unwrap()
 }
 
+pub(super) fn install(from: &mut Store, to: &mut Store) {
+    let received = receive(&to.inbox(), &from.snapshot().unwrap());
+    to.install(&received).unwrap();
+}
+
 /// Asserts that two stores are observably identical.
 fn assert_same(ours: &Store, theirs: &Store) {
     assert_eq!((ours.applied(), ours.membership(), ours.sum), (theirs.applied(), theirs.membership(), theirs.sum));

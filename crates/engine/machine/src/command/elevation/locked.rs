@@ -78,7 +78,7 @@ fn check<S: State>(context: &Context<'_, S>, locks: &LockSet, who: &Subject) -> 
             let groups = Memberships::of(*state, tenant, object, *clock)?;
             locks.iter().find(|lock| groups.has(lock.target.as_subject()))
         }
-        Subject::Userset { .. } | Subject::Wildcard(_) => locks.iter().find(|lock| lock.target.as_subject() == who),
+        Subject::Userset { .. } | Subject::Wildcard(_) => locks.on(who).next(),
     };
     lock.map_or(Ok(()), |lock| Err(refusal(lock)))
 }

@@ -51,7 +51,7 @@ impl<S: State> Right<'_, '_, S> {
         let graph = Graph::stored(self.context, &system)?.with_token_groups(groups);
         let alone = Actor { on_behalf_of: None, ..actor.clone() };
         if admission::restricted_in(self.context, &system, &alone, groups)?.is_some()
-            || graph.lock_on_resource(&state.locks(&system)?, &self.scope)?.is_some()
+            || graph.lock_on_resource(&*state.locks(&system)?, &self.scope)?.is_some()
         {
             return Ok(false);
         }

@@ -68,7 +68,7 @@ impl ProvisionWithAliases {
         let Context { state, tenant, .. } = *context;
         let target = Subject::Object(alias.clone());
         Ok(state.deactivation(tenant, alias)?.is_some()
-            || self.user.is_active && state.locks(tenant)?.iter().any(|lock| *lock.target.as_subject() == target))
+            || self.user.is_active && state.locks(tenant)?.on(&target).next().is_some())
     }
 }
 

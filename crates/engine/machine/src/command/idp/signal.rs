@@ -167,12 +167,14 @@ impl ReceiveSignal {
     /// Locks the subject, unless an earlier event has locked it for good.
     fn locked<S: State>(&self, context: &Context<'_, S>, end: End) -> Result<Vec<Effect>, Stop> {
         let new = self.lock(end);
-        let mut locks = context.state.locks(context.tenant)?.to_vec();
-        locks.retain(|lock| is_signal_lock(&lock.id));
-        if locks.iter().any(|old| old.target == new.target && old.end.is_none()) {
+        let locks = context.state.locks(context.tenant)?;
+        if locks.on(new.target.as_subject()).any(|old| is_signal_lock(&old.id) && old.end.is_none()) {
             return Ok(Vec::new());
         }
-        if context.version >= since::SIGNAL_LOCKS && end == End::Never && locks.len() >= PERMANENT_LOCKS_MAX {
+        if context.version >= since::SIGNAL_LOCKS
+            && end == End::Never
+            && locks.len() - locks.of_operators() >= PERMANENT_LOCKS_MAX
+        {
             return Err(crate::Refusal::LocksFull { max: PERMANENT_LOCKS_MAX as u64 }.into());
         }
         Ok(new.decide(context)?.1)

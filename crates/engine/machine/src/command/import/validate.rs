@@ -177,8 +177,8 @@ impl<'a, S: State> Importer<'a, S> {
         }
         let locks = self.locks.map_or_else(|| state.locks(tenant).map(|locks| locks.len()), Ok)?;
         // The locks of security events have a limit of their own.
-        let limits = if self.context.version >= crate::since::SIGNAL_LOCKS { 2 } else { 1 };
-        self.require(locks < limits * limit::LOCKS_MAX, Defect::TooLarge)?;
+        let of_events = if self.context.version >= crate::since::SIGNAL_LOCKS { limit::LOCKS_MAX } else { 0 };
+        self.require(locks < crate::lock_set::locks_max(self.context.version, tenant) + of_events, Defect::TooLarge)?;
         self.require(state.lock(tenant, &lock.id)?.is_none(), Defect::Repeated)?;
         self.locks = Some(locks + 1);
         let lock = Box::new(Lock { created: revision, ..lock.clone() });

@@ -1,9 +1,11 @@
-use portcullis_model::{Clock, Lock, LockId, LockTarget, TenantId, Timestamp, limit};
+use portcullis_model::{Clock, Lock, LockId, LockTarget, RelationName, Subject, TenantId, Timestamp, TypeName, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::relationships::{schemaless, typed};
 use crate::command::{Context, Decided, End, Stop};
 use crate::idp::is_signal_lock;
+use crate::lock_set::locks_max;
+use crate::membership::needs_permission;
 use crate::openfga::older_models;
 use crate::shard::BLOCK_ID_PREFIX;
 use crate::{Effect, Refusal, State, Touch, WriteSet, since};
@@ -40,24 +42,10 @@ impl CreateLock {
             }
             None => schemaless::check_subject(self.target.as_subject())?,
         }
-        let locks = state.locks(tenant)?;
-        if locks.iter().any(|lock| lock.id == self.id) {
+        if state.lock(tenant, &self.id)?.is_some() {
             return Err(Refusal::LockExists(self.id.clone()).into());
         }
-        // Security events must not use up the locks that an operator needs in an emergency.
-        let shares_limit = |lock: &&Lock| {
-            context.version < since::SIGNAL_LOCKS || is_signal_lock(&lock.id) == is_signal_lock(&self.id)
-        };
-        // Nor must a shard's blocks depend on how many locks it has copied from the root.
-        let is_block = |id: &LockId| {
-            context.version >= since::BLOCK_IDS
-                && **tenant == TenantId::system()
-                && id.as_str().starts_with(BLOCK_ID_PREFIX)
-        };
-        let of_same_kind = |lock: &&Lock| is_block(&lock.id) == is_block(&self.id);
-        if locks.iter().filter(shares_limit).filter(of_same_kind).count() >= limit::LOCKS_MAX {
-            return Err(Refusal::LocksFull { max: limit::LOCKS_MAX as u64 }.into());
-        }
+        self.check_room(context)?;
         let lock = Box::new(Lock {
             id: self.id.clone(),
             target: self.target.clone(),
@@ -69,6 +57,37 @@ impl CreateLock {
         });
         let effect = Effect::PutLock { tenant: (*tenant).clone(), lock: lock.clone() };
         Ok((lock, vec![effect]))
+    }
+
+    fn check_room<S: State>(&self, context: &Context<'_, S>) -> Result<(), Stop> {
+        let Context { state, tenant, version, .. } = *context;
+        let locks = state.locks(tenant)?;
+        let require =
+            |count, max| if count < max { Ok(()) } else { Err(Stop::from(Refusal::LocksFull { max: max as u64 })) };
+        let max = locks_max(version, tenant);
+        if max > limit::LOCKS_MAX && !is_signal_lock(&self.id) {
+            // No index finds the permissions that a subject has, so checks and commands try each lock on one.
+            let schema = state.schema(tenant)?;
+            let is_permission = |of: &TypeName, name: &RelationName| {
+                schema.as_ref().is_some_and(|schema| needs_permission(schema, of, name))
+            };
+            if let Subject::Userset { object, relation } = self.target.as_subject()
+                && is_permission(&object.object_type, relation)
+            {
+                let kinds = locks.userset_kinds().filter(|(of, name, _)| is_permission(of, name));
+                require(kinds.map(|(.., locks)| locks.len()).sum(), limit::LOCKS_MAX)?;
+            }
+            return require(locks.of_operators(), max);
+        }
+        // Security events must not use up the locks that an operator needs in an emergency.
+        let shares_limit =
+            |lock: &&Lock| version < since::SIGNAL_LOCKS || is_signal_lock(&lock.id) == is_signal_lock(&self.id);
+        // Nor must a shard's blocks depend on how many locks it has copied from the root.
+        let is_block = |id: &LockId| {
+            version >= since::BLOCK_IDS && *tenant == TenantId::system() && id.as_str().starts_with(BLOCK_ID_PREFIX)
+        };
+        let of_same_kind = |lock: &&Lock| is_block(&lock.id) == is_block(&self.id);
+        require(locks.iter().filter(shares_limit).filter(of_same_kind).count(), limit::LOCKS_MAX)
     }
 
     /// Returns the expiry in absolute time. A duration runs from the latest possible current time, so that the lock

@@ -51,8 +51,8 @@ impl BlockCaller {
             let existing = Vec::from_iter(state.lock(tenant, &id)?);
             (id, existing)
         } else {
-            let mut existing = state.locks(tenant)?.to_vec();
-            existing.retain(|lock| lock.target == target && is_block(lock));
+            let existing =
+                state.locks(tenant)?.on(target.as_subject()).filter(|lock| is_block(lock)).cloned().collect();
             (
                 format!("{REVISION_PREFIX}{}", revision.0).parse().expect("INVARIANT: the id matches the grammar"),
                 existing,

@@ -154,7 +154,7 @@ impl<S: State> Step<'_, S> {
             return Ok(false);
         }
         let mut named = strictly_eligible(state, tenant)?;
-        named.extend(state.locks(tenant)?.iter().map(|lock| lock.target.as_subject().clone()));
+        named.extend(state.locks(tenant)?.one_of_each_kind().map(|lock| lock.target.as_subject().clone()));
         for of in &types {
             named.extend(state.granted_usersets(tenant, of)?);
         }
