@@ -71,7 +71,7 @@ async fn measure(binary: &Path, args: &Args) -> Result<[Duration; 2]> {
     Ok([imported, crate::drive::percentile(&mut deleted, 50)])
 }
 
-fn uuid(seed: usize) -> String {
+pub(crate) fn uuid(seed: usize) -> String {
     let hex = format!("{:032x}", StdRng::seed_from_u64(seed as u64).random::<u128>());
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }

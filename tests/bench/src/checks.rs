@@ -24,7 +24,7 @@ pub(crate) const DOCS_SIZE: u32 = 153_000;
 pub(crate) const DOCS_SIZE_MIN: usize = 5_000;
 pub(crate) const BATCH: usize = 1_000;
 pub(crate) const FOLLOWER: u16 = 2;
-const EMPTY: &str = "an empty gRPC service";
+pub(crate) const EMPTY: &str = "an empty gRPC service";
 
 /// Measures the calls of the client library, in the production tenant.
 pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {

@@ -25,6 +25,7 @@ mod process;
 mod production;
 mod report;
 mod roles;
+mod scale;
 mod servers;
 mod shards;
 mod stalls;
@@ -65,6 +66,9 @@ struct Args {
     /// The number of relationships in the tenant of `moves`.
     #[arg(long, default_value_t = 1_000_000)]
     move_size: u32,
+    /// The numbers of relationships in the tenant of `scale`, in millions.
+    #[arg(long, value_delimiter = ',', default_values_t = [1, 10])]
+    millions: Vec<usize>,
     /// Divides the sizes and rounds of most groups, for a trial. The results are then only printed.
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     scale_down: NonZeroUsize,
@@ -93,6 +97,7 @@ enum Group {
     Moves,
     Aged,
     Join,
+    Scale,
     Stalls,
     Sync,
 }
@@ -169,6 +174,7 @@ async fn measure(group: Group, args: &Args, report: &mut Report) -> Result<()> {
         (Group::Moves, _) => report.add_all(moves::run(args).await?),
         (Group::Aged, _) => report.add_all(aged::run(args).await?),
         (Group::Join, _) => report.add_all(join::run(args).await?),
+        (Group::Scale, _) => Box::pin(scale::run(args, report)).await?,
         (Group::Sync, _) => report.add_all(Box::pin(sync::run(args)).await?),
         (Group::Stalls, _) => report.add_all(Box::pin(stalls::run(args)).await?),
     }

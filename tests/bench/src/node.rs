@@ -49,8 +49,7 @@ impl Node {
 
     /// Creates the role that [`crate::shards::revoke`] grants.
     pub(crate) fn create_role(&self, Dataset { tenant, .. }: &Dataset) -> Result<()> {
-        let arguments = format!("--tenant {tenant} role create viewer --permission document#view");
-        process::output(&mut self.command(&self.binary, &arguments)).map(drop)
+        self.run(&format!("--tenant {tenant} role create viewer --permission document#view"))
     }
 
     pub(crate) fn client(&self, dataset: &Dataset) -> Result<Client> {
@@ -84,6 +83,10 @@ impl Node {
         let files = std::fs::read_dir(self.folder.path().join(format!("data/state/gen-{}", self.generation()?)))?;
         let tables = files.flatten().filter(|file| file.path().extension() == Some("sst".as_ref()));
         Ok(tables.flat_map(|file| file.metadata()).map(|table| table.len()).sum())
+    }
+
+    pub(crate) fn run(&self, arguments: &str) -> Result<()> {
+        process::output(&mut self.command(&self.binary, arguments)).map(drop)
     }
 
     fn client_with(&self, dataset: &Dataset, timeout: Duration) -> Result<Client> {
