@@ -78,7 +78,7 @@ impl Graph {
         while let Some((package, way)) = waiting.pop_front() {
             for (kind, next) in self.dependencies(package) {
                 // imbl only sorts with a fixed seed. The workspace's other users of rand_core turn on its entropy source.
-                let is_inert = package.name == "imbl" && next.name == "rand_core";
+                let is_inert = package.name == "imbl" && next.name.starts_with("rand_");
                 if kind == DependencyKind::Normal && !is_inert && seen.insert(&next.id) {
                     let mut longer = way.clone();
                     longer.push(&next.name);
