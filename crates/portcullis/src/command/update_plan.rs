@@ -148,10 +148,11 @@ async fn split_by_locks(
     schemas: &[Schema],
     updates: Vec<Update>,
 ) -> anyhow::Result<(Vec<Update>, Vec<Update>)> {
-    let locks = Arc::new(remote::locks(client).await?.into_iter().collect());
+    let locks = remote::locks(client).await?;
     let schemas = schemas.to_vec();
     let state = Remote::new(client.clone(), schemas.clone(), None, Instant::now() + LOCK_SEARCH_TIMEOUT);
     tokio::task::spawn_blocking(move || {
+        let locks = Arc::new(state.without_empty(locks, updates.len())?.into_iter().collect());
         let reach = LockReach::new(&state, &TenantId::default_tenant(), locks, &[])?;
         let is_unlocked = |update: &Update| reach.through(&state, update.relationship()).is_ok_and(|it| it.is_empty());
         Ok(updates.into_iter().partition(|update| lifts_no_ban(&schemas, update) && is_unlocked(update)))

@@ -9,11 +9,14 @@ use portcullis_machine::command::of_resource;
 use portcullis_machine::membership::GraphSource;
 use portcullis_machine::{Read, Unreadable};
 use portcullis_model::{
-    Actor, Lock, LockTarget, Qualifier, Relationship, Revision, TenantId, Timestamp, Tuple, TupleFilter, Verified,
+    Actor, Lock, LockTarget, Qualifier, Relationship, Revision, Subject, SubjectFilter, TenantId, Timestamp, Tuple,
+    TupleFilter, Verified,
 };
-use portcullis_schema::Schema;
+use portcullis_schema::{Schema, is_container_link};
 use portcullis_wire::wire_tuple_filter;
 use tokio::time::timeout_at;
+
+const PAGE_SIZE: u16 = 1_000;
 
 /// The client's tenant. Its reads block, so they must not run on a thread of the runtime. Each is made once.
 pub struct Remote {
@@ -31,11 +34,35 @@ impl Remote {
         Self { client, schemas, consistency: at.map(at_exact), deadline, known: RefCell::default() }
     }
 
+    /// Leaves out the locks on objects that contain nothing, such as users, if that takes fewer reads than there are `links` to judge.
+    /// With any lock on an object, each link costs a search of its ancestors.
+    pub fn without_empty(&self, locks: Vec<Lock>, links: usize) -> Read<Vec<Lock>> {
+        if locks.len() >= links {
+            return Ok(locks);
+        }
+        let mut kept = Vec::new();
+        for lock in locks {
+            let target = lock.target.as_subject();
+            let subject = Some(SubjectFilter { relation: None, ..target.into() });
+            let filter = TupleFilter { subject, ..TupleFilter::default() };
+            let contains = |named: Vec<Tuple>| {
+                named.len() == usize::from(PAGE_SIZE)
+                    || named.iter().any(|it| is_container_link(&self.schemas, &it.relationship))
+            };
+            if !matches!(target, Subject::Object(_))
+                || contains(self.tuples_of(&TenantId::default_tenant(), &filter, PAGE_SIZE.into())?)
+            {
+                kept.push(lock);
+            }
+        }
+        Ok(kept)
+    }
+
     async fn read(&self, filter: &TupleFilter, max: usize) -> anyhow::Result<Vec<Tuple>> {
         let mut request = v1::ReadRelationshipsRequest {
             filter: Some(wire_tuple_filter(filter)),
             consistency: self.consistency.clone(),
-            page_size: 1_000,
+            page_size: PAGE_SIZE.into(),
             ..Default::default()
         };
         let mut tuples = Vec::new();
