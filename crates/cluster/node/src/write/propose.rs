@@ -493,7 +493,9 @@ impl<'n> Writes<'n> {
                 (turn.is_ok() && *narrows().await).then_some(raised)
             };
             let backlogs = &self.node.backlogs;
-            let has_room = backlogs.wait_for_room(tenant, bytes, Instant::now()).await
+            // Most batches of an import find a backlog, and probing each would decide it twice.
+            let probe_at = Instant::now() + if is_large { OVERTAKE_AFTER } else { Duration::ZERO };
+            let has_room = backlogs.wait_for_room(tenant, bytes, probe_at).await
                 || *narrows().await
                 || backlogs.wait_for_room(tenant, bytes, deadline).await;
             if has_room
