@@ -22,7 +22,7 @@ const DELETIONS: usize = 3;
 const USERS: usize = 100_000;
 const CALLERS: usize = 4;
 /// A write buffer is flushed this long after its load, and the compaction that follows belongs to the import.
-const SHRINKS_AFTER: Duration = Duration::from_secs(12);
+pub(crate) const SHRINKS_AFTER: Duration = Duration::from_secs(12);
 
 pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     // Side by side, both builds get the machine's changing speed.

@@ -8,7 +8,7 @@ use portcullis_client::v1::relationship_update::Operation::Touch;
 use portcullis_client::{Client, Options, v1};
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 
-use crate::bulk::uuid;
+use crate::bulk::{SHRINKS_AFTER, uuid};
 use crate::drive::{CALLERS, Load, connections, percentile};
 use crate::node::Node;
 use crate::process::{self, Process};
@@ -21,6 +21,7 @@ const SCHEMA: &str = "use grants
     definition document { relation viewer: user | group#member  permission view = viewer + granted }";
 /// The documents of each user, who therefore needs several pages of a lookup.
 const DOCUMENTS_PER_USER: usize = 100;
+const VIEWERS_PER_DOCUMENT: usize = 10;
 /// More than the 1,000 changes whose versions a node keeps in memory.
 const LATER_WRITES: usize = 1_200;
 const IMPORTERS: usize = 4;
@@ -48,6 +49,8 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
         ensure!(calls > 0, "`--millions` must be in rising order");
         import.send(IMPORTERS, calls).await?;
         size += calls * ROWS_PER_WRITE;
+        // A start replays the write buffer, whose contents would otherwise depend on where the import happened to end.
+        tokio::time::sleep(SHRINKS_AFTER).await;
         let mut add = |name: &str, amount| report.add(Row::amount(&format!("{name}, {millions} million"), amount));
         add("Table files for each relationship", (node.state_bytes()? as f64 / size as f64, "bytes"));
         let names = ["A past check", "A later page of a lookup", "Narrowing the schema"];
@@ -76,15 +79,20 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
 }
 
 fn user(nth: usize) -> String {
-    format!("user:{}", uuid(usize::MAX - nth / DOCUMENTS_PER_USER))
+    let team = nth / (DOCUMENTS_PER_USER * VIEWERS_PER_DOCUMENT);
+    format!("user:{}", uuid(usize::MAX - team * VIEWERS_PER_DOCUMENT - nth % VIEWERS_PER_DOCUMENT))
+}
+
+fn document(nth: usize) -> String {
+    format!("document:{}", uuid(nth / VIEWERS_PER_DOCUMENT))
 }
 
 fn row(nth: usize) -> String {
-    format!("document:{}#viewer@{}", uuid(nth), user(nth))
+    format!("{}#viewer@{}", document(nth), user(nth))
 }
 
 fn question(nth: usize) -> v1::CheckRequest {
-    let resource = format!("document:{}", uuid(nth));
+    let resource = document(nth);
     let item = v1::CheckItem { subject: user(nth), permission: "view".to_owned(), resource, context: String::new() };
     v1::CheckRequest { item: Some(item), ..<_>::default() }
 }
