@@ -156,7 +156,9 @@ impl Store {
         let Some(Running { tenant, effects: queue, signals, .. }) = &self.loads.running else { return };
         let mut drops_deletion = self.options.faults.has(Fault::LoadDropsDeletion);
         for effect in effects.iter().flat_map(Effect::unwrapped) {
-            let is_own = effect.describe().tenant == Some(tenant);
+            // Bookkeeping would fill the queue several times as fast as the changes that a load needs.
+            let is_own = effect.describe().tenant == Some(tenant)
+                && !matches!(effect, Effect::Remember { .. } | Effect::Forget { .. } | Effect::HoldingsReduced(..));
             let is_full = is_own && signals.queued.fetch_add(1, Ordering::Relaxed) >= QUEUED_MAX;
             // The load's database snapshot would keep an erased name on disk.
             let is_outdated = matches!(effect, Effect::EraseSubject { .. })
