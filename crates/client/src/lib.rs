@@ -58,8 +58,8 @@ pub use client::{Client, Options, ServerNameError};
 pub use credential::{Certificate, Credential};
 pub use error::{Error, Kind, OptionsError};
 pub use non_empty::{EmptyValue, Filter, non_empty};
-pub use portcullis_model::{ObjectKey, escape_id};
-pub use portcullis_wire::v1;
+pub use portcullis_model::{Guard, ObjectKey, escape_id};
+pub use portcullis_wire::{only_if, v1};
 pub use tls::{TlsError, Trust};
 pub use watch::Watch;
 

@@ -18,6 +18,8 @@ pub const CONTEXT_BYTES_MAX: usize = 64 * 1_024;
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// Maximum number of items in one write. From cluster version 12, only [`MESSAGE_BYTES_MAX`] limits `WriteRelationships`.
 pub const UPDATES_MAX: usize = 1_000;
+/// Maximum number of guards of one write.
+pub const GUARDS_MAX: usize = 16;
 /// Maximum number of checks in one batch.
 pub const BATCH_CHECKS_MAX: usize = 10_000;
 /// Maximum length of a chain of groups, scopes or inherited roles that one check follows.

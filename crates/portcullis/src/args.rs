@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use portcullis_cli::values::{self, duration};
 use portcullis_client::v1;
 use portcullis_model::{
-    Label, Object, PermissionPattern, RoleId, Subject, Timestamp, Tuple, TupleError, TupleFilter, TypeName,
+    Guard, Label, Object, PermissionPattern, RoleId, Subject, Timestamp, Tuple, TupleError, TupleFilter, TypeName,
 };
 
 /// Options shared by all write commands.
@@ -22,6 +22,9 @@ pub(crate) struct Write {
     /// Metadata delivered to watchers with the change: a JSON object, or `@FILE`.
     #[arg(long, value_name = "JSON", value_parser = values::json)]
     pub metadata: Option<String>,
+    /// Write only if this check allows at the revision just before: `SUBJECT PERMISSION RESOURCE`, and perhaps a JSON context.
+    #[arg(long, value_name = "CHECK")]
+    pub only_if: Vec<Guard>,
     /// When the command returns: once every node reflects the write, or once a majority has stored it.
     #[arg(long, value_name = "WHEN", default_value = "everywhere")]
     pub ack: Ack,

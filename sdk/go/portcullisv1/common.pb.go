@@ -630,7 +630,8 @@ type Precondition_Role struct {
 }
 
 type Precondition_Grant struct {
-	// The ID of a grant.
+	// The ID of a grant, or a guard such as `check:document:plan#share@user:ann`, which a space and a JSON context may follow. With
+	// `EXPECTATION_EXISTS`, a guard requires that the check allows at the revision just before the write.
 	Grant string `protobuf:"bytes,2,opt,name=grant,proto3,oneof"`
 }
 

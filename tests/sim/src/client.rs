@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use portcullis_consensus::Ack;
-use portcullis_machine::Command;
 use portcullis_machine::command::{ConfigureLeases, CreateGrant, CreateRole, End, RevokeGrants, SetLeaderPreference};
-use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Region, Subject, TenantId, Verified};
+use portcullis_machine::{Command, GuardVerdict, Guards, Precondition, Refusal};
+use portcullis_model::{Actor, Context, GrantId, Guard, NodeId, Object, Region, Subject, TenantId, Verified};
 use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -182,12 +182,35 @@ impl Client {
                     self.call(key, Operation::CheckClosed).await;
                 }
             }
+            39..42 => {
+                if let Some(key) = self.world.grant_to_check(drawn) {
+                    self.check_by_guard(key).await;
+                }
+            }
             _ => {
                 if let Some(key) = self.world.grant_to_check(drawn) {
                     self.call(key, Operation::Check).await;
                 }
             }
         }
+    }
+
+    /// Records the verdict of a guard as a check, which must be linearizable too.
+    async fn check_by_guard(&self, key: Key) {
+        let home = self.world.shape.shards.home(key);
+        let Some(node) = home.replica(&self.node, self.world.calls()).filter(|_| home != Home::System) else { return };
+        let place = self.world.call(self.host.id, key, Operation::Check);
+        let nothing = WriteRequest { tenant: home.tenant(), ..write_request(RevokeGrants { ids: [].into() }) };
+        let request = guarded(Guard::new(subject(key), parsed("view"), scope(key)), nothing);
+        let outcome = match node.writes().write(request, Instant::now() + WRITE_TIMEOUT).await {
+            Ok(_) => Outcome::Allow(By::Leader),
+            Err(WriteError::Refused { refusal: Refusal::PreconditionFailed { .. }, .. }) => Outcome::Deny(By::Leader),
+            Err(_) => Outcome::Unknown,
+        };
+        if self.host.trap.is_dead() {
+            return std::future::pending().await;
+        }
+        self.world.answered(place, outcome);
     }
 
     /// Grants and revokes through this node, and checks that both take effect.
@@ -264,6 +287,7 @@ impl Client {
                 | WriteError::ClockDeviates(_)
                 | WriteError::RightLost(_)
                 | WriteError::RightsChanging
+                | WriteError::GuardChanging
                 | WriteError::TooManyPending(_)
                 | WriteError::OverQuota(_)
                 | WriteError::Crowded(_)
@@ -314,6 +338,11 @@ pub(crate) fn write_request(command: impl portcullis_machine::Operation) -> Writ
         metadata: None,
         proposal: command.proposal().untyped(),
     }
+}
+
+pub(crate) fn guarded(guard: Guard, request: WriteRequest) -> WriteRequest {
+    let guards = Guards { checks: vec![guard], verdict: GuardVerdict::Unevaluated };
+    WriteRequest { preconditions: vec![Precondition::Guards(Box::new(guards))], ..request }
 }
 
 /// Returns the command that creates the granted role.

@@ -24,6 +24,7 @@ pub mod failpoints;
 pub mod fault;
 mod formation;
 pub mod generator;
+pub mod guards;
 pub mod history;
 pub mod host;
 pub mod impairment;

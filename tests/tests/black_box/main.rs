@@ -62,6 +62,7 @@ mod fleet;
 mod folder;
 mod freshness;
 mod gateways;
+mod guards;
 mod handover;
 mod harmless_changes;
 mod history;

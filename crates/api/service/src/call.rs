@@ -2,6 +2,7 @@
 
 mod caller;
 mod guard;
+mod guarded;
 mod metadata;
 mod preconditions;
 mod premises;
@@ -17,7 +18,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use portcullis_call::{DEADLINE_MAX, parse_timeout};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
-use portcullis_machine::{Operation, Output, Precondition, Refusal};
+use portcullis_machine::{Guards, Operation, Output, Precondition, Refusal};
 use portcullis_model::{Revision, Subject, TenantId, Token, limit};
 use portcullis_node::{
     Admission, Freshness, InForce, Node, Part, Right, Source, Withheld, WriteError, WriteRequest, Written,
@@ -361,9 +362,9 @@ impl CallContext {
             actor: self.admission.actor.clone(),
             reason: None,
             idempotency_key: Some(self.node.process().new_key()),
+            metadata: self.metadata(metadata, &preconditions)?,
             preconditions,
             ack: Ack::Everywhere,
-            metadata: self.metadata(metadata)?,
             proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
@@ -380,14 +381,15 @@ impl CallContext {
         options: Option<&v1::WriteOptions>,
         command: C,
     ) -> Result<WriteRequest<C::Output>, Error> {
+        let preconditions = preconditions(options)?;
         let write_request = WriteRequest {
             tenant,
             actor: self.admission.actor.clone(),
             reason: wire::reason(options)?,
             idempotency_key: wire::idempotency_key(options)?,
-            preconditions: preconditions(options)?,
             ack: ack(options)?,
-            metadata: self.metadata(wire::metadata(options)?)?,
+            metadata: self.metadata(wire::metadata(options)?, &preconditions)?,
+            preconditions,
             proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
@@ -395,7 +397,7 @@ impl CallContext {
         Ok(write_request)
     }
 
-    /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
+    /// Requires `read` for a write with preconditions other than guards, because their results reveal the tenant's data.
     pub(crate) async fn check_may_require<O>(&self, write_request: &WriteRequest<O>) -> Result<(), Error> {
         let WriteRequest { tenant, preconditions, actor, proposal, .. } = write_request;
         // A shard stamps its copy of `system` with its own revisions, which callers never see.
@@ -407,7 +409,12 @@ impl CallContext {
             let problem = "a shard executes this call, and cannot compare a revision of `system`: omit `AT_REVISION`";
             return Err(error::invalid("options.preconditions", problem));
         }
-        if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
+        if Guards::among(preconditions).is_some() {
+            Box::pin(self.check_may_guard(tenant)).await?;
+        }
+        if preconditions.iter().all(|it| matches!(it, Precondition::Guards(_)))
+            || self.has(&[Right::Read], tenant).await?
+        {
             return Ok(());
         }
         let who = actor.person();
@@ -430,7 +437,11 @@ impl CallContext {
     fn try_write(self, write_request: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
         async move {
             let begun = Instant::now();
-            let written = self.write_on_premises(write_request).await;
+            let written = if Guards::among(&write_request.preconditions).is_some() {
+                Box::pin(self.write_guarded(write_request)).await
+            } else {
+                self.write_on_premises(write_request).await
+            };
             if !matches!(written, Err(WriteError::Refused { .. } | WriteError::Unproven(_))) {
                 portcullis_call::routing::note_write();
             }

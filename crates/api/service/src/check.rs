@@ -185,7 +185,7 @@ impl CallContext {
     }
 
     /// Queues a denial for the detection rules. Never blocks, and costs one comparison for an allow.
-    fn note_denial(&self, tenant: &TenantId, query: &CheckQuery, answer: &Answer, served: &Served) {
+    pub(crate) fn note_denial(&self, tenant: &TenantId, query: &CheckQuery, answer: &Answer, served: &Served) {
         if answer.decision == Decision::Deny
             && let Some(denials) = &self.denials
             && served.as_of().is_none()

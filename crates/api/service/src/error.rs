@@ -262,6 +262,7 @@ pub(crate) fn keyed_write(error: &WriteError) -> Error {
         WriteError::UnexpectedOutcome => reason::UNEXPECTED_OUTCOME.error(message),
         WriteError::RightLost(_) => denied(message),
         WriteError::RightsChanging => reason::RIGHTS_CHANGING.error(message),
+        WriteError::GuardChanging => reason::ANSWER_CHANGING.error(message),
         WriteError::Unproven(error) => view(error),
         WriteError::Unreachable(_) => reason::SHARD_UNREACHABLE.error(message),
         WriteError::Failed(_) => reason::NODE_FAILED.error(message),

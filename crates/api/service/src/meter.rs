@@ -149,6 +149,7 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
             | WriteError::ClockDeviates(_)
             | WriteError::RightLost(_)
             | WriteError::RightsChanging
+            | WriteError::GuardChanging
             | WriteError::Unproven(_)
             | WriteError::Unreachable(_)
             | WriteError::Failed(_),

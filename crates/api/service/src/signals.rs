@@ -242,7 +242,7 @@ async fn write(
     step: impl Operation,
 ) -> Result<(), Error> {
     let actor = call.admission.actor.clone();
-    let metadata = call.metadata(<_>::default())?;
+    let metadata = call.metadata(<_>::default(), &[])?;
     let idempotency_key = Some(call.node.process().new_key());
     let preconditions = Vec::new();
     let ack = Ack::Everywhere;

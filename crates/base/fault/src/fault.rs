@@ -216,6 +216,24 @@ faults! {
     PendingNotBeforeIgnored,
     /// A follower commits up to a visible index, although the leader that declared it has not matched its log.
     CommitUnmatched,
+    /// A guard ignores the proposals that were queued for the log before its evaluation.
+    GuardIgnoresQueued,
+    /// A guard ignores a queued proposal whose caller has given up.
+    GuardIgnoresCancelled,
+    /// A guard ignores the additions that are proposed during its evaluation, although they may be bans.
+    GuardIgnoresAdditions,
+    /// A guard allows if a pending write may make it allow.
+    GuardByUpperBound,
+    /// A guarded write is appended whatever was proposed during its evaluation.
+    GuardNotRevalidated,
+    /// A guarded write may be appended in a later term than that of its evaluation.
+    GuardInAnyTerm,
+    /// A guard's dependency set lacks what pending writes add.
+    GuardDependenciesWithoutOverlay,
+    /// A guard's verdict stays valid however much time passes.
+    GuardByOldClock,
+    /// The leader refuses a guarded write without proposing it, so a retry misses its first result.
+    GuardRefusesEarly,
     /// `sync` writes without its fencing token.
     SyncNoFence,
     /// `sync` writes a large change in the order of its keys.

@@ -252,6 +252,8 @@ points! {
     Plain WriteForwardAnswered = "write.forward.answered",
     /// A write is about to be proposed.
     Waits WriteBeforePropose = "write.before-propose",
+    /// The leader has evaluated the guards of a write, and is about to propose it.
+    Waits WriteGuardsEvaluated = "write.guards-evaluated",
     /// A write is proposed.
     Waits WriteProposed = "write.proposed",
     /// The leader knows a write's outcome, but has not replied.

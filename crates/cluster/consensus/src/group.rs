@@ -33,6 +33,7 @@ use crate::followers::Followers;
 use crate::hold_off::ElectionHoldOff;
 use crate::leases::{LeaseMessage, LeaseStatus, Leases, Origin, Unsettled, View, backlog, drive};
 use crate::log_store::{self, LogStore, leased};
+use crate::lookahead::Announcements;
 use crate::membership::{self, MembershipError};
 use crate::network::Network;
 use crate::overtake::Overtaker;
@@ -119,6 +120,7 @@ pub struct Group {
     pub(crate) speculator: Arc<Speculator>,
     pub(crate) overtaker: Arc<Overtaker>,
     pub(crate) followers: Arc<Followers>,
+    pub(crate) announcements: Announcements,
     pub(crate) retained_bytes_max: AtomicU64,
     pub(crate) tables: SstFiles,
     pub(crate) reader: portcullis_storage::state::Reader,
@@ -191,6 +193,7 @@ impl Group {
                 speculator,
                 overtaker,
                 followers,
+                announcements: Announcements::default(),
                 retained_bytes_max: retention::RETAINED_BYTES_MAX.into(),
                 tables,
                 reader,

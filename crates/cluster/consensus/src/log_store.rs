@@ -143,8 +143,8 @@ impl RaftLogStorage<Types> for LogStore {
             if id.index > 0 {
                 registered.push((leased(id), command(&entry)));
             }
-            if let EntryPayload::Normal(Proposal { appended: Some(appended), .. }) = &entry.payload {
-                awaited.push((Arc::clone(appended), leased(id)));
+            if let EntryPayload::Normal(Proposal { proposing: Some(proposing), .. }) = &entry.payload {
+                awaited.push((Arc::clone(proposing), leased(id)));
             }
             log::Entry { id, payload: convert::payload(&entry).into() }
         };
@@ -155,9 +155,9 @@ impl RaftLogStorage<Types> for LogStore {
         let vote = self.log.vote().filter(|vote| vote.committed);
         let leader = vote.map(|vote| vote.node);
         self.leases.appended(&registered, leader);
-        for (appended, entry) in awaited {
+        for (proposing, entry) in awaited {
             // An entry is appended only once on the node that proposed it.
-            let _ = appended.set(entry);
+            let _ = proposing.appended.set(entry);
         }
         self.leases.points.wait(Point::LogAppendRegistered).await;
         let last = registered.last().map(|(last, _)| *last);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use openraft::alias::WriteResponderOf;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
@@ -23,6 +24,7 @@ use crate::convert::wire_vote;
 use crate::group::Group;
 use crate::leases::{Awaited, Listing, Ticket};
 use crate::log_store::{leased, stored_id};
+use crate::lookahead::{Premise, Proposing};
 use crate::peer::WireVote;
 use crate::snapshot::spawn_blocking;
 use crate::types::{Ack, Acked, LogId, Peer, Proposal, Proposed, Reply, Types};
@@ -52,6 +54,9 @@ pub enum ProposeError {
     Unknown,
     #[error("the node is stopping")]
     Stopped,
+    /// Nothing was proposed.
+    #[error("the proposal's premise may no longer hold")]
+    Outdated,
 }
 
 impl Group {
@@ -63,15 +68,17 @@ impl Group {
         ack: Ack,
         forwarder: Option<(NodeId, Ticket)>,
     ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
-        self.propose_watched(envelope, ack, forwarder, &|_| {})
+        self.propose_watched(envelope, ack, forwarder, None, &|_| {})
     }
 
     /// Like [`Self::propose`]. Calls `when_delayed` with the entry's index if it is [delayed](crate::Reached::Delayed) before its answer.
-    pub fn propose_watched<'a>(
+    /// With a `premise`, the entry is appended only while that holds.
+    pub fn propose_watched<'a, 'b: 'a>(
         &'a self,
         envelope: &'a Envelope,
         ack: Ack,
         forwarder: Option<(NodeId, Ticket)>,
+        premise: Option<Premise<'b>>,
         when_delayed: &'a (dyn Fn(u64) + Sync),
     ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
         async move {
@@ -80,8 +87,8 @@ impl Group {
             }
             let command = Bytes::from(codec::encode(envelope));
             let may_overtake = may_overtake(envelope, command.len());
-            let appended = Arc::new(SetOnce::new());
-            let proposal = Proposal { command, appended: Some(Arc::clone(&appended)) };
+            let proposing = Proposing::new(command);
+            let appended = &proposing.appended;
             let tells_repeated = self.leases.faults().has(Fault::OutcomeBeforeVisible);
             let (progress, committed, mut done) = if ack == Ack::Quorum || forwarder.is_some() || tells_repeated {
                 let (progress, committed, done) = ProgressResponder::new();
@@ -97,13 +104,11 @@ impl Group {
             } else {
                 None
             };
-            if self.raft.client_write_ff(proposal, Some(progress)).await.is_err() {
-                return Err(ProposeError::Stopped);
-            }
+            self.send(&proposing, progress, premise).await?;
             self.leases.points.wait(Point::WriteProposed).await;
             let at_commit = async {
                 let listed = forwarder.map(|forwarder| (forwarder, sessions.clone()));
-                let (committed, is_notified) = self.notify_meanwhile(committed?, listed, &appended).await;
+                let (committed, is_notified) = self.notify_meanwhile(committed?, listed, appended).await;
                 // A failed proposal is never reported as committed, only through `done`.
                 let entry = leased(stored_id(&committed?));
                 let is_notified_now = |reply: &Reply| ack == Ack::Quorum || reply.revision.0 < entry.index;
@@ -153,6 +158,29 @@ impl Group {
             Ok(early)
         }
         .boxed()
+    }
+
+    async fn send(
+        &self,
+        proposing: &Arc<Proposing>,
+        progress: WriteResponderOf<Types>,
+        premise: Option<Premise<'_>>,
+    ) -> Result<(), ProposeError> {
+        let proposal = Proposal { command: proposing.command.clone(), proposing: Some(Arc::clone(proposing)) };
+        let sent = if let Some(premise) = premise {
+            let send = |term| {
+                let write = self.raft.write(proposal).responder(progress);
+                let write =
+                    if self.leases.faults().has(Fault::GuardInAnyTerm) { write } else { write.with_leader(term) };
+                // This waits only if Raft's queue is full.
+                tokio::task::unconstrained(write.into_future()).now_or_never()
+            };
+            self.announcements.send_on(premise, proposing, send).ok_or(ProposeError::Outdated)?
+        } else {
+            self.announcements.announce(proposing);
+            self.raft.client_write_ff(proposal, Some(progress)).await
+        };
+        sent.map_err(|_| ProposeError::Stopped)
     }
 
     /// The speculator repeats the entries of all tenants. That may take long, and the write must be able to overtake them meanwhile.

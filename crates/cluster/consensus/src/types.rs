@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::impls::{TokioRuntime, leader_id_std};
 use openraft::rt::deterministic_rng::DeterministicRng;
-use portcullis_lease::Position;
 use portcullis_machine::{Outcome, Refusal};
 use portcullis_model::{Region, Revision};
 use serde::{Deserialize, Serialize};
-use tokio::sync::SetOnce;
+
+use crate::lookahead::Proposing;
 
 openraft::declare_raft_types!(
     /// There is one leader per term, so a term identifies its leader.
@@ -49,14 +49,14 @@ pub struct Peer {
 #[derive(Clone)]
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
-    /// Receives the entry's position once it is appended, for a local proposer. Not part of the entry.
-    pub(crate) appended: Option<Arc<SetOnce<Position>>>,
+    /// Set for a local proposer. Not part of the entry.
+    pub(crate) proposing: Option<Arc<Proposing>>,
 }
 
 impl Proposal {
     /// Creates a proposal that no local proposer waits for.
     pub(crate) fn new(command: Bytes) -> Self {
-        Self { command, appended: None }
+        Self { command, proposing: None }
     }
 }
 

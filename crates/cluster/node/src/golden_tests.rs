@@ -426,7 +426,8 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::Shard(_)) => {
             Answer::Loading(portcullis_storage::state::LoadProgress { tenants: 2, relationships: 300 })
         }
-        Some(Answer::Loading(_)) => return None,
+        Some(Answer::Loading(_)) => Answer::Undecided,
+        Some(Answer::Undecided) => return None,
     })
 }
 

@@ -159,6 +159,8 @@ pub(crate) enum Answer {
     Announced(Announced),
     Shard(shards::Reply),
     Loading(portcullis_storage::state::LoadProgress),
+    /// The guards of the write depend on entries that are not applied yet. Nothing was proposed.
+    Undecided,
 }
 
 /// A node's self-reported status.

@@ -214,7 +214,7 @@ impl Node {
         (ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
     }
 
-    fn last_stamp(&self) -> Option<Timestamp> {
+    pub(crate) fn last_stamp(&self) -> Option<Timestamp> {
         self.reader.last_stamp().ok()
     }
 

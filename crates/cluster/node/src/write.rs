@@ -3,6 +3,7 @@
 pub(crate) mod bulk_removals;
 mod dry_run;
 pub(crate) mod fair_queue;
+mod guards;
 pub(crate) mod permits;
 pub(crate) mod precompile;
 pub(crate) mod propose;

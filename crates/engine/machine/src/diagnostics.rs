@@ -11,7 +11,8 @@
 
 use crate::command::{Context, Stop};
 use crate::elevation::{self, access_review};
-use crate::{Envelope, Precondition, Read, Refusal, State, Target, since};
+use crate::invariant::precondition::Expected;
+use crate::{Envelope, Guards, Precondition, Read, Refusal, State, Target, since};
 
 /// Replaces the text in the reply to a retry if the state has changed so that the command is no longer refused in the same way.
 const NOT_KEPT: &str = "(details were given in the first reply to this idempotency key)";
@@ -22,7 +23,9 @@ pub(crate) fn stored<S: State>(context: &Context<'_, S>, envelope: &Envelope, re
         return Ok(refusal.clone());
     }
     let mut stored = without_text(refusal.clone());
-    if let Refusal::PreconditionFailed { what, .. } = &mut stored {
+    if let Refusal::PreconditionFailed { what, expected } = &mut stored
+        && !matches!(expected, Expected::Allows(_))
+    {
         // A retry usually meets another state, so the position of the precondition is kept to name it again.
         for (position, (precondition, _)) in targeted(envelope).enumerate() {
             match precondition.check(context, &envelope.command) {
@@ -48,6 +51,11 @@ pub(crate) fn restored<S: State>(context: &Context<'_, S>, envelope: &Envelope, 
         && let Some((_, target)) = what.parse().ok().and_then(|position| targeted(envelope).nth(position))
     {
         return Ok(target.refusal(expected.clone()));
+    }
+    if let Refusal::PreconditionFailed { expected: Expected::Allows(failed), .. } = stored
+        && let Some(guards) = Guards::among(&envelope.preconditions)
+    {
+        return Ok(guards.refusal(failed));
     }
     // A refusal that was stored under an earlier version still has its text.
     let Some(text) = text(&mut refusal).filter(|text| text.is_empty()) else { return Ok(refusal) };

@@ -231,6 +231,8 @@ pub mod since {
     pub const AUDIT_PRUNING: u32 = 13;
     /// A tenant other than `system` can hold 100,000 locks.
     pub const MANY_LOCKS: u32 = 13;
+    /// A write may have guards.
+    pub const GUARDS: u32 = 13;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

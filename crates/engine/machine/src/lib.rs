@@ -56,6 +56,7 @@ pub use invariant::administrators::{key_object, key_of_secret};
 pub use invariant::admission::Party;
 pub use invariant::custom_roles::is_custom_role;
 pub use invariant::escaped_ids::escaped_id;
+pub use invariant::guards::{FailedGuard, GuardResult, GuardVerdict, Guards, ONLY_IF};
 pub use invariant::observed::{Fact, Observed};
 pub use invariant::precondition::{Precondition, Target};
 pub use invariant::restriction::Restriction;

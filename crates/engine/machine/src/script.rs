@@ -53,8 +53,8 @@
 //! REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Settings for a single
 //! command precede it: `key KEY`, `require role|grant|relationship X exists|missing|at REVISION`, `require only-adds`,
 //! `require rights-since REVISION`, `require not-suspended TENANT SUBJECT REVISION`, `require observed TENANT FACT`,
-//! `require tenant-created-by REVISION`, `require token-groups GROUP…`, `require agent-user USER GROUP…` and
-//! `require holdings-since TENANT REVISION`. Two requests are identical if their
+//! `require tenant-created-by REVISION`, `require token-groups GROUP…`, `require agent-user USER GROUP…`,
+//! `require guard allowed|denied|unevaluated CHECK` and `require holdings-since TENANT REVISION`. Two requests are identical if their
 //! text, preconditions and reason are equal.
 //!
 //! **Queries** start with `show`: `tenant`, `quotas`, `entitlement`, `request`, `terms`, `role`, `grant`, `live`,

@@ -141,7 +141,10 @@ async fn from_tenant(
             return Ok(());
         }
         request.keep_credentials = true;
-        request.options.get_or_insert_default().idempotency_key.clear();
+        // The first call may have ended the access that a guard tests.
+        let options = request.options.get_or_insert_default();
+        options.idempotency_key.clear();
+        options.preconditions.clear();
     }
 }
 

@@ -3,6 +3,7 @@
 mod admission;
 mod decisions;
 mod elevation;
+mod guards;
 mod lifetime;
 mod parties;
 mod reports;
@@ -27,6 +28,7 @@ const OF_CALLS: &[CallRule] = &[
     ("only valid callers with rights are admitted", admission::admits_rightly),
     ("a lock in `system` stops an API key", admission::locked_key_is_refused),
     ("valid callers with rights are admitted", admission::refuses_rightly),
+    ("a guard refuses only what the model does not allow", guards::refuses_rightly),
     ("a write does what it says", writes::does_what_it_says),
     ("a store shows what was written, and only that", stores::shows_the_state),
     ("a retry changes no result", writes::retry_repeats),
@@ -43,6 +45,7 @@ const OF_CHANGES: &[ChangeRule] = &[
     ("no side effect lifts a lock", writes::side_effect_lifts_no_lock),
     ("a tenant's command can be read from its audit record", writes::description_is_readable),
     ("a fencing token writes only its own empty role", writes::fencing_writes_only_its_role),
+    ("a guard allows at the revision before its write", guards::holds_at_commit),
     ("a dry run changes nothing", writes::dry_run_is_dry),
     ("a write commits only while its caller is admitted", admission::holds_at_commit),
     ("a suspended caller does nothing to others", rights::suspended_caller_is_inert),

@@ -50,6 +50,8 @@ const FIXED: [(&str, f64); 22] = [
     ("consistency", 0.3),
     ("mode", 1.0),
 ];
+/// The share of writes that get a guard.
+const GUARDED: f64 = 0.1;
 /// The fields of responses whose values later requests need.
 const REMEMBERED: [&str; 6] = ["token", "next_page_token", "continuation_token", "public_key", "checkpoint", "digest"];
 /// The number of values that are remembered under one name.
@@ -145,6 +147,9 @@ impl Draw<'_> {
         }
         if self.features.is_about_parties && self.chance(0.95) {
             self.suit_parties(&mut request);
+        }
+        if self.method.is_write && request.get("options").is_some() && self.chance(GUARDED) {
+            self.add_guard(&mut request["options"]);
         }
         if self.method.name() == "ListAccessChanges" {
             // A dry run needs a change, which has no tenant or options of its own.

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::callers::{self, Proof, ROOT};
 use super::features::{OTHER_SHARD, OTHER_TENANT, SHARD, TENANT, pick};
 use super::idp;
-use super::model::{Question, SYSTEM, type_of};
+use super::model::{Decision, Question, SYSTEM, type_of};
 use super::request::Draw;
 
 /// The users that have credentials.
@@ -131,6 +131,20 @@ impl Draw<'_> {
             (_, "public_keys") => self.recalled("public_key"),
             (_, "checkpoint" | "previous_checkpoint") => self.recalled("checkpoint"),
             (_, field) => self.pick(pool(field)),
+        }
+    }
+
+    /// Adds a guard to the options of a write: usually one that allows now, and none if that is not found.
+    pub(super) fn add_guard(&mut self, options: &mut Value) {
+        let is_any = self.chance(0.15);
+        for _ in 0..20 {
+            let (subject, permission, resource) = (self.pick(&USERS), self.pick(&PERMISSIONS), self.pick(&RESOURCES));
+            let id = format!("check:{resource}#{permission}@{subject}");
+            let question = Question { tenant: self.tenant.to_owned(), subject, permission, resource, ..<_>::default() };
+            if is_any || self.state.at(self.now_ms).answer(&question) == Ok(Decision::Allow) {
+                options["preconditions"] = json!([{"grant": id, "expectation": "EXPECTATION_EXISTS"}]);
+                return;
+            }
         }
     }
 

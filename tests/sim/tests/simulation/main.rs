@@ -2,6 +2,7 @@
 
 mod clocks;
 mod commits;
+mod guards;
 mod liveness;
 mod messages;
 mod power;

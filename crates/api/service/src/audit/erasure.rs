@@ -122,7 +122,7 @@ pub(crate) async fn erase(
             idempotency_key: None,
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
-            metadata: call.metadata(<_>::default())?,
+            metadata: call.metadata(<_>::default(), &[])?,
             proposal: command.proposal(),
         };
         let written =

@@ -1,6 +1,6 @@
 //! Parses the preconditions that a caller gives with a write.
 
-use portcullis_machine::Precondition;
+use portcullis_machine::{GuardVerdict, Guards, Precondition};
 use portcullis_model::{Revision, limit};
 use portcullis_wire::{self as wire, FieldError, v1};
 
@@ -10,10 +10,23 @@ pub(super) fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Pr
         let problem = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
         return Err(FieldError::new("options.preconditions", problem));
     }
-    let parse = |(index, precondition)| {
-        precondition_of(precondition).map_err(|error| error.within(&format!("options.preconditions[{index}]")))
-    };
-    given.iter().enumerate().map(parse).collect()
+    let (mut preconditions, mut checks) = (Vec::new(), Vec::new());
+    for (index, precondition) in given.iter().enumerate() {
+        let within = |error: FieldError| error.within(&format!("options.preconditions[{index}]"));
+        match wire::guard(precondition).map_err(within)? {
+            Some(guard) => checks.push(guard),
+            None => preconditions.push(precondition_of(precondition).map_err(within)?),
+        }
+    }
+    if checks.len() > limit::GUARDS_MAX {
+        let problem = format!("{} guards exceed the limit of {}: send fewer", checks.len(), limit::GUARDS_MAX);
+        return Err(FieldError::new("options.preconditions", problem));
+    }
+    // They come first, so that somebody who is denied learns nothing from the others.
+    if !checks.is_empty() {
+        preconditions.insert(0, Precondition::Guards(Box::new(Guards { checks, verdict: GuardVerdict::Unevaluated })));
+    }
+    Ok(preconditions)
 }
 
 fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, FieldError> {

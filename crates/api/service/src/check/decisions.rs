@@ -10,7 +10,7 @@ use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Served};
 use crate::call::CallContext;
 
 impl CallContext {
-    pub(super) fn record(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
+    pub(crate) fn record(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
         if !self.decisions.is_on() {
             return;
         }

@@ -153,7 +153,7 @@ reasons! {
     }
     "Writes" {
         PRECONDITION_FAILED: FailedPrecondition,
-            "A precondition of the write does not hold.",
+            "A precondition of the write does not hold, or a [guard](../start/consistency.md#guarded-writes) does not allow.",
             "Read the current state before retrying.";
         TOO_MANY: ResourceExhausted,
             "The call exceeds a limit on the number of items, or the cluster has 1,000 shards.",
@@ -204,7 +204,7 @@ reasons! {
              says so at once.",
             "Retry, possibly on another node, or explicitly request weaker consistency.";
         ANSWER_CHANGING: Unavailable,
-            "The deadline passed while the decision depended on a pending write, an expiring grant or an unconfirmed \
+            "The deadline passed while the decision or a guard depended on a pending write, an expiring grant or an unconfirmed \
              time. In a lookup: access to a result was revoked, or the node's lease expired, before the result was \
              sent.",
             "Retry with a longer deadline. A lookup can resume from its last cursor.";

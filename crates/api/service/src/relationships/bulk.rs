@@ -84,7 +84,7 @@ impl Import {
             let progressed_at = Arc::clone(&progressed_at);
             async move {
                 let count = updates.len();
-                let metadata = call.metadata(import.metadata.clone())?;
+                let metadata = call.metadata(import.metadata.clone(), &[])?;
                 let written = import.one(call.context(), updates, sequence, metadata, &progressed_at).await;
                 Ok((count, written.map_err(|problem| call.record_failure(error::write(&problem)))?))
             }

@@ -191,6 +191,15 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::AuthorizationPostdated
         | Fault::PendingNotBeforeIgnored
         | Fault::CommitUnmatched
+        | Fault::GuardIgnoresQueued
+        | Fault::GuardIgnoresCancelled
+        | Fault::GuardIgnoresAdditions
+        | Fault::GuardByUpperBound
+        | Fault::GuardNotRevalidated
+        | Fault::GuardInAnyTerm
+        | Fault::GuardDependenciesWithoutOverlay
+        | Fault::GuardByOldClock
+        | Fault::GuardRefusesEarly
         | Fault::SyncNoFence
         | Fault::SyncUnordered
         | Fault::GrantEndsByLocalClock => return None,

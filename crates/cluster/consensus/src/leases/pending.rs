@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
 use portcullis_lease::{AssumedBounds, Position};
-use portcullis_machine::{Command, Effect, Envelope, Extent, Head, Preamble, VERSION_SUPPORTED, WriteSet};
+use portcullis_machine::{Command, Effect, Envelope, Extent, Head, Preamble, Touch, VERSION_SUPPORTED, WriteSet};
 use portcullis_model::{Revision, TenantId};
 use portcullis_storage::resident::PendingOverlay;
 use portcullis_storage::{codec, state};
@@ -57,7 +57,7 @@ pub(super) fn is_move_step(command: &Bytes) -> bool {
 }
 
 impl Pending {
-    pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
+    pub(crate) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
         Self::with_content(position, command.map_or(Content::Nothing, Content::Command))
     }
 
@@ -176,7 +176,16 @@ impl Pending {
         if self.may_change(tenant) { self.exact.get().or_else(|| self.declared()) } else { Some(&NOTHING) }
     }
 
-    pub(super) fn may_change(&self, tenant: &TenantId) -> bool {
+    /// Whether the entry may change an item of a tenant that `matters`, which is also told whether the item may be removed.
+    pub(crate) fn may_touch(&self, tenant: &TenantId, matters: &dyn Fn(&Touch, bool) -> bool) -> bool {
+        let any = |touches: &[Touch], is_removed: bool| {
+            touches.iter().any(|touch| touch.tenant() == tenant && matters(touch, is_removed))
+        };
+        self.write_set_in(tenant)
+            .is_none_or(|write_set| any(&write_set.may_remove, true) || any(&write_set.may_add, false))
+    }
+
+    pub(crate) fn may_change(&self, tenant: &TenantId) -> bool {
         self.only.get_or_init(|| self.only_tenant()).as_ref().is_none_or(|only| only == tenant)
     }
 

@@ -68,27 +68,23 @@ impl View {
     /// An addition can turn an allow into a deny only under an exclusion or a lock.
     pub fn may_revoke(&self, counted: ReadWatermark, tenant: &TenantId) -> bool {
         let Some(behind) = self.behind(counted).filter(|from| !self.floods(*from, tenant)) else { return true };
-        let takes_away = |entry: &Arc<Pending>| {
-            entry.write_set_in(tenant).is_none_or(|write_set| {
-                write_set.may_remove.iter().any(|touch| touch.tenant() == tenant)
-                    || self.adds_against(write_set, tenant)
-            })
-        };
         // By index, because an iterator would step through all the applied entries on every check.
-        (behind..self.entries.len()).any(|at| takes_away(&self.entries[at]))
+        (behind..self.entries.len()).any(|at| self.takes_away(&self.entries[at], tenant, &[]))
+    }
+
+    /// Whether an entry may revoke access in a tenant. `proposed` are the entries that are not in the log yet.
+    pub(crate) fn takes_away(&self, entry: &Pending, tenant: &TenantId, proposed: &[Arc<Pending>]) -> bool {
+        entry.write_set_in(tenant).is_none_or(|write_set| {
+            write_set.may_remove.iter().any(|touch| touch.tenant() == tenant)
+                || self.adds_against(write_set, tenant, proposed)
+        })
     }
 
     /// Whether an entry after the watermark `counted` may change an item of a tenant that `matters`, which is also told
     /// whether the item may be removed rather than added. True if that cannot be ruled out.
     pub fn may_touch(&self, counted: ReadWatermark, tenant: &TenantId, matters: &dyn Fn(&Touch, bool) -> bool) -> bool {
         let Some(behind) = self.behind(counted).filter(|from| !self.floods(*from, tenant)) else { return true };
-        let any = |touches: &[Touch], is_removed: bool| {
-            touches.iter().any(|touch| touch.tenant() == tenant && matters(touch, is_removed))
-        };
-        (behind..self.entries.len()).any(|at| {
-            let write_set = self.entries[at].write_set_in(tenant);
-            write_set.is_none_or(|write_set| any(&write_set.may_remove, true) || any(&write_set.may_add, false))
-        })
+        (behind..self.entries.len()).any(|at| self.entries[at].may_touch(tenant, matters))
     }
 
     /// Whether a tenant's entries from an offset on are too large to examine.
@@ -98,7 +94,7 @@ impl View {
 
     /// Whether an entry's additions may revoke access in a tenant, in its current state or as other entries may change
     /// it.
-    fn adds_against(&self, write_set: &WriteSet, tenant: &TenantId) -> bool {
+    fn adds_against(&self, write_set: &WriteSet, tenant: &TenantId, proposed: &[Arc<Pending>]) -> bool {
         let mut added = write_set.may_add.iter().filter_map(|touch| {
             if let Touch::Relationship(of, relationship) | Touch::NewRelationship(of, relationship) = touch
                 && of == tenant
@@ -116,6 +112,7 @@ impl View {
             || self
                 .entries
                 .iter()
+                .chain(proposed)
                 .any(|entry| entry.write_set_in(tenant).is_none_or(|write_set| may_lock(write_set, tenant)))
     }
 
@@ -164,6 +161,17 @@ impl View {
         };
         // Built outside the lock so that reads in other tenants do not wait.
         Arc::clone(&cell.get_or_init(|| self.build_overlay(tenant)).overlay)
+    }
+
+    /// Like [`Self::overlay`], with further entries that are not in the log yet.
+    pub(crate) fn overlay_with(&self, tenant: &TenantId, proposed: &[Arc<Pending>]) -> Arc<PendingOverlay> {
+        let mut overlay = self.overlay(tenant);
+        if !proposed.is_empty() {
+            let is_flood = is_flood(proposed.iter());
+            let write_sets = proposed.iter().map(|entry| if is_flood { None } else { entry.write_set_in(tenant) });
+            Arc::make_mut(&mut overlay).extend(&self.state.resident, tenant, write_sets);
+        }
+        overlay
     }
 
     /// Returns the last pending entry whose declaration for a tenant is coarse.

@@ -260,6 +260,7 @@ impl Admin<'_> {
                 | Answer::Crowded(_)
                 | Answer::StateHash(_)
                 | Answer::Loading(_)
+                | Answer::Undecided
                 | Answer::Replication(_)
                 | Answer::TooManyPending(_) => {
                     return Err(AdministerError::Unknown("the leader changed during the request".to_owned()));

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use portcullis_machine::command::{Adds, QuotaClass};
-use portcullis_machine::{Demand, Envelope, IdempotencyRecordKey, Read, VERSION_SUPPORTED};
+use portcullis_machine::{Demand, Envelope, Guards, IdempotencyRecordKey, Read, VERSION_SUPPORTED};
 use portcullis_model::{Quota, Quotas, Revision, TenantId};
 use portcullis_storage::resident::Usage;
 use serde::{Deserialize, Serialize};
@@ -103,9 +103,16 @@ impl Metering<'_> {
             .unwrap_or_else(|| self.charge_to(tenant, &self.node.accounts.open(tenant, created), quotas, load))
     }
 
-    /// Counts a write against the tenant's rate quota. One that only narrows access may overdraw it.
+    /// Counts a write and its guards against the tenant's rate quotas. One that only narrows access may overdraw them.
     pub(crate) async fn charge_write(self, write_request: &WriteRequest) -> Result<(), OverQuota> {
         let tenant = &write_request.tenant;
+        if let Some(guards) = Guards::among(&write_request.preconditions)
+            && let Err(over) = self.charge(tenant, Load::Checks(guards.checks.len() as u64))
+            && write_request.adds() != Adds::Not
+            && !self.only_narrows(write_request).await
+        {
+            return Err(over);
+        }
         let Err(over) = self.charge(tenant, Load::Write(write_request.adds())) else { return Ok(()) };
         if self.only_narrows(write_request).await { self.charge(tenant, Load::Write(Adds::Not)) } else { Err(over) }
     }

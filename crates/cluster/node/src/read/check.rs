@@ -20,7 +20,7 @@ use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
 
 /// The maximum number of tuples that an inline check visits, which takes a fraction of a millisecond.
-const SHORT_VISITED_MAX: u64 = 2_000;
+pub(crate) const SHORT_VISITED_MAX: u64 = 2_000;
 /// How long a batch waits for an expiry to become visible, and how often it is evaluated meanwhile.
 const BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 const BATCH_RETRY: Duration = Duration::from_millis(50);
@@ -272,6 +272,17 @@ impl Checks<'_> {
         deadline: Instant,
     ) -> Result<(Answer, Served), DecideError> {
         self.node.metering().charge(tenant, Load::Checks(1))?;
+        self.check_unmetered(freshness, tenant, question, deadline).await
+    }
+
+    /// Like [`Self::check`], for one that has already been counted against the tenant's quota.
+    pub async fn check_unmetered(
+        self,
+        freshness: Freshness,
+        tenant: &TenantId,
+        question: &CheckQuery,
+        deadline: Instant,
+    ) -> Result<(Answer, Served), DecideError> {
         match self.check_within(SHORT_VISITED_MAX, freshness, tenant, question, deadline).await {
             Err(DecideError::Check(CheckError::VisitedExceeded { max: SHORT_VISITED_MAX })) => {
                 let node = self.node.shared();
@@ -507,7 +518,7 @@ impl Checks<'_> {
 }
 
 /// Evaluates a check on the data of a tenant. A batch looks up the tenant and reads the clock only once.
-fn evaluate_rows(
+pub(crate) fn evaluate_rows(
     read_context: &ReadContext<'_>,
     (stored, overlay): (Stored<'_>, Option<&TenantOverlay>),
     question: &CheckQuery,

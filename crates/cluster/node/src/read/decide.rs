@@ -81,6 +81,10 @@ impl<'a> ReadContext<'a> {
         Self { state: &view.state, pending_overlay, fail_closed, then: None, contextual: OverlayCache::default() }
     }
 
+    pub(crate) fn over(state: &'a state::View, pending_overlay: Option<Arc<PendingOverlay>>) -> Self {
+        Self { pending_overlay, ..Self::certain(state, false) }
+    }
+
     /// Returns the version under the pending-write overlay.
     pub(crate) fn state(&self) -> &state::View {
         self.state

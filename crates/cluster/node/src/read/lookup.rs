@@ -8,7 +8,7 @@
 
 mod cache;
 mod cursor;
-mod guard;
+pub(crate) mod guard;
 mod intervals;
 mod lookback;
 mod prepared;

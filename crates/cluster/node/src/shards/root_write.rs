@@ -89,6 +89,7 @@ impl<'n> Shards<'n> {
                 }
                 // No right was lost between the authorization and this position.
                 Precondition::RightsSince(_) => translated.push(Precondition::RightsSince(position)),
+                Precondition::Guards(_) => return Err(failed(&"only the tenant's own shard can evaluate a guard")),
                 Precondition::Observed(observed) if observed.tenant == TenantId::system() => {
                     return Err(failed(&"it depends on rows of `system`, which only the root can compare"));
                 }
@@ -150,6 +151,7 @@ impl ShardError {
             | WriteError::AckTooEarly
             | WriteError::RightLost(_)
             | WriteError::RightsChanging
+            | WriteError::GuardChanging
             | WriteError::Unproven(_)
             | WriteError::Unreachable(_)
             | WriteError::Failed(_) => Self::failed(&error),

@@ -213,9 +213,9 @@ async fn submit(node: &Node, clock: Clock, tenant: TenantId, command: Command) -
                 Err(Proposal::Refused)
             }
         },
-        Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => {
-            Err(Proposal::Interrupted)
-        }
+        Err(
+            ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped | ProposeError::Outdated,
+        ) => Err(Proposal::Interrupted),
     }
 }
 

@@ -9,9 +9,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use portcullis_machine::Command;
 use portcullis_machine::command::{Adds, DeleteTuples, RevokeByFilter};
 use portcullis_machine::elevation::{Elevation, RevokeLabelled};
+use portcullis_machine::{Command, Guards};
 use portcullis_model::{SubjectFilter, TenantId, TupleFilter, TypeName};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -26,8 +26,11 @@ const SLOTS_PER_REMOVAL: usize = 4;
 
 pub(crate) struct BulkRemovals {
     concurrent_max: usize,
-    queues: Mutex<HashMap<(TenantId, Shape), Arc<Semaphore>>>,
+    queues: Mutex<HashMap<Queue, Arc<Semaphore>>>,
 }
+
+/// Guarded removals have their own queues, so that no other waits for a guard.
+type Queue = (TenantId, Shape, bool);
 
 #[derive(PartialEq, Eq, Hash)]
 struct Shape {
@@ -39,7 +42,8 @@ struct Shape {
 impl crate::facets::Writes<'_> {
     /// Waits until a write may be authorized and proposed. The turn of a bulk removal lasts until the result is dropped.
     pub async fn turn(self, write: &WriteRequest, deadline: Instant) -> Option<OwnedSemaphorePermit> {
-        self.node.bulk_removals.turn(&write.tenant, write.proposal.command(), deadline).await
+        let is_guarded = Guards::among(&write.preconditions).is_some();
+        self.node.bulk_removals.turn(&write.tenant, write.proposal.command(), is_guarded, deadline).await
     }
 }
 
@@ -48,18 +52,24 @@ impl BulkRemovals {
         Self { concurrent_max: writers.shared / SLOTS_PER_REMOVAL, queues: Mutex::default() }
     }
 
-    async fn turn(&self, tenant: &TenantId, command: &Command, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+    async fn turn(
+        &self,
+        tenant: &TenantId,
+        command: &Command,
+        is_guarded: bool,
+        deadline: Instant,
+    ) -> Option<OwnedSemaphorePermit> {
         // Removals in `system` revoke the callers of all tenants.
         let shape = Shape::of(command).filter(|_| *tenant != TenantId::system())?;
         let wait = (deadline.saturating_duration_since(Instant::now()) / 2).min(WAIT_MAX);
-        tokio::time::timeout(wait, self.queue(tenant, shape).acquire_owned()).await.ok()?.ok()
+        tokio::time::timeout(wait, self.queue((tenant.clone(), shape, is_guarded)).acquire_owned()).await.ok()?.ok()
     }
 
-    fn queue(&self, tenant: &TenantId, shape: Shape) -> Arc<Semaphore> {
+    fn queue(&self, queue: Queue) -> Arc<Semaphore> {
         let mut queues = self.queues.lock().expect("INVARIANT: nothing panics while holding the queues");
         queues.retain(|_, queue| Arc::strong_count(queue) > 1);
         let new = || Arc::new(Semaphore::new(self.concurrent_max));
-        Arc::clone(queues.entry((tenant.clone(), shape)).or_insert_with(new))
+        Arc::clone(queues.entry(queue).or_insert_with(new))
     }
 }
 
@@ -110,14 +120,15 @@ mod tests {
         let [busy, other]: [TenantId; 2] = ["busy", "other"].map(|name| name.parse().unwrap());
         let deadline = Instant::now() + Duration::from_secs(2);
         let folder = delete("folder:f");
-        let first = removals.turn(&busy, &folder, deadline).await.unwrap();
-        let mut second = Box::pin(removals.turn(&busy, &folder, deadline));
+        let first = removals.turn(&busy, &folder, false, deadline).await.unwrap();
+        let mut second = Box::pin(removals.turn(&busy, &folder, false, deadline));
         assert!((&mut second).now_or_never().is_none());
-        assert!(removals.turn(&other, &folder, deadline).now_or_never().is_some());
-        assert!(removals.turn(&busy, &delete("user:eve"), deadline).now_or_never().is_some());
+        assert!(removals.turn(&other, &folder, false, deadline).now_or_never().is_some());
+        assert!(removals.turn(&busy, &delete("user:eve"), false, deadline).now_or_never().is_some());
+        assert!(removals.turn(&busy, &folder, true, deadline).now_or_never().is_some());
         drop(first);
         let _held = second.await.unwrap();
-        assert!(removals.turn(&busy, &folder, deadline).await.is_none());
+        assert!(removals.turn(&busy, &folder, false, deadline).await.is_none());
         assert_eq!(deadline - Instant::now(), Duration::from_secs(1));
         assert_eq!(removals.queues.lock().unwrap().len(), 1, "unused queues are dropped");
     }

@@ -11,7 +11,7 @@ use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::command::{Adds, QuotaClass, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Command, Operation, Outcome, Output, Proposal, Refusal, RefusalKind, shard};
+use portcullis_machine::{Command, Guards, Operation, Outcome, Output, Proposal, Refusal, RefusalKind, shard};
 use portcullis_model::{Actor, NodeId, Revision, Subject, TenantId, Verified, limit};
 use portcullis_storage::codec;
 use tokio::time::Instant;
@@ -24,6 +24,7 @@ use crate::shards::{ShardError, Unconfirmed};
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{Cost, Overloaded, Priority, SlotLimits};
+use crate::write::guards::UNDECIDED_WAIT;
 use crate::write::permits::{Permits, Proposing};
 use crate::write::write_budget::SMALL_WRITE_BYTES_MAX;
 use crate::write::write_request::WriteRequest;
@@ -132,6 +133,11 @@ pub enum WriteError {
         "concurrent changes invalidated the caller's rights, or the data that the write relies on: retry the request"
     )]
     RightsChanging,
+    /// A guard stayed undecided until the deadline. Nothing was changed; a retry is safe.
+    #[error(
+        "a guard kept depending on pending writes, on access that is about to expire, or on an unconfirmed time: retry the request"
+    )]
+    GuardChanging,
     /// The caller's rights could not be tested on a fresh state. Nothing was changed; a retry is safe.
     #[error(transparent)]
     Unproven(Box<ViewError>),
@@ -169,6 +175,8 @@ enum Attempt {
     Done(Proposed),
     /// It was not proposed, and may be tried again.
     NotProposed,
+    /// Likewise, because of a guard. The leader has already waited.
+    Undecided,
     Unknown(String),
     Failed(WriteError),
 }
@@ -249,6 +257,7 @@ impl<'n> Writes<'n> {
         }
         let mut unknown = None;
         loop {
+            let begun = Instant::now();
             match self.attempt(&write_request, deadline).await {
                 Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
                     if waits_for_shards {
@@ -272,6 +281,11 @@ impl<'n> Writes<'n> {
                 // An earlier attempt with an unknown outcome may still have been applied.
                 Attempt::Failed(error) => return Err(unknown.map_or(error, WriteError::Unknown)),
                 Attempt::NotProposed => {}
+                // An attempt that the deadline interrupts would have an unknown outcome.
+                Attempt::Undecided if Instant::now() + 2 * begun.elapsed().max(UNDECIDED_WAIT) >= deadline => {
+                    return Err(unknown.map_or(WriteError::GuardChanging, WriteError::Unknown));
+                }
+                Attempt::Undecided => continue,
                 Attempt::Unknown(why) if write_request.idempotency_key.is_none() => {
                     return Err(WriteError::Unknown(why));
                 }
@@ -441,7 +455,12 @@ impl<'n> Writes<'n> {
             write_request.stamp(version, clock, self.node.process.entropy.bytes(), self.node.process.entropy.bytes());
         self.node.process.points.wait(Point::WriteBeforePropose).await;
         let proposing = Proposing::new(self.node, permits);
-        let proposed = self.replicate(&envelope, ack, taken_by, &|index| proposing.hold_until_visible(index)).await;
+        let proposed = if Guards::among(&envelope.preconditions).is_some() {
+            // Boxed so that it does not enlarge the future of every write.
+            Box::pin(self.replicate_guarded(envelope, ack, taken_by, &proposing)).await
+        } else {
+            self.replicate(&envelope, ack, taken_by, None, &|index| proposing.hold_until_visible(index)).await
+        };
         // The write delays later ones until it is visible, even though it is acknowledged earlier.
         if let Ok(Proposed { reply, acked: Acked::Quorum }) = &proposed {
             proposing.hold_until_visible(reply.revision.0);
@@ -456,6 +475,7 @@ impl<'n> Writes<'n> {
                 Answer::Wrote(proposed)
             }
             Err(ProposeError::NotLeader { .. }) => Answer::NotLeader,
+            Err(ProposeError::Outdated) => Answer::Undecided,
             // On a stopping node it is also unknown whether the entry is in the log.
             Err(ProposeError::Unknown | ProposeError::Stopped) => Answer::Unknown,
         }
@@ -535,6 +555,7 @@ fn attempt(answer: Answer) -> Attempt {
     match answer {
         Answer::Wrote(proposed) => Attempt::Done(proposed),
         Answer::NotLeader => Attempt::NotProposed,
+        Answer::Undecided => Attempt::Undecided,
         Answer::Unknown => Attempt::Unknown("the leader changed while the write was in flight".to_owned()),
         Answer::Failed(why) => Attempt::Failed(WriteError::Failed(why)),
         Answer::LowDisk(low) => Attempt::Failed(WriteError::LowDisk(low)),

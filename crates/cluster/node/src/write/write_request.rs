@@ -111,6 +111,7 @@ impl WriteRequest {
             Precondition::HoldingsSince(..) => since::HOLDINGS,
             Precondition::TokenGroups(_) => since::ADMISSION,
             Precondition::AgentUser(_) => since::AGENT_USERS,
+            Precondition::Guards(_) => since::GUARDS,
             Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
             Precondition::Observed(observed) if matches!(observed.fact, Fact::CustomRoles(_)) => since::CUSTOM_ROLES,
             Precondition::Observed(_) | Precondition::TenantCreatedBy(_) => since::OBSERVED_FACTS,
@@ -172,9 +173,9 @@ impl WriteRequest {
         if matches!(self.proposal.command(), Command::RaiseAlert(_)) {
             return ALERT_DIGEST;
         }
-        // The preconditions that the service adds are not part of the request.
-        let preconditions: Vec<&Precondition> =
-            self.preconditions.iter().filter(|precondition| precondition.target().is_some()).collect();
+        // The preconditions that the service adds are not part of the request. Guards have no verdict yet.
+        let is_given = |it: &&Precondition| it.target().is_some() || matches!(it, Precondition::Guards(_));
+        let preconditions: Vec<&Precondition> = self.preconditions.iter().filter(is_given).collect();
         // Once a shard's tenant is released, a repetition of its deletion reaches the root, and must find this record.
         let unclaimed = if let Command::Shard(step) = self.proposal.command()
             && let ShardCommand::ReleaseTenant(release) = &**step

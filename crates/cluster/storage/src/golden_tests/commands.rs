@@ -14,7 +14,9 @@ use portcullis_machine::command::{
     RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases,
     StartGrants, Succession, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
-use portcullis_machine::{Command, Fact, Idempotency, Observed, Precondition, Target};
+use portcullis_machine::{
+    Command, Fact, FailedGuard, GuardResult, GuardVerdict, Guards, Idempotency, Observed, Precondition, Target,
+};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
 
 use super::{GoldenFile, lock, relationship, role, scope, subject, tenant, tuple};
@@ -299,7 +301,12 @@ pub(super) fn precondition_after(previous: Option<&Precondition>) -> Option<Prec
             subject: "user:a".parse().unwrap(),
             groups: vec!["group:g".parse().unwrap()],
         }))),
-        Some(Precondition::AgentUser(_)) => None,
+        Some(Precondition::AgentUser(_)) => {
+            let checks = vec![r#"user:a view document:d {"n":1}"#.parse().unwrap()];
+            let failed = FailedGuard { position: 0, result: GuardResult::Denied };
+            Some(Precondition::Guards(Box::new(Guards { checks, verdict: GuardVerdict::Refused(failed) })))
+        }
+        Some(Precondition::Guards(_)) => None,
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use portcullis_lease::ParametersError;
 use portcullis_machine::command::{CreateRole, Initialise};
 use portcullis_machine::memory::Memory;
-use portcullis_machine::{Command, Precondition, Refusal, apply, witnessed};
+use portcullis_machine::{Command, GuardResult, GuardVerdict, Precondition, Refusal, apply, witnessed};
 use portcullis_model::{ClusterId, Fingerprint, GrantId, JoinTokenId, NodeId, Revision, RoleId, TenantId, Timestamp};
 
 use super::{GoldenFile, commands, envelope, lock, relationship, role, scope, tenant, tuple};
@@ -15,6 +15,8 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.chain("Witnessed/Refusal", witnessed_after);
     frozen.chain("Configuration/Refusal", configuration_after);
     frozen.chain("ParametersError", parameters_after);
+    frozen.value("GuardVerdict", &[GuardVerdict::Unevaluated, GuardVerdict::Allowed]);
+    frozen.value("GuardResult", &[GuardResult::Denied, GuardResult::Conditional, GuardResult::Failed("R".to_owned())]);
     let mut precondition = commands::precondition_after(None);
     while let Some(one) = precondition {
         precondition = commands::precondition_after(Some(&one));
@@ -22,6 +24,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
             Precondition::Exists(_) => "Expected::Exists",
             Precondition::Missing(_) => "Expected::Missing",
             Precondition::At(..) => "Expected::At",
+            Precondition::Guards(_) => "Expected::Allows",
             // These preconditions fail with their own refusal variants.
             Precondition::OnlyAdds
             | Precondition::RightsSince(_)

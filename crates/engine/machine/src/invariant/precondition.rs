@@ -4,7 +4,7 @@ use portcullis_model::{GrantId, RelationshipFilter, Revision, RoleId, TenantId, 
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Stop};
-use crate::{Command, NotSuspended, Observed, Refusal, State};
+use crate::{Command, FailedGuard, Guards, NotSuspended, Observed, Refusal, State};
 
 /// A condition on the state. A command whose conditions do not all hold is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub enum Precondition {
     TokenGroups(Vec<portcullis_model::Object>),
     /// The user who delegated the caller's token. It travels like the groups, and only ever restricts the caller.
     AgentUser(Box<crate::Party>),
+    /// Checks that the leader has evaluated for the revision just before this entry.
+    Guards(Box<Guards>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +58,8 @@ pub enum Expected {
     },
     /// That it was last changed at a revision, although the target has no revisions.
     Unversioned,
+    /// That a guard allows.
+    Allows(FailedGuard),
 }
 
 impl std::fmt::Display for Expected {
@@ -68,12 +72,13 @@ impl std::fmt::Display for Expected {
             }
             Self::At { expected, actual: None } => write!(f, "does not exist, but was expected at revision {expected}"),
             Self::Unversioned => f.write_str("has no revision: require that it exists, or that none does"),
+            Self::Allows(failed) => failed.fmt(f),
         }
     }
 }
 
 impl Precondition {
-    /// Returns what the precondition is about, if it is one that a caller can state.
+    /// Returns what the precondition is about, if a caller can state it and it is no guard.
     pub fn target(&self) -> Option<&Target> {
         match self {
             Self::Exists(target) | Self::Missing(target) | Self::At(target, _) => Some(target),
@@ -84,7 +89,8 @@ impl Precondition {
             | Self::Observed(_)
             | Self::TenantCreatedBy(_)
             | Self::TokenGroups(_)
-            | Self::AgentUser(_) => None,
+            | Self::AgentUser(_)
+            | Self::Guards(_) => None,
         }
     }
 
@@ -100,7 +106,8 @@ impl Precondition {
             | Self::RightsSince(_)
             | Self::TenantCreatedBy(_)
             | Self::TokenGroups(_)
-            | Self::AgentUser(_) => None,
+            | Self::AgentUser(_)
+            | Self::Guards(_) => None,
         }
     }
 
@@ -108,6 +115,7 @@ impl Precondition {
         let Context { state, tenant, .. } = *context;
         let (target, expected) = match self {
             Self::TokenGroups(_) | Self::AgentUser(_) => return Ok(()),
+            Self::Guards(guards) => return guards.check(state),
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
             Self::RightsSince(authorized_at) => return check_reduced(state.rights_reduced()?, *authorized_at),
             Self::NotSuspended(condition) => return condition.check(context),

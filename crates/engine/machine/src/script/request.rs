@@ -19,7 +19,10 @@ use crate::command::{
     SetHistoryRetention, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update,
     WitnessHead, WriteRelationships, WriteRoutes, WriteSchema,
 };
-use crate::{Command, Envelope, Fact, Idempotency, Observed, Precondition, Target};
+use crate::{
+    Command, Envelope, Fact, FailedGuard, GuardResult, GuardVerdict, Guards, Idempotency, Observed, Precondition,
+    Target,
+};
 
 /// Settings for a single command.
 #[derive(Default)]
@@ -231,6 +234,17 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
         ["agent-user", user, groups @ ..] => {
             let groups = groups.iter().map(|group| group.parse()).collect::<Result<_, _>>()?;
             return Ok(Precondition::AgentUser(Box::new(crate::Party { subject: user.parse()?, groups })));
+        }
+        ["guard", verdict, guard @ ..] => {
+            let refused = |result| GuardVerdict::Refused(FailedGuard { position: 0, result });
+            let verdict = match *verdict {
+                "allowed" => GuardVerdict::Allowed,
+                "denied" => refused(GuardResult::Denied),
+                "unevaluated" => GuardVerdict::Unevaluated,
+                _ => return Err(LineError::Unclear),
+            };
+            let checks = vec![guard.join(" ").parse().map_err(|_| LineError::Unclear)?];
+            return Ok(Precondition::Guards(Box::new(Guards { checks, verdict })));
         }
         ["tenant-created-by", revision] => return Ok(Precondition::TenantCreatedBy(Revision(number(revision)?))),
         ["observed", tenant, words @ ..] => {

@@ -15,7 +15,7 @@ use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{Budget, DependencySet};
 use portcullis_lease::Fault;
 use portcullis_machine::{Effect, StrictHolders, Touch};
-use portcullis_model::{Object, Revision, TupleFilter, limit};
+use portcullis_model::{GrantFilter, Object, Revision, Subject, SubjectFilter, TupleFilter, Which, limit};
 use portcullis_storage::state::Stored;
 use tokio::time::Instant;
 
@@ -224,18 +224,24 @@ impl Checks<'_> {
 /// Returns whether an entry after the watermark may change data in the dependency set, or extend the set.
 fn may_affect(view: &View, counted: ReadWatermark, request: &Request, dependencies: &DependencySet) -> bool {
     let is_strict = view.state.resident.tenant(&request.tenant).is_none_or(|index| index.has_strict_roles());
-    view.may_touch(counted, &request.tenant, &|touch, is_removed| {
-        let may_end_grants = match touch.strict_holders() {
-            StrictHolders::None => false,
-            StrictHolders::One(holder) => dependencies.holds(holder),
-            StrictHolders::All => true,
-        };
-        (is_strict && is_removed && may_end_grants) || is_related(touch, is_removed, dependencies)
-    })
+    view.may_touch(counted, &request.tenant, &|touch, is_removed| affects(touch, is_removed, dependencies, is_strict))
+}
+
+/// Like [`is_related`], and includes the grants that end with a removal in a tenant with strict entitlements.
+pub(crate) fn affects(touch: &Touch, is_removed: bool, dependencies: &DependencySet, is_strict: bool) -> bool {
+    let may_end_grants = match touch.strict_holders() {
+        StrictHolders::None => false,
+        StrictHolders::One(holder) => dependencies.holds(holder),
+        StrictHolders::All => true,
+    };
+    (is_strict && is_removed && may_end_grants) || is_related(touch, is_removed, dependencies)
 }
 
 /// Returns whether adding or removing an item may change data in the dependency set, or extend the set.
 pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &DependencySet) -> bool {
+    if is_removed && selected_subject(touch).is_some_and(|subject| !dependencies.holds(&subject)) {
+        return false;
+    }
     match touch {
         Touch::Relationship(_, relationship) | Touch::NewRelationship(_, relationship) => {
             dependencies.holds(&relationship.resource)
@@ -261,5 +267,22 @@ pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &Depende
         | Touch::UsersetGrants(..)
         | Touch::RequestedGrants(_)
         | Touch::StrictGrants(_) => true,
+    }
+}
+
+/// Returns the object that is the subject of every row that a filter selects. A dependency set has the subjects of all its rows.
+#[expect(clippy::wildcard_enum_match_arm, reason = "any other item is judged by itself")]
+fn selected_subject(touch: &Touch) -> Option<Object> {
+    match touch {
+        Touch::Relationships(
+            _,
+            TupleFilter { subject: Some(SubjectFilter { object_type, which: Some(Which::One(key)), .. }), .. },
+        ) => Some(Object { object_type: object_type.clone(), key: key.clone() }),
+        Touch::Grants(
+            _,
+            GrantFilter { subject: Some(Subject::Object(object) | Subject::Userset { object, .. }), .. },
+        )
+        | Touch::UsersetGrants(_, object) => Some(object.clone()),
+        _ => None,
     }
 }
