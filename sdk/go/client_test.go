@@ -315,3 +315,23 @@ func TestEmptyFieldsKeepTheirReleasedMeaning(t *testing.T) {
 	filter := portcullis.Filter{ResourceType: "document", Subject: ""}
 	equal(t, must(client.DeleteRelationships(ctx, filter, portcullis.WithIdempotencyKey("")))(t).Deleted, 2)
 }
+
+func TestAGuardDecidesItsWrite(t *testing.T) {
+	client := withSchema(t, `document:a#viewer@user:ann[office:{"zone":"eu"}]`)
+	share := func(check portcullis.Check) error {
+		updates := portcullis.Updates{Create: []portcullis.Relationship{"document:a#viewer@user:bob"}}
+		_, err := client.WriteRelationships(t.Context(), updates, portcullis.OnlyIf(check))
+		return err
+	}
+	check := portcullis.Check{Subject: "user:ann", Permission: "view", Resource: "document:a"}
+	if err := share(check); portcullis.Reason(err) != "PRECONDITION_FAILED" {
+		t.Errorf("a conditional guard: %v", err)
+	}
+	if err := share(portcullis.Check{Subject: "user:ann", Permission: "view", Resource: "document:a#view@user:x"}); !errors.Is(err, portcullis.ErrInvalid) {
+		t.Errorf("a malformed guard: %v", err)
+	}
+	check.Context = map[string]any{"here": "eu"}
+	if err := share(check); err != nil {
+		t.Error(err)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -69,6 +70,11 @@ func prepare(request any, defaultTenant string) (message proto.Message, tenant s
 	if write, ok := request.(writeRequest); ok {
 		if err := refuseEmpty("idempotency key", write.GetOptions().GetIdempotencyKey()); err != nil {
 			return nil, "", err
+		}
+		for _, precondition := range write.GetOptions().GetPreconditions() {
+			if problem, found := strings.CutPrefix(precondition.GetGrant(), malformedGuard); found {
+				return nil, "", invalid("%s", problem)
+			}
 		}
 	}
 	fields := original.ProtoReflect().New()

@@ -3,6 +3,8 @@ package portcullis
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -38,6 +40,28 @@ func WithPreconditions(preconditions ...*pb.Precondition) WriteOption {
 	return func(options *pb.WriteOptions) {
 		options.Preconditions = append(options.Preconditions, preconditions...)
 	}
+}
+
+// malformedGuard precedes the problem of a guard that cannot be sent. It is not UTF-8, so no request can carry it.
+const malformedGuard = "\xffguard"
+
+// OnlyIf makes the write fail with `PRECONDITION_FAILED` unless the check allows at the revision just before the write.
+// It may be given several times.
+func OnlyIf(check Check) WriteOption {
+	guard := fmt.Sprintf("check:%s#%s@%s", check.Resource, check.Permission, check.Subject)
+	encoded, err := encodeContext(check.Context)
+	switch {
+	case err != nil:
+		guard = malformedGuard + "the context of a guard is not JSON"
+	// A separator in a name would make it another check.
+	case strings.Contains(guard, " ") || strings.Contains(string(check.Resource), "#") || strings.Contains(check.Permission, "@"):
+		guard = fmt.Sprintf("%s`%s %s %s` is not a check: escape its IDs", malformedGuard, check.Subject, check.Permission, check.Resource)
+	case encoded != "":
+		guard += " " + encoded
+	}
+	return WithPreconditions(&pb.Precondition{
+		Target: &pb.Precondition_Grant{Grant: guard}, Expectation: pb.Precondition_EXPECTATION_EXISTS,
+	})
 }
 
 func writeOptions(options []WriteOption) *pb.WriteOptions {

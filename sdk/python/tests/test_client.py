@@ -49,6 +49,20 @@ def test_write_options_and_consistency_reach_the_node(client, documents):
     assert refused.value.reason == "PRECONDITION_FAILED"
 
 
+def test_a_guard_decides_its_write(client):
+    client.write_relationships(touch=[CONDITIONAL])
+    share = ["document:b#viewer@user:bob"]
+    alice = Check("user:alice", "view", "document:b")
+    with pytest.raises(RefusedError, match="is conditional"):
+        client.write_relationships(touch=share, only_if=alice)
+    for malformed in [None, [], "user:alice view document:b", alice._replace(resource="document:b#view@user:x {")]:
+        with pytest.raises(UsageError):
+            client.write_relationships(touch=share, only_if=malformed)
+    assert not client.is_allowed("user:bob", "view", "document:b")
+    client.write_relationships(touch=share, only_if=[alice._replace(context={"at": datetime.now(UTC)})])
+    assert client.is_allowed("user:bob", "view", "document:b")
+
+
 def test_a_grant_has_the_given_period(client):
     client.create_role("reader", ["document#view"])
     start = datetime(2090, 1, 1, tzinfo=UTC)

@@ -39,6 +39,7 @@ import {
   type BatchOptions,
   type CallOptions,
   CHECK_OPTIONS,
+  type Check,
   type CheckOptions,
   type Context,
   LOOKUP_OPTIONS,
@@ -63,13 +64,6 @@ const warnOfUndefinedScope = deprecate(
   () => undefined,
   "portcullis: `within: undefined` sets no limit, and is deprecated: give a value, or leave it out",
 );
-
-export interface Check {
-  subject: string;
-  permission: string;
-  resource: string;
-  context?: Context;
-}
 
 export interface FoundResource {
   /** Such as `document:plan`. `parseObjectRef` returns its ID. */

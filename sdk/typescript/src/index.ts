@@ -2,7 +2,6 @@ export { Code } from "@connectrpc/connect";
 export { Client } from "./client.js";
 export type {
   AccessRequestOptions,
-  Check,
   FoundResource,
   FoundSubject,
   GrantOptions,
@@ -25,6 +24,7 @@ export type { ClientOptions } from "./options.js";
 export type {
   BatchOptions,
   CallOptions,
+  Check,
   CheckOptions,
   Consistency,
   Context,

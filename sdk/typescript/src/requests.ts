@@ -28,6 +28,13 @@ export interface ReadOptions extends CallOptions {
 /** The parameters of caveats. They are sent as JSON. */
 export type Context = Readonly<Record<string, unknown>>;
 
+export interface Check {
+  subject: string;
+  permission: string;
+  resource: string;
+  context?: Context;
+}
+
 export interface BatchOptions extends ReadOptions {
   /**
    * Up to 100 contextual relationships, which hold for this call only, such as the groups in a user's token. Giving any
@@ -48,6 +55,8 @@ export interface LookupOptions extends CheckOptions {
 }
 
 export interface WriteOptions extends CallOptions {
+  /** The write commits only if these checks allow at the revision just before its own. */
+  onlyIf?: Check | readonly Check[];
   /** The reason for the change record. */
   reason?: string;
   /** Identifies the write across calls. By default, a key is generated that covers only this call's retries. */
@@ -72,7 +81,7 @@ export const READ_OPTIONS = ["signal", "consistency"] as const;
 export const BATCH_OPTIONS = [...READ_OPTIONS, "relationships"] as const;
 export const CHECK_OPTIONS = [...BATCH_OPTIONS, "context"] as const;
 export const LOOKUP_OPTIONS = [...CHECK_OPTIONS, "strict", "includeConditional"] as const;
-export const WRITE_OPTIONS = ["signal", "reason", "idempotencyKey", "preconditions", "metadata"] as const;
+export const WRITE_OPTIONS = ["signal", "onlyIf", "reason", "idempotencyKey", "preconditions", "metadata"] as const;
 
 export function toConsistency(consistency: Consistency | undefined): common.Consistency | undefined {
   return consistency === undefined ? undefined : create(common.ConsistencySchema, { mode: toMode(consistency) });
@@ -99,12 +108,29 @@ export function toRelationships({ relationships = [] }: BatchOptions): string[] 
   return list("relationships", relationships);
 }
 
-export function toWriteOptions({ reason, idempotencyKey, preconditions, metadata }: WriteOptions): common.WriteOptions {
+export function toWriteOptions(options: WriteOptions): common.WriteOptions {
+  const { onlyIf, reason, idempotencyKey, preconditions, metadata } = options;
+  const guards = onlyIf ? [onlyIf].flat() : [];
+  // A guard that is `undefined` by mistake must not leave the write unguarded.
+  if ("onlyIf" in options && guards.length === 0) throw usage("`onlyIf` must be a check, or an array that is not empty");
   return create(common.WriteOptionsSchema, {
     reason,
     idempotencyKey: optionalText("idempotencyKey", idempotencyKey),
-    preconditions: preconditions?.slice(),
+    preconditions: [...guards.map(toGuard), ...(preconditions ?? [])],
     metadata: toJson("metadata", metadata),
+  });
+}
+
+function toGuard(check: Check): common.Precondition {
+  known(check, ["subject", "permission", "resource", "context"]);
+  const { subject, permission, resource, context } = check;
+  const guard = `check:${text("resource", resource)}#${text("permission", permission)}@${text("subject", subject)}`;
+  // A separator in a name would make it another check.
+  if (guard.includes(" ") || resource.includes("#") || permission.includes("@"))
+    throw usage(`\`${subject} ${permission} ${resource}\` is not a check: escape its IDs with \`objectRef\``);
+  return create(common.PreconditionSchema, {
+    target: { case: "grant", value: context ? `${guard} ${toJson("context", context)}` : guard },
+    expectation: common.Precondition_Expectation.EXISTS,
   });
 }
 

@@ -38,6 +38,18 @@ test("a grant allows until it is revoked, and only in its tenant", async (t) => 
   assert.equal(await client.isAllowed("user:a", "view", "document:d"), false);
 });
 
+test("a guard decides its write", async (t) => {
+  const client = await tenantWith(t, "document:d#viewer@user:a[at_office]");
+  const share = (onlyIf) => client.writeRelationships({ touch: ["document:d#viewer@user:b"] }, { onlyIf });
+  const check = { subject: "user:a", permission: "view", resource: "document:d" };
+  await assert.rejects(share(check), { reason: "PRECONDITION_FAILED" });
+  for (const malformed of [undefined, [], "user:a view document:d", { ...check, resource: "document:d#view@user:x" }])
+    await assert.rejects(share(malformed), { kind: "usage" });
+  assert.equal(await client.isAllowed("user:b", "view", "document:d"), false);
+  await share([{ ...check, context: { ip: "office" } }]);
+  assert.equal(await client.isAllowed("user:b", "view", "document:d"), true);
+});
+
 test("conditional results are not allowed, and are listed only on request", async (t) => {
   const client = await tenantWith(t, "document:d#viewer@user:a[at_office]");
   assert.equal(await client.isAllowed("user:a", "view", "document:d"), false);

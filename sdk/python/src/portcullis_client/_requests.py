@@ -33,7 +33,7 @@ Selector = str | EllipsisType | None
 
 
 class Check(NamedTuple):
-    """One check of a batch. `context` has the parameters of caveats."""
+    """One check of a batch, or a guard. `context` has the parameters of caveats."""
 
     subject: str
     permission: str
@@ -42,8 +42,12 @@ class Check(NamedTuple):
 
 
 class WriteOptions(TypedDict, total=False):
-    """The keyword arguments of every write. Without `idempotency_key`, the client makes one for this call's retries."""
+    """The keyword arguments of every write. Without `idempotency_key`, the client makes one for this call's retries.
 
+    With `only_if`, the write commits only if those checks allow at the revision just before its own.
+    """
+
+    only_if: Check | Iterable[Check]
     reason: str
     idempotency_key: str
     preconditions: Iterable[common_pb2.Precondition]
@@ -283,15 +287,32 @@ def _item(subject: str, permission: str, resource: str, context: Json | None = N
 
 def _options(
     *,
+    only_if: Check | Iterable[Check] | EllipsisType = ...,
     reason: str = "",
     idempotency_key: str | None = None,
     preconditions: Iterable[common_pb2.Precondition] = (),
     metadata: Json | None = None,
 ) -> common_pb2.WriteOptions:
     key = unless_empty("idempotency_key", idempotency_key)
+    guards = () if only_if is ... else _guards(only_if)
     return common_pb2.WriteOptions(
-        reason=reason, idempotency_key=key, preconditions=preconditions, metadata=_json(metadata)
+        reason=reason, idempotency_key=key, preconditions=[*guards, *(preconditions or ())], metadata=_json(metadata)
     )
+
+
+def _guards(only_if: Check | Iterable[Check]) -> list[common_pb2.Precondition]:
+    checks = [only_if] if isinstance(only_if, Check) else list(only_if or ())
+    if not checks or not all(isinstance(each, Check) for each in checks):
+        raise UsageError("`only_if` must be a `Check`, or a list of them that is not empty")
+    guards = []
+    for subject, permission, resource, context in checks:
+        guard = f"check:{resource}#{permission}@{subject}"
+        # A separator in a name would make it another check.
+        if " " in guard or "#" in resource or "@" in permission:
+            raise UsageError(f"`{subject} {permission} {resource}` is not a check: escape its IDs with `object_ref`")
+        guard += f" {_json(context)}" if context else ""
+        guards.append(common_pb2.Precondition(grant=guard, expectation=common_pb2.Precondition.EXPECTATION_EXISTS))
+    return guards
 
 
 def _selected(name: str, value: Selector) -> str | None:
