@@ -11,6 +11,7 @@ pub mod audit;
 pub mod by_revision;
 pub mod exact;
 pub mod expiry;
+pub mod guards;
 pub mod keys;
 pub mod linearizable;
 pub mod liveness;
@@ -84,6 +85,8 @@ pub enum Rule {
     DenyAfterGrant,
     /// New content is never authorized by an older policy.
     NewEnemy,
+    /// A guarded write committed after its author had been removed.
+    GuardAfterRevoke,
     /// Transactions are strictly serializable.
     Serializable,
     /// Every value read was written.
@@ -136,13 +139,14 @@ pub enum Rule {
 
 impl Rule {
     /// All rules.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::AllowAfterRevoke,
         Self::AllowAfterDeny,
         Self::AllowBeforeGrant,
         Self::Linearizable,
         Self::DenyAfterGrant,
         Self::NewEnemy,
+        Self::GuardAfterRevoke,
         Self::Serializable,
         Self::NeverWritten,
         Self::Lost,
@@ -179,6 +183,7 @@ impl fmt::Display for Rule {
             Self::Linearizable => "a history that is not linearizable",
             Self::DenyAfterGrant => "a deny while the grant was in effect",
             Self::NewEnemy => "new content authorized by an old policy",
+            Self::GuardAfterRevoke => "a guarded write after its author's removal",
             Self::Serializable => "transactions that are not strictly serializable",
             Self::NeverWritten => "a read of a value that was never written",
             Self::Lost => "a lost acknowledged write",

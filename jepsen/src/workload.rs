@@ -11,6 +11,7 @@ pub mod backup;
 pub mod bulk;
 pub mod exact;
 pub mod expiry;
+pub mod guards;
 pub mod keys;
 pub mod new_enemy;
 pub mod retry;
@@ -105,6 +106,7 @@ pub const ALL: &[Kind] = &[
     revocation::LOCKS,
     keys::SHARD,
     revocation::OPENFGA,
+    guards::KIND,
 ];
 
 /// A workload instance for one run.

@@ -15,6 +15,7 @@ mod containers;
 mod drive;
 mod footprint;
 mod gateway;
+mod guards;
 mod join;
 mod json;
 mod lookups;
@@ -87,6 +88,7 @@ enum Group {
     Protocols,
     Writes,
     Bulk,
+    Guards,
     Mix,
     Roles,
     Watches,
@@ -173,6 +175,7 @@ async fn measure(group: Group, args: &Args, report: &mut Report) -> Result<()> {
         (Group::Shards, _) => report.add_all(shards::run(&args.portcullis).await?),
         (Group::Moves, _) => report.add_all(moves::run(args).await?),
         (Group::Aged, _) => report.add_all(aged::run(args).await?),
+        (Group::Guards, _) => Box::pin(guards::run(args, report)).await?,
         (Group::Join, _) => report.add_all(join::run(args).await?),
         (Group::Scale, _) => Box::pin(scale::run(args, report)).await?,
         (Group::Sync, _) => report.add_all(Box::pin(sync::run(args)).await?),
