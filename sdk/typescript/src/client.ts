@@ -41,7 +41,6 @@ import {
   CHECK_OPTIONS,
   type Check,
   type CheckOptions,
-  type Context,
   LOOKUP_OPTIONS,
   type LookupOptions,
   READ_OPTIONS,

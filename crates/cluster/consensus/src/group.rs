@@ -34,7 +34,6 @@ use crate::hold_off::ElectionHoldOff;
 use crate::leases::{LeaseMessage, LeaseStatus, Leases, Origin, Unsettled, View, backlog, drive};
 use crate::log_store::{self, LogStore, leased};
 use crate::lookahead::Announcements;
-use crate::membership::{self, MembershipError};
 use crate::network::Network;
 use crate::overtake::Overtaker;
 use crate::peer::{ReadIndexAnswer, Request, Response, Transfer, TransferAnswer};
@@ -453,31 +452,6 @@ impl Group {
     /// Whether the committed membership excludes a node.
     pub fn has_left(&self, node: NodeId) -> bool {
         status::has_left(&self.raft, node)
-    }
-
-    /// Initialises a group with this node as its only member.
-    pub fn initialise(&self, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { membership::initialise(&self.raft, self.me, peer).await }.boxed()
-    }
-
-    /// Adds a node as a learner. Leader only.
-    pub fn add_learner(&self, node: NodeId, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { membership::add_learner(&self.raft, node, peer).await }.boxed()
-    }
-
-    /// Promotes a learner to voter. Leader only.
-    pub fn promote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { membership::promote(&self.raft, node).await }.boxed()
-    }
-
-    /// Removes a member. Leader only.
-    pub fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { membership::remove(&self.raft, node).await }.boxed()
-    }
-
-    /// Starts a leadership transfer to a voter. Returns before the transfer completes.
-    pub fn transfer_leader(&self, to: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { self.raft.trigger().transfer_leader(to.0).await.map_err(|_| MembershipError::Stopped) }.boxed()
     }
 
     pub fn stop(&self) -> BoxFuture<'_, ()> {

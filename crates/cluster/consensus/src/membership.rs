@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use portcullis_model::NodeId;
 
+use crate::group::Group;
 use crate::state_machine::Raft;
 use crate::types::{Peer, Types};
 
@@ -31,6 +34,33 @@ pub enum MembershipError {
     Unknown,
     #[error("the node is stopping")]
     Stopped,
+}
+
+impl Group {
+    /// Initialises a group with this node as its only member.
+    pub fn initialise(&self, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { initialise(&self.raft, self.me, peer).await }.boxed()
+    }
+
+    /// Adds a node as a learner. Leader only.
+    pub fn add_learner(&self, node: NodeId, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { add_learner(&self.raft, node, peer).await }.boxed()
+    }
+
+    /// Promotes a learner to voter. Leader only.
+    pub fn promote(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { promote(&self.raft, node).await }.boxed()
+    }
+
+    /// Removes a member. Leader only.
+    pub fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { remove(&self.raft, node).await }.boxed()
+    }
+
+    /// Starts a leadership transfer to a voter. Returns before the transfer completes.
+    pub fn transfer_leader(&self, to: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { self.raft.trigger().transfer_leader(to.0).await.map_err(|_| MembershipError::Stopped) }.boxed()
+    }
 }
 
 /// Initialises a group with a single voter.

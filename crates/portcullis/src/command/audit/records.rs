@@ -412,6 +412,8 @@ fn print_whole(leaf: &Leaf, record: &Value, verification: Verification) {
     output::line(format!("revision {}, authenticated by: {}", leaf.revision, leaf.verified));
     if leaf.refused {
         output::line(format!("request: {}\nrefusal: {}", text(&record["request"]), text(&record["refusal"])));
+    } else if let Some(metadata) = record.pointer("/request/Annotated/metadata") {
+        output::line(format!("metadata: {}", text(metadata)));
     }
     let has_before = record["beforeRecorded"].as_bool().unwrap_or_default();
     for change in record["changes"].as_array().into_iter().flatten() {
