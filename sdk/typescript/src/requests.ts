@@ -112,7 +112,8 @@ export function toWriteOptions(options: WriteOptions): common.WriteOptions {
   const { onlyIf, reason, idempotencyKey, preconditions, metadata } = options;
   const guards = onlyIf ? [onlyIf].flat() : [];
   // A guard that is `undefined` by mistake must not leave the write unguarded.
-  if ("onlyIf" in options && guards.length === 0) throw usage("`onlyIf` must be a check, or an array that is not empty");
+  if ("onlyIf" in options && guards.length === 0)
+    throw usage("`onlyIf` must be a check, or an array that is not empty");
   return create(common.WriteOptionsSchema, {
     reason,
     idempotencyKey: optionalText("idempotencyKey", idempotencyKey),
