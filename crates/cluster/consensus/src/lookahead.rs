@@ -88,9 +88,9 @@ impl Announcements {
         while (is_blind || !lookahead.may_be_revoked(matters)) && is_recent() {
             let mut listed = lock(&self.0);
             if lock(&lookahead.inbox.entries).is_empty() || is_blind {
-                let sent = send(lookahead.view.mark().registered.epoch.0)?;
+                let result = send(lookahead.view.mark().registered.epoch.0)?;
                 listed.add(proposing);
-                return Some(sent);
+                return Some(result);
             }
         }
         None
