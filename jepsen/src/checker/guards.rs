@@ -15,9 +15,13 @@ fn analyse(history: &History) -> Findings {
         Err(foreign) => return unreadable(&foreign),
     };
     let mut pairs: BTreeMap<u64, Vec<&Event>> = BTreeMap::new();
+    let mut removals = BTreeMap::new();
     for told in &events {
-        let ClientAction::RemoveOther { key, .. } = told.deed;
+        let ClientAction::RemoveOther { key, by } = told.deed else { continue };
         pairs.entry(key).or_default().push(told.event);
+        if told.answer.is_some() {
+            removals.insert((key, by ^ 1), told.event);
+        }
     }
     let is_done = |event: &&&Event| matches!(event.came, EventOutcome::Ok { .. });
     let is_denied =
@@ -29,6 +33,13 @@ fn analyse(history: &History) -> Findings {
             (_, 2) => findings.violations.push(about(Rule::DenyAfterGrant, pair)),
             (1, 1) => decided += 1,
             _ => {}
+        }
+    }
+    for told in events.iter().filter(|told| told.answer == Some(Some(true))) {
+        if let ClientAction::Look { key, who } = told.deed
+            && let Some(removal) = removals.get(&(key, who)).filter(|it| it.completed_us < told.event.invoked_us)
+        {
+            findings.violations.push(about(Rule::AllowAfterRevoke, &[removal, told.event]));
         }
     }
     if decided == 0 {

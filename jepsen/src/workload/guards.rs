@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use portcullis_client::{Guard, only_if, v1};
+use portcullis_client::{Client, Guard, only_if, v1};
+use rand::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::{Kind, Workload};
-use crate::messages::{create_role, grant, revision};
+use crate::messages::{create_role, grant, may_view, revision};
 use crate::traffic::{Connections, SharedState, Worker};
 use crate::{checker, history, outcome};
 
@@ -32,18 +33,28 @@ pub enum ClientAction {
         /// The author: 0 or 1.
         by: u8,
     },
+    /// Checks whether an administrator still has access.
+    Look {
+        /// The document.
+        key: u64,
+        /// The administrator.
+        who: u8,
+    },
 }
 
 impl history::Request for ClientAction {
-    type Answer = ();
+    /// Whether the check was allowed; `None` for writes.
+    type Answer = Option<bool>;
 
     fn writes(&self) -> bool {
-        true
+        matches!(self, Self::RemoveOther { .. })
     }
 }
 
 /// The longest pause after a turn, in milliseconds.
 const PAUSE_MS: u64 = 20;
+/// The number of newest documents that are checked.
+const RECENT: u64 = 16;
 const ROLE: &str = "administrator";
 
 struct Guards {
@@ -52,6 +63,15 @@ struct Guards {
 }
 
 impl Guards {
+    async fn look(&self, client: u32, node: u64, at: &Client, age: u64) {
+        let key = self.next_key.load(Ordering::SeqCst).saturating_sub(age);
+        for who in [0, 1] {
+            let item = Some(may_view(&format!("user:{who}"), &format!("document:{key}")));
+            let call = async { outcome::decided(at.check(v1::CheckRequest { item, ..<_>::default() }).await) };
+            self.desk.ask(client, node, &ClientAction::Look { key, who }, call).await;
+        }
+    }
+
     async fn remove_other(&self, client: u32, at: Connections, key: u64, by: u8) {
         let guard: Guard = format!("user:{by} view document:{key}").parse().expect("INVARIANT: the names are valid");
         let options = Some(v1::WriteOptions { preconditions: vec![only_if(&guard)], ..<_>::default() });
@@ -69,6 +89,11 @@ impl Workload for Guards {
 
     fn turn<'a>(&'a self, worker: &'a mut Worker) -> BoxFuture<'a, ()> {
         async move {
+            if !self.desk.is_to_write(worker.id % 2 == 1) {
+                let own = worker.own();
+                self.look(worker.id, own.node, &own.check, worker.rng.random_range(1..=RECENT)).await;
+                return worker.pause(PAUSE_MS).await;
+            }
             let (key, at) = (self.next_key.fetch_add(1, Ordering::SeqCst), worker.any());
             let appoint =
                 |who| grant(&format!("g-{key}-{who}"), &format!("user:{who}"), ROLE, &format!("document:{key}"));
@@ -80,8 +105,7 @@ impl Workload for Guards {
         .boxed()
     }
 
-    /// The replies show all that the checker needs.
-    fn last_reads<'a>(&'a self, _: &'a Connections) -> BoxFuture<'a, ()> {
-        async {}.boxed()
+    fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()> {
+        join_all((1..=RECENT).map(|age| self.look(0, at.node, &at.last, age))).map(drop).boxed()
     }
 }
