@@ -22,7 +22,7 @@ pub(super) fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Pr
         let problem = format!("{} guards exceed the limit of {}: send fewer", checks.len(), limit::GUARDS_MAX);
         return Err(FieldError::new("options.preconditions", problem));
     }
-    // They come first, so that somebody who is denied learns nothing from the others.
+    // Guards come first, so that a denied caller learns nothing from the other preconditions.
     if !checks.is_empty() {
         preconditions.insert(0, Precondition::Guards(Box::new(Guards { checks, verdict: GuardVerdict::Unevaluated })));
     }

@@ -4,7 +4,8 @@
 //! entries do. If a proposal that may revoke it arrives meanwhile, it is repeated. A slow guard could lose that race for ever, so after
 //! a few rounds it gets its dependency set, and proposals outside that set are skipped.
 //!
-//! A refusal need only be right at some moment of the call, like a denied check. It is proposed too. `apply` looks for an idempotency record first, so a retry of "leave this group" gets its first success.
+//! A refusal need only be right at some moment of the call, like a denied check. It is proposed too, because `apply` looks for
+//! an idempotency record first, so a retry of "leave this group" gets its first success.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +43,7 @@ struct Evaluation {
     overlay: Option<Arc<PendingOverlay>>,
     clock: Clock,
     deadline: Instant,
-    /// The mutant that ignores a doubt.
+    /// The mutant that takes an undecided check for an allow.
     uses_upper_bound: bool,
 }
 
@@ -112,8 +113,12 @@ impl Writes<'_> {
             if !allows && faults.has(Fault::GuardRefusesEarly) {
                 envelope.idempotency = None;
             }
-            let dependencies =
-                if allows && overtaken >= PLAIN_ROUNDS { self.dependencies(evaluation).await } else { None };
+            let dependencies = if allows && overtaken >= PLAIN_ROUNDS {
+                drop(proposing.take());
+                self.dependencies(evaluation).await
+            } else {
+                None
+            };
             for precondition in &mut envelope.preconditions {
                 if let Precondition::Guards(guards) = precondition {
                     guards.verdict = verdict.clone();
