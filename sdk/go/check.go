@@ -102,6 +102,10 @@ func (c *Client) Check(ctx context.Context, check Check, options ...ReadOption) 
 }
 
 // CheckBatch evaluates up to 10,000 checks at one revision, and returns their results in the same order.
+//
+// If the checks only decide what to show, mark them so that their denials raise no alerts:
+//
+//	client.CheckBatch(metadata.AppendToOutgoingContext(ctx, "portcullis-purpose", "filter"), checks)
 func (c *Client) CheckBatch(ctx context.Context, checks []Check, options ...ReadOption) ([]BatchResult, error) {
 	var items []*pb.CheckItem
 	for _, check := range checks {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 )
 
 const (
@@ -184,7 +185,7 @@ func (s *rowScan[Row]) check(ctx context.Context, rows []Row) (RowPage[Row], err
 		}
 	}
 	results, err := withinQuota(ctx, s.wait, func() ([]BatchResult, error) {
-		return s.client.CheckBatch(ctx, checks, WithContextualRelationships(s.Relationships...))
+		return s.client.CheckBatch(markedAsFilter(ctx), checks, WithContextualRelationships(s.Relationships...))
 	})
 	if err != nil {
 		return RowPage[Row]{}, err
@@ -266,6 +267,16 @@ func withinQuota[Result any](ctx context.Context, wait *quotaWait, call func() (
 		case <-wait.pool.lifetime.Done():
 		}
 	}
+}
+
+// markedAsFilter replaces any purpose in the caller's metadata, so that the header has one value.
+func markedAsFilter(ctx context.Context) context.Context {
+	outgoing, ok := metadata.FromOutgoingContext(ctx)
+	if !ok {
+		outgoing = metadata.MD{}
+	}
+	outgoing.Set("portcullis-purpose", "filter")
+	return metadata.NewOutgoingContext(ctx, outgoing)
 }
 
 func appendID(ids []string, found FoundResource) ([]string, error) {

@@ -6,9 +6,13 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"portcullis.invalid/portcullis"
 	"portcullis.invalid/portcullis/portcullistest"
@@ -105,6 +109,39 @@ func TestTheContextAndRelationshipsReachEveryCallOfAList(t *testing.T) {
 	equal(t, must(portcullis.PermittedPage(t.Context(), client, request))(t).Rows, []int{800, 900})
 	contextual := portcullis.WithContextualRelationships(request.Relationships...)
 	equal(t, must(client.PermittedIDs(t.Context(), lookup, 2, contextual))(t), []string{rowID(800), rowID(900)})
+}
+
+func TestOnlyTheChecksOfAFilterAreMarked(t *testing.T) {
+	tenant, ctx := withSchema(t, shares("", 900)...).Tenant(), t.Context()
+	var calls []string
+	record := func(ctx context.Context, method string) {
+		outgoing, _ := metadata.FromOutgoingContext(ctx)
+		calls = append(calls, fmt.Sprint(path.Base(method), outgoing["portcullis-purpose"]))
+	}
+	unary := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, next grpc.UnaryInvoker, options ...grpc.CallOption) error {
+		record(ctx, method)
+		return next(ctx, method, request, response, conn, options...)
+	}
+	stream := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+		record(ctx, method)
+		return next(ctx, desc, conn, method, options...)
+	}
+	client := must(portcullis.New(portcullis.Options{
+		Endpoints: []string{portcullistest.Shared(t).Endpoint}, Timeout: time.Minute, MaxDecisionAge: time.Minute,
+		DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(unary), grpc.WithStreamInterceptor(stream)},
+	}))(t).ForTenant(tenant)
+	defer client.Close()
+	checks := []portcullis.Check{{Subject: "user:ann", Permission: "view", Resource: "document:a"}}
+	for batch, relationships := range map[string][]portcullis.Relationship{"BatchCheck": nil, "BatchCheckContextual": shares("", 800)} {
+		calls = nil
+		request, contextual := firstRows(5), portcullis.WithContextualRelationships(relationships...)
+		request.Relationships = relationships
+		must(portcullis.PermittedPage(ctx, client, request))(t)
+		must(client.CheckBatch(metadata.AppendToOutgoingContext(ctx, "portcullis-purpose", "filter"), checks, contextual))(t)
+		must(client.CheckBatch(ctx, checks, contextual))(t)
+		marked := batch + "[filter]"
+		equal(t, calls, []string{marked, "ListResources[]", marked, marked, batch + "[]"})
+	}
 }
 
 func TestAFailedCheckFailsThePageUnlessItIsHandled(t *testing.T) {

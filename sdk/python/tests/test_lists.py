@@ -1,10 +1,13 @@
 """`lists.test.js` and `lists_test.go` have the same cases. tests/interop/lists adds a database and concurrent writes."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 import pytest
 from portcullis_client import (
     AsyncClient,
+    Check,
     InvalidError,
     RefusedError,
     ResourceExhaustedError,
@@ -79,6 +82,36 @@ def test_the_context_and_relationships_reach_every_call(client):
     client.write_relationships(touch=shares([900], "[before]"))
     assert page(client, context=TIMES, relationships=iter(shares([800]))).rows == [800, 900]
     assert client.permitted_ids(*ANN, limit=2, context=TIMES, relationships=shares([800])) == [id_of(800), id_of(900)]
+
+
+@pytest.fixture
+def recorded(connect, documents, portcullis_node, portcullis_tenant):
+    """Yields a client behind a proxy, and the method and the purposes of each call that the proxy has received."""
+    calls = []
+
+    class Proxy(grpc.GenericRpcHandler):
+        def service(self, call):
+            purposes = [value for key, value in call.invocation_metadata if key == "portcullis-purpose"]
+            calls.append((call.method.rpartition("/")[2], *purposes))
+            return grpc.unary_stream_rpc_method_handler(lambda request, _: node.unary_stream(call.method)(request))
+
+    server = grpc.server(ThreadPoolExecutor(1), [Proxy()])
+    port = server.add_insecure_port("127.0.0.1:0")
+    with grpc.insecure_channel(portcullis_node.endpoint, [("grpc.enable_http_proxy", 0)]) as node:
+        server.start()
+        yield connect(f"127.0.0.1:{port}", tenant=portcullis_tenant), calls
+        server.stop(None).wait()
+
+
+@pytest.mark.parametrize(("relationships", "batch"), [([], "BatchCheck"), (shares([800]), "BatchCheckContextual")])
+def test_only_the_checks_of_a_filter_are_marked(recorded, documents, relationships, batch):
+    client, calls = recorded
+    documents.write_relationships(touch=shares([900]))
+    page(client, relationships=relationships)
+    checks = [Check("user:ann", "view", "document:a")]
+    client.check_batch(checks, relationships=relationships, purpose="filter")
+    client.check_batch(checks, relationships=relationships)
+    assert calls == [(batch, "filter"), ("ListResources",), (batch, "filter"), (batch, "filter"), (batch,)]
 
 
 def test_a_failed_check_fails_the_page_unless_it_is_handled(client):
@@ -180,6 +213,7 @@ def test_a_pseudonym_is_no_id(connect, fake_node):
         lambda client: page(client, scan_limit=-1),
         lambda client: page(client, id_of=lambda _: ""),
         lambda client: page(client, lambda _: range(COUNT)),
+        lambda client: client.check_batch([], purpose="list"),
         lambda client: client.permitted_ids(*ANN, limit=None),
         lambda client: client.permitted_ids(*ANN, limit=1, within=None),
     ],

@@ -36,11 +36,11 @@ import { lookUp, type Page, pageFields, pageOf, type PageOptions } from "./looku
 import { type ClientOptions, parseOptions } from "./options.js";
 import {
   BATCH_OPTIONS,
-  type BatchOptions,
   type CallOptions,
   CHECK_OPTIONS,
   type Check,
   type CheckOptions,
+  type DecisionsOptions,
   LOOKUP_OPTIONS,
   type LookupOptions,
   READ_OPTIONS,
@@ -50,6 +50,7 @@ import {
   toDuration,
   toFilter,
   toJson,
+  toPurposeHeader,
   toRelationships,
   toTimestamp,
   toWriteOptions,
@@ -191,8 +192,8 @@ export class Client {
   }
 
   /** Evaluates up to 10,000 checks at one revision, and returns their results in order. One may fail without the others. */
-  async getDecisions(checks: readonly Check[], options: BatchOptions = {}): Promise<(Decision | FailedCheck)[]> {
-    known(options, BATCH_OPTIONS);
+  async getDecisions(checks: readonly Check[], options: DecisionsOptions = {}): Promise<(Decision | FailedCheck)[]> {
+    known(options, [...BATCH_OPTIONS, "purpose"]);
     const items = list("checks", checks).map((check) => {
       known(check, ["subject", "permission", "resource", "context"]);
       const { subject, permission, resource, context } = check;
@@ -200,10 +201,16 @@ export class Client {
     });
     const consistency = toConsistency(options.consistency);
     const relationships = toRelationships(options);
+    const headers = toPurposeHeader(options.purpose);
     if (items.length === 0) return [];
     const { results, evaluation } = await (relationships.length > 0
-      ? this.#call(ContextualAuthorization.method.batchCheckContextual, { items, consistency, relationships }, options)
-      : this.#call(Authorization.method.batchCheck, { items, consistency }, options));
+      ? this.#call(
+          ContextualAuthorization.method.batchCheckContextual,
+          { items, consistency, relationships },
+          options,
+          headers,
+        )
+      : this.#call(Authorization.method.batchCheck, { items, consistency }, options, headers));
     if (results.length !== items.length)
       throw new PortcullisError("internal", "the node did not send one result for each check");
     return results.map((result) => resultOf(result, evaluation?.position?.token ?? ""));
@@ -510,8 +517,9 @@ export class Client {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
     { signal }: CallOptions,
+    headers?: Record<string, string>,
   ): Promise<MessageShape<O>> {
-    return (await this.#transport.unary(method, signal, undefined, undefined, request)).message;
+    return (await this.#transport.unary(method, signal, undefined, headers, request)).message;
   }
 }
 

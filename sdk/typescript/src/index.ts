@@ -28,6 +28,7 @@ export type {
   CheckOptions,
   Consistency,
   Context,
+  DecisionsOptions,
   LookupOptions,
   ReadOptions,
   RelationshipFilter,

@@ -115,7 +115,7 @@ export async function permittedPage<Row>(
     // The decisions of earlier rounds would otherwise age while a slow query runs.
     const rows = [...allowed, ...fetched];
     const checks = rows.map((row) => ({ subject, permission, resource: objectRef(resourceType, idOf(row)), context }));
-    const decisions = await wait.repeat(() => client.getDecisions(checks, call));
+    const decisions = await wait.repeat(() => client.getDecisions(checks, { ...call, purpose: "filter" }));
     const earlier = allowed.length;
     allowed = [];
     for (const [index, row] of rows.entries()) {

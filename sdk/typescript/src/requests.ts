@@ -43,6 +43,11 @@ export interface BatchOptions extends ReadOptions {
   relationships?: readonly string[];
 }
 
+export interface DecisionsOptions extends BatchOptions {
+  /** Marks checks that only decide what to show, so that their denials raise no alerts. */
+  purpose?: "filter";
+}
+
 export interface CheckOptions extends BatchOptions {
   context?: Context;
 }
@@ -82,6 +87,12 @@ export const BATCH_OPTIONS = [...READ_OPTIONS, "relationships"] as const;
 export const CHECK_OPTIONS = [...BATCH_OPTIONS, "context"] as const;
 export const LOOKUP_OPTIONS = [...CHECK_OPTIONS, "strict", "includeConditional"] as const;
 export const WRITE_OPTIONS = ["signal", "onlyIf", "reason", "idempotencyKey", "preconditions", "metadata"] as const;
+
+export function toPurposeHeader(purpose: unknown): Record<string, string> {
+  if (purpose === undefined) return {};
+  if (purpose === "filter") return { "portcullis-purpose": purpose };
+  throw usage("`purpose` must be `filter`, or left out");
+}
 
 export function toConsistency(consistency: Consistency | undefined): common.Consistency | undefined {
   return consistency === undefined ? undefined : create(common.ConsistencySchema, { mode: toMode(consistency) });

@@ -22,9 +22,9 @@ function select({ after = -1, limit, ids }) {
   return ROWS.filter((row) => row > after && (!ids || wanted.has(idOf(row)))).slice(0, limit);
 }
 
-async function tenantWith(t, rows, conditional = []) {
+async function tenantWith(t, rows, conditional = [], interceptors = []) {
   const { id } = await server.createTenant({ schema: SCHEMA });
-  const client = clientFor(t, { endpoints: server.endpoints }).forTenant(id);
+  const client = clientFor(t, { endpoints: server.endpoints, interceptors }).forTenant(id);
   await client.writeRelationships({ touch: [...shares(rows), ...shares(conditional, "[at_office]")] });
   return client;
 }
@@ -66,6 +66,34 @@ test("the context and relationships reach every call", async (t) => {
   assert.deepEqual((await page(client, options)).rows, [800, 900]);
   assert.deepEqual(await client.permittedIds(...ANN, { limit: 2, ...options }), [800, 900].map(idOf));
 });
+
+for (const [relationships, batch] of [
+  [[], "BatchCheck"],
+  [shares([800]), "BatchCheckContextual"],
+]) {
+  test(`only the checks of a filter are marked, with ${batch}`, async (t) => {
+    const calls = [];
+    const record = (next) => (request) => {
+      calls.push([request.method.name, request.header.get("portcullis-purpose")]);
+      return next(request);
+    };
+    const client = await tenantWith(t, [900], [], [record]);
+    await page(client, { relationships });
+    const checks = [{ subject: "user:ann", permission: "view", resource: "document:a" }];
+    await client.getDecisions(checks, { relationships, purpose: "filter" });
+    await client.getDecisions(checks, { relationships });
+    const marked = [batch, "filter"];
+    assert.deepEqual(calls, [
+      ["WriteRelationships", null],
+      marked,
+      ["ListResources", null],
+      marked,
+      marked,
+      [batch, null],
+    ]);
+    await assert.rejects(client.getDecisions(checks, { purpose: "list" }), { kind: "usage" });
+  });
+}
 
 test("a failed check fails the page unless it is handled", async (t) => {
   const client = await tenantWith(t, ROWS.slice(1, 9), [0]);

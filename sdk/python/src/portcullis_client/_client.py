@@ -7,7 +7,7 @@ from contextlib import closing
 from datetime import datetime
 from functools import partial
 from types import EllipsisType
-from typing import Any, Self, TypeVar, Unpack, cast
+from typing import Any, Literal, Self, TypeVar, Unpack, cast
 from uuid import UUID
 
 import grpc
@@ -151,11 +151,20 @@ class Client:
         return results.decision(self._transport.unary(self._settings, *request))
 
     def check_batch(
-        self, checks: Iterable[Check], *, relationships: Iterable[str] = (), consistency: Consistency | None = None
+        self,
+        checks: Iterable[Check],
+        *,
+        relationships: Iterable[str] = (),
+        consistency: Consistency | None = None,
+        purpose: Literal["filter"] | None = None,
     ) -> list[Decision]:
-        """Evaluates up to 10,000 checks at one revision. One that fails has the outcome `ERROR`."""
+        """Evaluates up to 10,000 checks at one revision. One that fails has the outcome `ERROR`.
+
+        `purpose="filter"` marks checks that only decide what to show, so that their denials raise no alerts.
+        """
+        settings = self._settings if purpose is None else self._settings.with_purpose(purpose)
         method, request = requests.check_batch(checks, relationships, consistency)
-        return results.decisions(self._transport.unary(self._settings, method, request), len(request.items))
+        return results.decisions(self._transport.unary(settings, method, request), len(request.items))
 
     def lookup_resources(
         self,
@@ -314,7 +323,7 @@ class Client:
             query = scan.query()
             rows = scan.to_check(fetch(query) if query else [])
             checks = [Check(subject, permission, object_ref(resource_type, id_of(row)), context) for row in rows]
-            check = partial(self.check_batch, checks, relationships=relationships)
+            check = partial(self.check_batch, checks, relationships=relationships, purpose="filter")
             if page := scan.advance(_within_quota(wait, check) if checks else []):
                 return page
             if not scan.ids_wanted:

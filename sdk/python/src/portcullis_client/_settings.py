@@ -111,6 +111,11 @@ class Settings:
         others = (pair for pair in self.metadata if pair[0] != "portcullis-as")
         return replace(self, metadata=(*others, ("portcullis-as", subject)))
 
+    def with_purpose(self, purpose: str) -> Self:
+        if purpose != "filter":
+            raise UsageError(f"`{purpose}` is not a purpose: give `filter`, or leave it out")
+        return replace(self, metadata=(*self.metadata, ("portcullis-purpose", purpose)))
+
     def channel_arguments(self, node: Node) -> tuple[str, list[tuple[str, int | str]]]:
         """Returns the target and the options of a channel."""
         address = node.address
