@@ -892,6 +892,527 @@ func (x *AuditRecord) GetContinued() bool {
 	return false
 }
 
+// The request for `Audit.ListDecisions`. A decision must match every field that is set.
+type ListDecisionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Defaults to the caller's.
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The earliest time.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// The time to stop before.
+	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
+	// The subject that was checked.
+	Subject string `protobuf:"bytes,4,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The resource that was checked.
+	Resource string `protobuf:"bytes,5,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The ID of a grant that the decision rests on. Only gaps during that grant are reported.
+	Grant string `protobuf:"bytes,6,opt,name=grant,proto3" json:"grant,omitempty"`
+	// The ID of an access request, which stands for its grant. Cannot be combined with `grant`.
+	Request string `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
+	// The ID of an access review that covers `grant`. Its reviewers need it to ask about that grant.
+	AccessReview string `protobuf:"bytes,8,opt,name=access_review,json=accessReview,proto3" json:"access_review,omitempty"`
+	// Whether to include explanations and checks about the past, which do not show that a subject used its access.
+	IncludeExplanations bool `protobuf:"varint,9,opt,name=include_explanations,json=includeExplanations,proto3" json:"include_explanations,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *ListDecisionsRequest) Reset() {
+	*x = ListDecisionsRequest{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDecisionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDecisionsRequest) ProtoMessage() {}
+
+func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDecisionsRequest.ProtoReflect.Descriptor instead.
+func (*ListDecisionsRequest) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ListDecisionsRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ListDecisionsRequest) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *ListDecisionsRequest) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *ListDecisionsRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *ListDecisionsRequest) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *ListDecisionsRequest) GetGrant() string {
+	if x != nil {
+		return x.Grant
+	}
+	return ""
+}
+
+func (x *ListDecisionsRequest) GetRequest() string {
+	if x != nil {
+		return x.Request
+	}
+	return ""
+}
+
+func (x *ListDecisionsRequest) GetAccessReview() string {
+	if x != nil {
+		return x.AccessReview
+	}
+	return ""
+}
+
+func (x *ListDecisionsRequest) GetIncludeExplanations() bool {
+	if x != nil {
+		return x.IncludeExplanations
+	}
+	return false
+}
+
+// The response of `Audit.ListDecisions`. The answer is complete only if no message has a gap, and the stream ends without
+// an error.
+type ListDecisionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next decisions. May be empty while the search continues.
+	Decisions []*LoggedDecision `protobuf:"bytes,1,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	// Periods in which decisions may be missing. Most are in the first message.
+	Gaps []*DecisionGap `protobuf:"bytes,2,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// Which decisions each node was recording. Set only in the first message.
+	Rules         []*RecordingRules `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListDecisionsResponse) Reset() {
+	*x = ListDecisionsResponse{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDecisionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDecisionsResponse) ProtoMessage() {}
+
+func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDecisionsResponse.ProtoReflect.Descriptor instead.
+func (*ListDecisionsResponse) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListDecisionsResponse) GetDecisions() []*LoggedDecision {
+	if x != nil {
+		return x.Decisions
+	}
+	return nil
+}
+
+func (x *ListDecisionsResponse) GetGaps() []*DecisionGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *ListDecisionsResponse) GetRules() []*RecordingRules {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+// An entry of a node's decision log, without the check's context and contextual relationships. An erased name is replaced
+// by a pseudonym of zeros.
+type LoggedDecision struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time on the node's clock.
+	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	// The ID of the node that decided.
+	Node uint64 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
+	// The number of the entry in that node's log.
+	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// The subject that was checked.
+	Subject string `protobuf:"bytes,4,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The permission that was checked.
+	Permission string `protobuf:"bytes,5,opt,name=permission,proto3" json:"permission,omitempty"`
+	// The resource that was checked.
+	Resource string `protobuf:"bytes,6,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The result.
+	Decision Decision `protobuf:"varint,7,opt,name=decision,proto3,enum=portcullis.v1.Decision" json:"decision,omitempty"`
+	// The revision at which the check was evaluated.
+	Revision uint64 `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The time that the check was about, if that was in the past.
+	AsOf *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	// The IDs of the grants that an allow rests on, the most elevated first. A reviewer sees only the one under review.
+	Grants []string `protobuf:"bytes,10,rep,name=grants,proto3" json:"grants,omitempty"`
+	// How the first grant was obtained: `standing`, `elevated` or `emergency`. Empty without a grant, or if it is unknown.
+	Access string `protobuf:"bytes,11,opt,name=access,proto3" json:"access,omitempty"`
+	// `filter` if the check only decided what to show, `explain` for an explanation, and otherwise empty.
+	Purpose string `protobuf:"bytes,12,opt,name=purpose,proto3" json:"purpose,omitempty"`
+	// Whether a lock or deactivation denied the access.
+	Locked bool `protobuf:"varint,13,opt,name=locked,proto3" json:"locked,omitempty"`
+	// The caller.
+	Caller string `protobuf:"bytes,14,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The subject that the caller acted for, if any.
+	OnBehalfOf    string `protobuf:"bytes,15,opt,name=on_behalf_of,json=onBehalfOf,proto3" json:"on_behalf_of,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoggedDecision) Reset() {
+	*x = LoggedDecision{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoggedDecision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoggedDecision) ProtoMessage() {}
+
+func (x *LoggedDecision) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoggedDecision.ProtoReflect.Descriptor instead.
+func (*LoggedDecision) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LoggedDecision) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *LoggedDecision) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *LoggedDecision) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *LoggedDecision) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *LoggedDecision) GetPermission() string {
+	if x != nil {
+		return x.Permission
+	}
+	return ""
+}
+
+func (x *LoggedDecision) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *LoggedDecision) GetDecision() Decision {
+	if x != nil {
+		return x.Decision
+	}
+	return Decision_DECISION_UNSPECIFIED
+}
+
+func (x *LoggedDecision) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *LoggedDecision) GetAsOf() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AsOf
+	}
+	return nil
+}
+
+func (x *LoggedDecision) GetGrants() []string {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+func (x *LoggedDecision) GetAccess() string {
+	if x != nil {
+		return x.Access
+	}
+	return ""
+}
+
+func (x *LoggedDecision) GetPurpose() string {
+	if x != nil {
+		return x.Purpose
+	}
+	return ""
+}
+
+func (x *LoggedDecision) GetLocked() bool {
+	if x != nil {
+		return x.Locked
+	}
+	return false
+}
+
+func (x *LoggedDecision) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *LoggedDecision) GetOnBehalfOf() string {
+	if x != nil {
+		return x.OnBehalfOf
+	}
+	return ""
+}
+
+// A period in which a node's decisions may be missing from an answer.
+type DecisionGap struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the node, or 0 for all nodes.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The start. Unset if there is none.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// The inclusive end. Unset if the gap continues.
+	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
+	// `unreachable`, `removed`, `pruned`, `older_format`, `not_recording`, `interrupted`, `dropped`, `unreadable`,
+	// `unknown_erasure` or `moved`. Later versions may add others.
+	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The cause and its remedy, for people.
+	Description string `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
+	// The number of dropped decisions, in all tenants. Set only for an auditor of `system`.
+	Dropped       uint64 `protobuf:"varint,6,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DecisionGap) Reset() {
+	*x = DecisionGap{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecisionGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecisionGap) ProtoMessage() {}
+
+func (x *DecisionGap) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecisionGap.ProtoReflect.Descriptor instead.
+func (*DecisionGap) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DecisionGap) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *DecisionGap) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *DecisionGap) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *DecisionGap) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *DecisionGap) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *DecisionGap) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+// What a node recorded in a period, besides allows through requested or emergency access and denials by locks.
+type RecordingRules struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the node.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The start.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// The inclusive end. Unset if the rules still apply.
+	Until *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
+	// The value of the setting `decision-log`. `elevated` adds nothing.
+	Rules         string `protobuf:"bytes,4,opt,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordingRules) Reset() {
+	*x = RecordingRules{}
+	mi := &file_portcullis_v1_audit_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordingRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordingRules) ProtoMessage() {}
+
+func (x *RecordingRules) ProtoReflect() protoreflect.Message {
+	mi := &file_portcullis_v1_audit_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordingRules.ProtoReflect.Descriptor instead.
+func (*RecordingRules) Descriptor() ([]byte, []int) {
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RecordingRules) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *RecordingRules) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *RecordingRules) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *RecordingRules) GetRules() string {
+	if x != nil {
+		return x.Rules
+	}
+	return ""
+}
+
 // The request for `Audit.ListRefusedCalls`.
 type ListRefusedCallsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -907,7 +1428,7 @@ type ListRefusedCallsRequest struct {
 
 func (x *ListRefusedCallsRequest) Reset() {
 	*x = ListRefusedCallsRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[9]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1440,7 @@ func (x *ListRefusedCallsRequest) String() string {
 func (*ListRefusedCallsRequest) ProtoMessage() {}
 
 func (x *ListRefusedCallsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[9]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1453,7 @@ func (x *ListRefusedCallsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusedCallsRequest.ProtoReflect.Descriptor instead.
 func (*ListRefusedCallsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{9}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListRefusedCallsRequest) GetTenant() string {
@@ -969,7 +1490,7 @@ type ListRefusedCallsResponse struct {
 
 func (x *ListRefusedCallsResponse) Reset() {
 	*x = ListRefusedCallsResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[10]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1502,7 @@ func (x *ListRefusedCallsResponse) String() string {
 func (*ListRefusedCallsResponse) ProtoMessage() {}
 
 func (x *ListRefusedCallsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[10]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1515,7 @@ func (x *ListRefusedCallsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusedCallsResponse.ProtoReflect.Descriptor instead.
 func (*ListRefusedCallsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{10}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListRefusedCallsResponse) GetNode() uint64 {
@@ -1038,7 +1559,7 @@ type RefusedCall struct {
 
 func (x *RefusedCall) Reset() {
 	*x = RefusedCall{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[11]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1571,7 @@ func (x *RefusedCall) String() string {
 func (*RefusedCall) ProtoMessage() {}
 
 func (x *RefusedCall) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[11]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1584,7 @@ func (x *RefusedCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedCall.ProtoReflect.Descriptor instead.
 func (*RefusedCall) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{11}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RefusedCall) GetTime() *timestamppb.Timestamp {
@@ -1149,7 +1670,7 @@ type EraseSubjectRequest struct {
 
 func (x *EraseSubjectRequest) Reset() {
 	*x = EraseSubjectRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[12]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1682,7 @@ func (x *EraseSubjectRequest) String() string {
 func (*EraseSubjectRequest) ProtoMessage() {}
 
 func (x *EraseSubjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[12]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1695,7 @@ func (x *EraseSubjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseSubjectRequest.ProtoReflect.Descriptor instead.
 func (*EraseSubjectRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{12}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EraseSubjectRequest) GetSubject() string {
@@ -1220,7 +1741,7 @@ type EraseSubjectResponse struct {
 
 func (x *EraseSubjectResponse) Reset() {
 	*x = EraseSubjectResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[13]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1753,7 @@ func (x *EraseSubjectResponse) String() string {
 func (*EraseSubjectResponse) ProtoMessage() {}
 
 func (x *EraseSubjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[13]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1766,7 @@ func (x *EraseSubjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseSubjectResponse.ProtoReflect.Descriptor instead.
 func (*EraseSubjectResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{13}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EraseSubjectResponse) GetNextCursor() []byte {
@@ -1286,7 +1807,7 @@ type EraseSubjectsRequest struct {
 
 func (x *EraseSubjectsRequest) Reset() {
 	*x = EraseSubjectsRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1298,7 +1819,7 @@ func (x *EraseSubjectsRequest) String() string {
 func (*EraseSubjectsRequest) ProtoMessage() {}
 
 func (x *EraseSubjectsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[14]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1311,7 +1832,7 @@ func (x *EraseSubjectsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseSubjectsRequest.ProtoReflect.Descriptor instead.
 func (*EraseSubjectsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{14}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *EraseSubjectsRequest) GetSubjects() []string {
@@ -1361,7 +1882,7 @@ type PruneAuditLogRequest struct {
 
 func (x *PruneAuditLogRequest) Reset() {
 	*x = PruneAuditLogRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1894,7 @@ func (x *PruneAuditLogRequest) String() string {
 func (*PruneAuditLogRequest) ProtoMessage() {}
 
 func (x *PruneAuditLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[15]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1907,7 @@ func (x *PruneAuditLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditLogRequest.ProtoReflect.Descriptor instead.
 func (*PruneAuditLogRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{15}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PruneAuditLogRequest) GetBefore() uint64 {
@@ -1437,7 +1958,7 @@ type PruneAuditLogResponse struct {
 
 func (x *PruneAuditLogResponse) Reset() {
 	*x = PruneAuditLogResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1970,7 @@ func (x *PruneAuditLogResponse) String() string {
 func (*PruneAuditLogResponse) ProtoMessage() {}
 
 func (x *PruneAuditLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[16]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1983,7 @@ func (x *PruneAuditLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneAuditLogResponse.ProtoReflect.Descriptor instead.
 func (*PruneAuditLogResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{16}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PruneAuditLogResponse) GetFirstIndex() uint64 {
@@ -1494,7 +2015,7 @@ type ProveInclusionRequest struct {
 
 func (x *ProveInclusionRequest) Reset() {
 	*x = ProveInclusionRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +2027,7 @@ func (x *ProveInclusionRequest) String() string {
 func (*ProveInclusionRequest) ProtoMessage() {}
 
 func (x *ProveInclusionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[17]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +2040,7 @@ func (x *ProveInclusionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveInclusionRequest.ProtoReflect.Descriptor instead.
 func (*ProveInclusionRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{17}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProveInclusionRequest) GetIndex() uint64 {
@@ -1560,7 +2081,7 @@ type ProveInclusionResponse struct {
 
 func (x *ProveInclusionResponse) Reset() {
 	*x = ProveInclusionResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +2093,7 @@ func (x *ProveInclusionResponse) String() string {
 func (*ProveInclusionResponse) ProtoMessage() {}
 
 func (x *ProveInclusionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[18]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +2106,7 @@ func (x *ProveInclusionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveInclusionResponse.ProtoReflect.Descriptor instead.
 func (*ProveInclusionResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{18}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ProveInclusionResponse) GetLeaf() string {
@@ -1631,7 +2152,7 @@ type ProveConsistencyRequest struct {
 
 func (x *ProveConsistencyRequest) Reset() {
 	*x = ProveConsistencyRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1643,7 +2164,7 @@ func (x *ProveConsistencyRequest) String() string {
 func (*ProveConsistencyRequest) ProtoMessage() {}
 
 func (x *ProveConsistencyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[19]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1656,7 +2177,7 @@ func (x *ProveConsistencyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveConsistencyRequest.ProtoReflect.Descriptor instead.
 func (*ProveConsistencyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{19}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ProveConsistencyRequest) GetFrom() uint64 {
@@ -1695,7 +2216,7 @@ type ProveConsistencyResponse struct {
 
 func (x *ProveConsistencyResponse) Reset() {
 	*x = ProveConsistencyResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +2228,7 @@ func (x *ProveConsistencyResponse) String() string {
 func (*ProveConsistencyResponse) ProtoMessage() {}
 
 func (x *ProveConsistencyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[20]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +2241,7 @@ func (x *ProveConsistencyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveConsistencyResponse.ProtoReflect.Descriptor instead.
 func (*ProveConsistencyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{20}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ProveConsistencyResponse) GetPath() [][]byte {
@@ -1755,7 +2276,7 @@ type ListSigningKeysRequest struct {
 
 func (x *ListSigningKeysRequest) Reset() {
 	*x = ListSigningKeysRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +2288,7 @@ func (x *ListSigningKeysRequest) String() string {
 func (*ListSigningKeysRequest) ProtoMessage() {}
 
 func (x *ListSigningKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[21]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +2301,7 @@ func (x *ListSigningKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSigningKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListSigningKeysRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{21}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListSigningKeysRequest) GetConsistency() *Consistency {
@@ -1801,7 +2322,7 @@ type ListSigningKeysResponse struct {
 
 func (x *ListSigningKeysResponse) Reset() {
 	*x = ListSigningKeysResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +2334,7 @@ func (x *ListSigningKeysResponse) String() string {
 func (*ListSigningKeysResponse) ProtoMessage() {}
 
 func (x *ListSigningKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[22]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +2347,7 @@ func (x *ListSigningKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSigningKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListSigningKeysResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{22}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListSigningKeysResponse) GetKeys() []*SigningKey {
@@ -1851,7 +2372,7 @@ type SigningKey struct {
 
 func (x *SigningKey) Reset() {
 	*x = SigningKey{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +2384,7 @@ func (x *SigningKey) String() string {
 func (*SigningKey) ProtoMessage() {}
 
 func (x *SigningKey) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[23]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +2397,7 @@ func (x *SigningKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SigningKey.ProtoReflect.Descriptor instead.
 func (*SigningKey) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{23}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SigningKey) GetKeyId() string {
@@ -1911,7 +2432,7 @@ type RotateSigningKeyRequest struct {
 
 func (x *RotateSigningKeyRequest) Reset() {
 	*x = RotateSigningKeyRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1923,7 +2444,7 @@ func (x *RotateSigningKeyRequest) String() string {
 func (*RotateSigningKeyRequest) ProtoMessage() {}
 
 func (x *RotateSigningKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[24]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1936,7 +2457,7 @@ func (x *RotateSigningKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSigningKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateSigningKeyRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{24}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RotateSigningKeyRequest) GetOptions() *WriteOptions {
@@ -1959,7 +2480,7 @@ type RotateSigningKeyResponse struct {
 
 func (x *RotateSigningKeyResponse) Reset() {
 	*x = RotateSigningKeyResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1971,7 +2492,7 @@ func (x *RotateSigningKeyResponse) String() string {
 func (*RotateSigningKeyResponse) ProtoMessage() {}
 
 func (x *RotateSigningKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[25]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1984,7 +2505,7 @@ func (x *RotateSigningKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSigningKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateSigningKeyResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{25}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RotateSigningKeyResponse) GetPublicKey() string {
@@ -2023,7 +2544,7 @@ type WitnessHeadRequest struct {
 
 func (x *WitnessHeadRequest) Reset() {
 	*x = WitnessHeadRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2556,7 @@ func (x *WitnessHeadRequest) String() string {
 func (*WitnessHeadRequest) ProtoMessage() {}
 
 func (x *WitnessHeadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[26]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2569,7 @@ func (x *WitnessHeadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessHeadRequest.ProtoReflect.Descriptor instead.
 func (*WitnessHeadRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{26}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WitnessHeadRequest) GetPublicKeys() []string {
@@ -2097,7 +2618,7 @@ type WitnessHeadResponse struct {
 
 func (x *WitnessHeadResponse) Reset() {
 	*x = WitnessHeadResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2630,7 @@ func (x *WitnessHeadResponse) String() string {
 func (*WitnessHeadResponse) ProtoMessage() {}
 
 func (x *WitnessHeadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[27]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2643,7 @@ func (x *WitnessHeadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessHeadResponse.ProtoReflect.Descriptor instead.
 func (*WitnessHeadResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{27}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WitnessHeadResponse) GetPosition() *Position {
@@ -2143,7 +2664,7 @@ type ListWitnessedHeadsRequest struct {
 
 func (x *ListWitnessedHeadsRequest) Reset() {
 	*x = ListWitnessedHeadsRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2155,7 +2676,7 @@ func (x *ListWitnessedHeadsRequest) String() string {
 func (*ListWitnessedHeadsRequest) ProtoMessage() {}
 
 func (x *ListWitnessedHeadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[28]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2168,7 +2689,7 @@ func (x *ListWitnessedHeadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWitnessedHeadsRequest.ProtoReflect.Descriptor instead.
 func (*ListWitnessedHeadsRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{28}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListWitnessedHeadsRequest) GetConsistency() *Consistency {
@@ -2189,7 +2710,7 @@ type ListWitnessedHeadsResponse struct {
 
 func (x *ListWitnessedHeadsResponse) Reset() {
 	*x = ListWitnessedHeadsResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2722,7 @@ func (x *ListWitnessedHeadsResponse) String() string {
 func (*ListWitnessedHeadsResponse) ProtoMessage() {}
 
 func (x *ListWitnessedHeadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[29]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2735,7 @@ func (x *ListWitnessedHeadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWitnessedHeadsResponse.ProtoReflect.Descriptor instead.
 func (*ListWitnessedHeadsResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{29}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListWitnessedHeadsResponse) GetHeads() []*WitnessedHead {
@@ -2243,7 +2764,7 @@ type WitnessedHead struct {
 
 func (x *WitnessedHead) Reset() {
 	*x = WitnessedHead{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2776,7 @@ func (x *WitnessedHead) String() string {
 func (*WitnessedHead) ProtoMessage() {}
 
 func (x *WitnessedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[30]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2789,7 @@ func (x *WitnessedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessedHead.ProtoReflect.Descriptor instead.
 func (*WitnessedHead) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{30}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WitnessedHead) GetLog() string {
@@ -2319,7 +2840,7 @@ type ListLeavesWithNameRequest struct {
 
 func (x *ListLeavesWithNameRequest) Reset() {
 	*x = ListLeavesWithNameRequest{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2852,7 @@ func (x *ListLeavesWithNameRequest) String() string {
 func (*ListLeavesWithNameRequest) ProtoMessage() {}
 
 func (x *ListLeavesWithNameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[31]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2865,7 @@ func (x *ListLeavesWithNameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeavesWithNameRequest.ProtoReflect.Descriptor instead.
 func (*ListLeavesWithNameRequest) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{31}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListLeavesWithNameRequest) GetSubject() string {
@@ -2374,7 +2895,7 @@ type ListLeavesWithNameResponse struct {
 
 func (x *ListLeavesWithNameResponse) Reset() {
 	*x = ListLeavesWithNameResponse{}
-	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2907,7 @@ func (x *ListLeavesWithNameResponse) String() string {
 func (*ListLeavesWithNameResponse) ProtoMessage() {}
 
 func (x *ListLeavesWithNameResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_portcullis_v1_audit_proto_msgTypes[32]
+	mi := &file_portcullis_v1_audit_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2920,7 @@ func (x *ListLeavesWithNameResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeavesWithNameResponse.ProtoReflect.Descriptor instead.
 func (*ListLeavesWithNameResponse) Descriptor() ([]byte, []int) {
-	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{32}
+	return file_portcullis_v1_audit_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListLeavesWithNameResponse) GetIndexes() []uint64 {
@@ -2420,7 +2941,7 @@ var File_portcullis_v1_audit_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x19portcullis/v1/audit.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\xe8\x01\n" +
+	"\x19portcullis/v1/audit.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\xe8\x01\n" +
 	"\bTreeHead\x12\x1b\n" +
 	"\ttree_size\x18\x01 \x01(\x04R\btreeSize\x12\x1b\n" +
 	"\troot_hash\x18\x02 \x01(\fR\brootHash\x12\x1c\n" +
@@ -2490,7 +3011,53 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x18VERIFICATION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17VERIFICATION_VERIFIABLE\x10\x01\x12\x17\n" +
 	"\x13VERIFICATION_ERASED\x10\x02\x12\x17\n" +
-	"\x13VERIFICATION_SECRET\x10\x03\"y\n" +
+	"\x13VERIFICATION_SECRET\x10\x03\"\xd0\x02\n" +
+	"\x14ListDecisionsRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
+	"\asubject\x18\x04 \x01(\tR\asubject\x12\x1a\n" +
+	"\bresource\x18\x05 \x01(\tR\bresource\x12\x14\n" +
+	"\x05grant\x18\x06 \x01(\tR\x05grant\x12\x18\n" +
+	"\arequest\x18\a \x01(\tR\arequest\x12#\n" +
+	"\raccess_review\x18\b \x01(\tR\faccessReview\x121\n" +
+	"\x14include_explanations\x18\t \x01(\bR\x13includeExplanations\"\xb9\x01\n" +
+	"\x15ListDecisionsResponse\x12;\n" +
+	"\tdecisions\x18\x01 \x03(\v2\x1d.portcullis.v1.LoggedDecisionR\tdecisions\x12.\n" +
+	"\x04gaps\x18\x02 \x03(\v2\x1a.portcullis.v1.DecisionGapR\x04gaps\x123\n" +
+	"\x05rules\x18\x03 \x03(\v2\x1d.portcullis.v1.RecordingRulesR\x05rules\"\xe0\x03\n" +
+	"\x0eLoggedDecision\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x18\n" +
+	"\asubject\x18\x04 \x01(\tR\asubject\x12\x1e\n" +
+	"\n" +
+	"permission\x18\x05 \x01(\tR\n" +
+	"permission\x12\x1a\n" +
+	"\bresource\x18\x06 \x01(\tR\bresource\x123\n" +
+	"\bdecision\x18\a \x01(\x0e2\x17.portcullis.v1.DecisionR\bdecision\x12\x1a\n" +
+	"\brevision\x18\b \x01(\x04R\brevision\x12/\n" +
+	"\x05as_of\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x12\x16\n" +
+	"\x06grants\x18\n" +
+	" \x03(\tR\x06grants\x12\x16\n" +
+	"\x06access\x18\v \x01(\tR\x06access\x12\x18\n" +
+	"\apurpose\x18\f \x01(\tR\apurpose\x12\x16\n" +
+	"\x06locked\x18\r \x01(\bR\x06locked\x12\x16\n" +
+	"\x06caller\x18\x0e \x01(\tR\x06caller\x12 \n" +
+	"\fon_behalf_of\x18\x0f \x01(\tR\n" +
+	"onBehalfOf\"\xd7\x01\n" +
+	"\vDecisionGap\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\x12 \n" +
+	"\vdescription\x18\x05 \x01(\tR\vdescription\x12\x18\n" +
+	"\adropped\x18\x06 \x01(\x04R\adropped\"\x9e\x01\n" +
+	"\x0eRecordingRules\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x14\n" +
+	"\x05rules\x18\x04 \x01(\tR\x05rules\"y\n" +
 	"\x17ListRefusedCallsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x120\n" +
@@ -2603,14 +3170,14 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x1aListLeavesWithNameResponse\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x04R\aindexes\x12\x17\n" +
 	"\x04next\x18\x02 \x01(\x04H\x00R\x04next\x88\x01\x01B\a\n" +
-	"\x05_next2\xb8\n" +
-	"\n" +
+	"\x05_next2\x96\v\n" +
 	"\x05Audit\x12T\n" +
 	"\vGetTreeHead\x12!.portcullis.v1.GetTreeHeadRequest\x1a\".portcullis.v1.GetTreeHeadResponse\x12S\n" +
 	"\n" +
 	"ReadLeaves\x12 .portcullis.v1.ReadLeavesRequest\x1a!.portcullis.v1.ReadLeavesResponse0\x01\x12V\n" +
 	"\vReadRecords\x12!.portcullis.v1.ReadRecordsRequest\x1a\".portcullis.v1.ReadRecordsResponse0\x01\x12e\n" +
-	"\x10ListRefusedCalls\x12&.portcullis.v1.ListRefusedCallsRequest\x1a'.portcullis.v1.ListRefusedCallsResponse0\x01\x12]\n" +
+	"\x10ListRefusedCalls\x12&.portcullis.v1.ListRefusedCallsRequest\x1a'.portcullis.v1.ListRefusedCallsResponse0\x01\x12\\\n" +
+	"\rListDecisions\x12#.portcullis.v1.ListDecisionsRequest\x1a$.portcullis.v1.ListDecisionsResponse0\x01\x12]\n" +
 	"\x0eProveInclusion\x12$.portcullis.v1.ProveInclusionRequest\x1a%.portcullis.v1.ProveInclusionResponse\x12c\n" +
 	"\x10ProveConsistency\x12&.portcullis.v1.ProveConsistencyRequest\x1a'.portcullis.v1.ProveConsistencyResponse\x12`\n" +
 	"\x0fListSigningKeys\x12%.portcullis.v1.ListSigningKeysRequest\x1a&.portcullis.v1.ListSigningKeysResponse\x12c\n" +
@@ -2635,7 +3202,7 @@ func file_portcullis_v1_audit_proto_rawDescGZIP() []byte {
 }
 
 var file_portcullis_v1_audit_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_portcullis_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_portcullis_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_portcullis_v1_audit_proto_goTypes = []any{
 	(AuditRecord_Verification)(0),      // 0: portcullis.v1.AuditRecord.Verification
 	(*TreeHead)(nil),                   // 1: portcullis.v1.TreeHead
@@ -2647,104 +3214,124 @@ var file_portcullis_v1_audit_proto_goTypes = []any{
 	(*ReadRecordsRequest)(nil),         // 7: portcullis.v1.ReadRecordsRequest
 	(*ReadRecordsResponse)(nil),        // 8: portcullis.v1.ReadRecordsResponse
 	(*AuditRecord)(nil),                // 9: portcullis.v1.AuditRecord
-	(*ListRefusedCallsRequest)(nil),    // 10: portcullis.v1.ListRefusedCallsRequest
-	(*ListRefusedCallsResponse)(nil),   // 11: portcullis.v1.ListRefusedCallsResponse
-	(*RefusedCall)(nil),                // 12: portcullis.v1.RefusedCall
-	(*EraseSubjectRequest)(nil),        // 13: portcullis.v1.EraseSubjectRequest
-	(*EraseSubjectResponse)(nil),       // 14: portcullis.v1.EraseSubjectResponse
-	(*EraseSubjectsRequest)(nil),       // 15: portcullis.v1.EraseSubjectsRequest
-	(*PruneAuditLogRequest)(nil),       // 16: portcullis.v1.PruneAuditLogRequest
-	(*PruneAuditLogResponse)(nil),      // 17: portcullis.v1.PruneAuditLogResponse
-	(*ProveInclusionRequest)(nil),      // 18: portcullis.v1.ProveInclusionRequest
-	(*ProveInclusionResponse)(nil),     // 19: portcullis.v1.ProveInclusionResponse
-	(*ProveConsistencyRequest)(nil),    // 20: portcullis.v1.ProveConsistencyRequest
-	(*ProveConsistencyResponse)(nil),   // 21: portcullis.v1.ProveConsistencyResponse
-	(*ListSigningKeysRequest)(nil),     // 22: portcullis.v1.ListSigningKeysRequest
-	(*ListSigningKeysResponse)(nil),    // 23: portcullis.v1.ListSigningKeysResponse
-	(*SigningKey)(nil),                 // 24: portcullis.v1.SigningKey
-	(*RotateSigningKeyRequest)(nil),    // 25: portcullis.v1.RotateSigningKeyRequest
-	(*RotateSigningKeyResponse)(nil),   // 26: portcullis.v1.RotateSigningKeyResponse
-	(*WitnessHeadRequest)(nil),         // 27: portcullis.v1.WitnessHeadRequest
-	(*WitnessHeadResponse)(nil),        // 28: portcullis.v1.WitnessHeadResponse
-	(*ListWitnessedHeadsRequest)(nil),  // 29: portcullis.v1.ListWitnessedHeadsRequest
-	(*ListWitnessedHeadsResponse)(nil), // 30: portcullis.v1.ListWitnessedHeadsResponse
-	(*WitnessedHead)(nil),              // 31: portcullis.v1.WitnessedHead
-	(*ListLeavesWithNameRequest)(nil),  // 32: portcullis.v1.ListLeavesWithNameRequest
-	(*ListLeavesWithNameResponse)(nil), // 33: portcullis.v1.ListLeavesWithNameResponse
-	(*timestamppb.Timestamp)(nil),      // 34: google.protobuf.Timestamp
-	(*Consistency)(nil),                // 35: portcullis.v1.Consistency
-	(*WriteOptions)(nil),               // 36: portcullis.v1.WriteOptions
-	(*Position)(nil),                   // 37: portcullis.v1.Position
+	(*ListDecisionsRequest)(nil),       // 10: portcullis.v1.ListDecisionsRequest
+	(*ListDecisionsResponse)(nil),      // 11: portcullis.v1.ListDecisionsResponse
+	(*LoggedDecision)(nil),             // 12: portcullis.v1.LoggedDecision
+	(*DecisionGap)(nil),                // 13: portcullis.v1.DecisionGap
+	(*RecordingRules)(nil),             // 14: portcullis.v1.RecordingRules
+	(*ListRefusedCallsRequest)(nil),    // 15: portcullis.v1.ListRefusedCallsRequest
+	(*ListRefusedCallsResponse)(nil),   // 16: portcullis.v1.ListRefusedCallsResponse
+	(*RefusedCall)(nil),                // 17: portcullis.v1.RefusedCall
+	(*EraseSubjectRequest)(nil),        // 18: portcullis.v1.EraseSubjectRequest
+	(*EraseSubjectResponse)(nil),       // 19: portcullis.v1.EraseSubjectResponse
+	(*EraseSubjectsRequest)(nil),       // 20: portcullis.v1.EraseSubjectsRequest
+	(*PruneAuditLogRequest)(nil),       // 21: portcullis.v1.PruneAuditLogRequest
+	(*PruneAuditLogResponse)(nil),      // 22: portcullis.v1.PruneAuditLogResponse
+	(*ProveInclusionRequest)(nil),      // 23: portcullis.v1.ProveInclusionRequest
+	(*ProveInclusionResponse)(nil),     // 24: portcullis.v1.ProveInclusionResponse
+	(*ProveConsistencyRequest)(nil),    // 25: portcullis.v1.ProveConsistencyRequest
+	(*ProveConsistencyResponse)(nil),   // 26: portcullis.v1.ProveConsistencyResponse
+	(*ListSigningKeysRequest)(nil),     // 27: portcullis.v1.ListSigningKeysRequest
+	(*ListSigningKeysResponse)(nil),    // 28: portcullis.v1.ListSigningKeysResponse
+	(*SigningKey)(nil),                 // 29: portcullis.v1.SigningKey
+	(*RotateSigningKeyRequest)(nil),    // 30: portcullis.v1.RotateSigningKeyRequest
+	(*RotateSigningKeyResponse)(nil),   // 31: portcullis.v1.RotateSigningKeyResponse
+	(*WitnessHeadRequest)(nil),         // 32: portcullis.v1.WitnessHeadRequest
+	(*WitnessHeadResponse)(nil),        // 33: portcullis.v1.WitnessHeadResponse
+	(*ListWitnessedHeadsRequest)(nil),  // 34: portcullis.v1.ListWitnessedHeadsRequest
+	(*ListWitnessedHeadsResponse)(nil), // 35: portcullis.v1.ListWitnessedHeadsResponse
+	(*WitnessedHead)(nil),              // 36: portcullis.v1.WitnessedHead
+	(*ListLeavesWithNameRequest)(nil),  // 37: portcullis.v1.ListLeavesWithNameRequest
+	(*ListLeavesWithNameResponse)(nil), // 38: portcullis.v1.ListLeavesWithNameResponse
+	(*timestamppb.Timestamp)(nil),      // 39: google.protobuf.Timestamp
+	(*Consistency)(nil),                // 40: portcullis.v1.Consistency
+	(Decision)(0),                      // 41: portcullis.v1.Decision
+	(*WriteOptions)(nil),               // 42: portcullis.v1.WriteOptions
+	(*Position)(nil),                   // 43: portcullis.v1.Position
 }
 var file_portcullis_v1_audit_proto_depIdxs = []int32{
-	34, // 0: portcullis.v1.TreeHead.time:type_name -> google.protobuf.Timestamp
-	35, // 1: portcullis.v1.GetTreeHeadRequest.consistency:type_name -> portcullis.v1.Consistency
+	39, // 0: portcullis.v1.TreeHead.time:type_name -> google.protobuf.Timestamp
+	40, // 1: portcullis.v1.GetTreeHeadRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 2: portcullis.v1.GetTreeHeadResponse.head:type_name -> portcullis.v1.TreeHead
-	34, // 3: portcullis.v1.ReadLeavesRequest.time:type_name -> google.protobuf.Timestamp
-	35, // 4: portcullis.v1.ReadLeavesRequest.consistency:type_name -> portcullis.v1.Consistency
+	39, // 3: portcullis.v1.ReadLeavesRequest.time:type_name -> google.protobuf.Timestamp
+	40, // 4: portcullis.v1.ReadLeavesRequest.consistency:type_name -> portcullis.v1.Consistency
 	1,  // 5: portcullis.v1.ReadLeavesResponse.head:type_name -> portcullis.v1.TreeHead
 	6,  // 6: portcullis.v1.ReadLeavesResponse.openings:type_name -> portcullis.v1.Opening
-	34, // 7: portcullis.v1.ReadRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	34, // 8: portcullis.v1.ReadRecordsRequest.until:type_name -> google.protobuf.Timestamp
-	35, // 9: portcullis.v1.ReadRecordsRequest.consistency:type_name -> portcullis.v1.Consistency
+	39, // 7: portcullis.v1.ReadRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	39, // 8: portcullis.v1.ReadRecordsRequest.until:type_name -> google.protobuf.Timestamp
+	40, // 9: portcullis.v1.ReadRecordsRequest.consistency:type_name -> portcullis.v1.Consistency
 	9,  // 10: portcullis.v1.ReadRecordsResponse.records:type_name -> portcullis.v1.AuditRecord
 	0,  // 11: portcullis.v1.AuditRecord.verification:type_name -> portcullis.v1.AuditRecord.Verification
-	34, // 12: portcullis.v1.ListRefusedCallsRequest.since:type_name -> google.protobuf.Timestamp
-	12, // 13: portcullis.v1.ListRefusedCallsResponse.calls:type_name -> portcullis.v1.RefusedCall
-	34, // 14: portcullis.v1.RefusedCall.time:type_name -> google.protobuf.Timestamp
-	36, // 15: portcullis.v1.EraseSubjectRequest.options:type_name -> portcullis.v1.WriteOptions
-	37, // 16: portcullis.v1.EraseSubjectResponse.position:type_name -> portcullis.v1.Position
-	36, // 17: portcullis.v1.EraseSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
-	36, // 18: portcullis.v1.PruneAuditLogRequest.options:type_name -> portcullis.v1.WriteOptions
-	37, // 19: portcullis.v1.PruneAuditLogResponse.position:type_name -> portcullis.v1.Position
-	35, // 20: portcullis.v1.ProveInclusionRequest.consistency:type_name -> portcullis.v1.Consistency
-	1,  // 21: portcullis.v1.ProveInclusionResponse.head:type_name -> portcullis.v1.TreeHead
-	35, // 22: portcullis.v1.ProveConsistencyRequest.consistency:type_name -> portcullis.v1.Consistency
-	1,  // 23: portcullis.v1.ProveConsistencyResponse.from:type_name -> portcullis.v1.TreeHead
-	1,  // 24: portcullis.v1.ProveConsistencyResponse.to:type_name -> portcullis.v1.TreeHead
-	35, // 25: portcullis.v1.ListSigningKeysRequest.consistency:type_name -> portcullis.v1.Consistency
-	24, // 26: portcullis.v1.ListSigningKeysResponse.keys:type_name -> portcullis.v1.SigningKey
-	34, // 27: portcullis.v1.SigningKey.since:type_name -> google.protobuf.Timestamp
-	36, // 28: portcullis.v1.RotateSigningKeyRequest.options:type_name -> portcullis.v1.WriteOptions
-	37, // 29: portcullis.v1.RotateSigningKeyResponse.position:type_name -> portcullis.v1.Position
-	36, // 30: portcullis.v1.WitnessHeadRequest.options:type_name -> portcullis.v1.WriteOptions
-	37, // 31: portcullis.v1.WitnessHeadResponse.position:type_name -> portcullis.v1.Position
-	35, // 32: portcullis.v1.ListWitnessedHeadsRequest.consistency:type_name -> portcullis.v1.Consistency
-	31, // 33: portcullis.v1.ListWitnessedHeadsResponse.heads:type_name -> portcullis.v1.WitnessedHead
-	34, // 34: portcullis.v1.WitnessedHead.seen:type_name -> google.protobuf.Timestamp
-	2,  // 35: portcullis.v1.Audit.GetTreeHead:input_type -> portcullis.v1.GetTreeHeadRequest
-	4,  // 36: portcullis.v1.Audit.ReadLeaves:input_type -> portcullis.v1.ReadLeavesRequest
-	7,  // 37: portcullis.v1.Audit.ReadRecords:input_type -> portcullis.v1.ReadRecordsRequest
-	10, // 38: portcullis.v1.Audit.ListRefusedCalls:input_type -> portcullis.v1.ListRefusedCallsRequest
-	18, // 39: portcullis.v1.Audit.ProveInclusion:input_type -> portcullis.v1.ProveInclusionRequest
-	20, // 40: portcullis.v1.Audit.ProveConsistency:input_type -> portcullis.v1.ProveConsistencyRequest
-	22, // 41: portcullis.v1.Audit.ListSigningKeys:input_type -> portcullis.v1.ListSigningKeysRequest
-	25, // 42: portcullis.v1.Audit.RotateSigningKey:input_type -> portcullis.v1.RotateSigningKeyRequest
-	13, // 43: portcullis.v1.Audit.EraseSubject:input_type -> portcullis.v1.EraseSubjectRequest
-	15, // 44: portcullis.v1.Audit.EraseSubjects:input_type -> portcullis.v1.EraseSubjectsRequest
-	16, // 45: portcullis.v1.Audit.PruneAuditLog:input_type -> portcullis.v1.PruneAuditLogRequest
-	32, // 46: portcullis.v1.Audit.ListLeavesWithName:input_type -> portcullis.v1.ListLeavesWithNameRequest
-	27, // 47: portcullis.v1.Audit.WitnessHead:input_type -> portcullis.v1.WitnessHeadRequest
-	29, // 48: portcullis.v1.Audit.ListWitnessedHeads:input_type -> portcullis.v1.ListWitnessedHeadsRequest
-	3,  // 49: portcullis.v1.Audit.GetTreeHead:output_type -> portcullis.v1.GetTreeHeadResponse
-	5,  // 50: portcullis.v1.Audit.ReadLeaves:output_type -> portcullis.v1.ReadLeavesResponse
-	8,  // 51: portcullis.v1.Audit.ReadRecords:output_type -> portcullis.v1.ReadRecordsResponse
-	11, // 52: portcullis.v1.Audit.ListRefusedCalls:output_type -> portcullis.v1.ListRefusedCallsResponse
-	19, // 53: portcullis.v1.Audit.ProveInclusion:output_type -> portcullis.v1.ProveInclusionResponse
-	21, // 54: portcullis.v1.Audit.ProveConsistency:output_type -> portcullis.v1.ProveConsistencyResponse
-	23, // 55: portcullis.v1.Audit.ListSigningKeys:output_type -> portcullis.v1.ListSigningKeysResponse
-	26, // 56: portcullis.v1.Audit.RotateSigningKey:output_type -> portcullis.v1.RotateSigningKeyResponse
-	14, // 57: portcullis.v1.Audit.EraseSubject:output_type -> portcullis.v1.EraseSubjectResponse
-	14, // 58: portcullis.v1.Audit.EraseSubjects:output_type -> portcullis.v1.EraseSubjectResponse
-	17, // 59: portcullis.v1.Audit.PruneAuditLog:output_type -> portcullis.v1.PruneAuditLogResponse
-	33, // 60: portcullis.v1.Audit.ListLeavesWithName:output_type -> portcullis.v1.ListLeavesWithNameResponse
-	28, // 61: portcullis.v1.Audit.WitnessHead:output_type -> portcullis.v1.WitnessHeadResponse
-	30, // 62: portcullis.v1.Audit.ListWitnessedHeads:output_type -> portcullis.v1.ListWitnessedHeadsResponse
-	49, // [49:63] is the sub-list for method output_type
-	35, // [35:49] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	39, // 12: portcullis.v1.ListDecisionsRequest.since:type_name -> google.protobuf.Timestamp
+	39, // 13: portcullis.v1.ListDecisionsRequest.until:type_name -> google.protobuf.Timestamp
+	12, // 14: portcullis.v1.ListDecisionsResponse.decisions:type_name -> portcullis.v1.LoggedDecision
+	13, // 15: portcullis.v1.ListDecisionsResponse.gaps:type_name -> portcullis.v1.DecisionGap
+	14, // 16: portcullis.v1.ListDecisionsResponse.rules:type_name -> portcullis.v1.RecordingRules
+	39, // 17: portcullis.v1.LoggedDecision.time:type_name -> google.protobuf.Timestamp
+	41, // 18: portcullis.v1.LoggedDecision.decision:type_name -> portcullis.v1.Decision
+	39, // 19: portcullis.v1.LoggedDecision.as_of:type_name -> google.protobuf.Timestamp
+	39, // 20: portcullis.v1.DecisionGap.since:type_name -> google.protobuf.Timestamp
+	39, // 21: portcullis.v1.DecisionGap.until:type_name -> google.protobuf.Timestamp
+	39, // 22: portcullis.v1.RecordingRules.since:type_name -> google.protobuf.Timestamp
+	39, // 23: portcullis.v1.RecordingRules.until:type_name -> google.protobuf.Timestamp
+	39, // 24: portcullis.v1.ListRefusedCallsRequest.since:type_name -> google.protobuf.Timestamp
+	17, // 25: portcullis.v1.ListRefusedCallsResponse.calls:type_name -> portcullis.v1.RefusedCall
+	39, // 26: portcullis.v1.RefusedCall.time:type_name -> google.protobuf.Timestamp
+	42, // 27: portcullis.v1.EraseSubjectRequest.options:type_name -> portcullis.v1.WriteOptions
+	43, // 28: portcullis.v1.EraseSubjectResponse.position:type_name -> portcullis.v1.Position
+	42, // 29: portcullis.v1.EraseSubjectsRequest.options:type_name -> portcullis.v1.WriteOptions
+	42, // 30: portcullis.v1.PruneAuditLogRequest.options:type_name -> portcullis.v1.WriteOptions
+	43, // 31: portcullis.v1.PruneAuditLogResponse.position:type_name -> portcullis.v1.Position
+	40, // 32: portcullis.v1.ProveInclusionRequest.consistency:type_name -> portcullis.v1.Consistency
+	1,  // 33: portcullis.v1.ProveInclusionResponse.head:type_name -> portcullis.v1.TreeHead
+	40, // 34: portcullis.v1.ProveConsistencyRequest.consistency:type_name -> portcullis.v1.Consistency
+	1,  // 35: portcullis.v1.ProveConsistencyResponse.from:type_name -> portcullis.v1.TreeHead
+	1,  // 36: portcullis.v1.ProveConsistencyResponse.to:type_name -> portcullis.v1.TreeHead
+	40, // 37: portcullis.v1.ListSigningKeysRequest.consistency:type_name -> portcullis.v1.Consistency
+	29, // 38: portcullis.v1.ListSigningKeysResponse.keys:type_name -> portcullis.v1.SigningKey
+	39, // 39: portcullis.v1.SigningKey.since:type_name -> google.protobuf.Timestamp
+	42, // 40: portcullis.v1.RotateSigningKeyRequest.options:type_name -> portcullis.v1.WriteOptions
+	43, // 41: portcullis.v1.RotateSigningKeyResponse.position:type_name -> portcullis.v1.Position
+	42, // 42: portcullis.v1.WitnessHeadRequest.options:type_name -> portcullis.v1.WriteOptions
+	43, // 43: portcullis.v1.WitnessHeadResponse.position:type_name -> portcullis.v1.Position
+	40, // 44: portcullis.v1.ListWitnessedHeadsRequest.consistency:type_name -> portcullis.v1.Consistency
+	36, // 45: portcullis.v1.ListWitnessedHeadsResponse.heads:type_name -> portcullis.v1.WitnessedHead
+	39, // 46: portcullis.v1.WitnessedHead.seen:type_name -> google.protobuf.Timestamp
+	2,  // 47: portcullis.v1.Audit.GetTreeHead:input_type -> portcullis.v1.GetTreeHeadRequest
+	4,  // 48: portcullis.v1.Audit.ReadLeaves:input_type -> portcullis.v1.ReadLeavesRequest
+	7,  // 49: portcullis.v1.Audit.ReadRecords:input_type -> portcullis.v1.ReadRecordsRequest
+	15, // 50: portcullis.v1.Audit.ListRefusedCalls:input_type -> portcullis.v1.ListRefusedCallsRequest
+	10, // 51: portcullis.v1.Audit.ListDecisions:input_type -> portcullis.v1.ListDecisionsRequest
+	23, // 52: portcullis.v1.Audit.ProveInclusion:input_type -> portcullis.v1.ProveInclusionRequest
+	25, // 53: portcullis.v1.Audit.ProveConsistency:input_type -> portcullis.v1.ProveConsistencyRequest
+	27, // 54: portcullis.v1.Audit.ListSigningKeys:input_type -> portcullis.v1.ListSigningKeysRequest
+	30, // 55: portcullis.v1.Audit.RotateSigningKey:input_type -> portcullis.v1.RotateSigningKeyRequest
+	18, // 56: portcullis.v1.Audit.EraseSubject:input_type -> portcullis.v1.EraseSubjectRequest
+	20, // 57: portcullis.v1.Audit.EraseSubjects:input_type -> portcullis.v1.EraseSubjectsRequest
+	21, // 58: portcullis.v1.Audit.PruneAuditLog:input_type -> portcullis.v1.PruneAuditLogRequest
+	37, // 59: portcullis.v1.Audit.ListLeavesWithName:input_type -> portcullis.v1.ListLeavesWithNameRequest
+	32, // 60: portcullis.v1.Audit.WitnessHead:input_type -> portcullis.v1.WitnessHeadRequest
+	34, // 61: portcullis.v1.Audit.ListWitnessedHeads:input_type -> portcullis.v1.ListWitnessedHeadsRequest
+	3,  // 62: portcullis.v1.Audit.GetTreeHead:output_type -> portcullis.v1.GetTreeHeadResponse
+	5,  // 63: portcullis.v1.Audit.ReadLeaves:output_type -> portcullis.v1.ReadLeavesResponse
+	8,  // 64: portcullis.v1.Audit.ReadRecords:output_type -> portcullis.v1.ReadRecordsResponse
+	16, // 65: portcullis.v1.Audit.ListRefusedCalls:output_type -> portcullis.v1.ListRefusedCallsResponse
+	11, // 66: portcullis.v1.Audit.ListDecisions:output_type -> portcullis.v1.ListDecisionsResponse
+	24, // 67: portcullis.v1.Audit.ProveInclusion:output_type -> portcullis.v1.ProveInclusionResponse
+	26, // 68: portcullis.v1.Audit.ProveConsistency:output_type -> portcullis.v1.ProveConsistencyResponse
+	28, // 69: portcullis.v1.Audit.ListSigningKeys:output_type -> portcullis.v1.ListSigningKeysResponse
+	31, // 70: portcullis.v1.Audit.RotateSigningKey:output_type -> portcullis.v1.RotateSigningKeyResponse
+	19, // 71: portcullis.v1.Audit.EraseSubject:output_type -> portcullis.v1.EraseSubjectResponse
+	19, // 72: portcullis.v1.Audit.EraseSubjects:output_type -> portcullis.v1.EraseSubjectResponse
+	22, // 73: portcullis.v1.Audit.PruneAuditLog:output_type -> portcullis.v1.PruneAuditLogResponse
+	38, // 74: portcullis.v1.Audit.ListLeavesWithName:output_type -> portcullis.v1.ListLeavesWithNameResponse
+	33, // 75: portcullis.v1.Audit.WitnessHead:output_type -> portcullis.v1.WitnessHeadResponse
+	35, // 76: portcullis.v1.Audit.ListWitnessedHeads:output_type -> portcullis.v1.ListWitnessedHeadsResponse
+	62, // [62:77] is the sub-list for method output_type
+	47, // [47:62] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_portcullis_v1_audit_proto_init() }
@@ -2752,6 +3339,7 @@ func file_portcullis_v1_audit_proto_init() {
 	if File_portcullis_v1_audit_proto != nil {
 		return
 	}
+	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_audit_proto_msgTypes[1].OneofWrappers = []any{}
 	file_portcullis_v1_audit_proto_msgTypes[3].OneofWrappers = []any{
@@ -2764,16 +3352,16 @@ func file_portcullis_v1_audit_proto_init() {
 		(*ReadRecordsRequest_Revision)(nil),
 		(*ReadRecordsRequest_Time)(nil),
 	}
-	file_portcullis_v1_audit_proto_msgTypes[17].OneofWrappers = []any{}
-	file_portcullis_v1_audit_proto_msgTypes[19].OneofWrappers = []any{}
-	file_portcullis_v1_audit_proto_msgTypes[32].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[22].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[24].OneofWrappers = []any{}
+	file_portcullis_v1_audit_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_portcullis_v1_audit_proto_rawDesc), len(file_portcullis_v1_audit_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

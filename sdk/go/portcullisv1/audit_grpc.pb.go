@@ -23,6 +23,7 @@ const (
 	Audit_ReadLeaves_FullMethodName         = "/portcullis.v1.Audit/ReadLeaves"
 	Audit_ReadRecords_FullMethodName        = "/portcullis.v1.Audit/ReadRecords"
 	Audit_ListRefusedCalls_FullMethodName   = "/portcullis.v1.Audit/ListRefusedCalls"
+	Audit_ListDecisions_FullMethodName      = "/portcullis.v1.Audit/ListDecisions"
 	Audit_ProveInclusion_FullMethodName     = "/portcullis.v1.Audit/ProveInclusion"
 	Audit_ProveConsistency_FullMethodName   = "/portcullis.v1.Audit/ProveConsistency"
 	Audit_ListSigningKeys_FullMethodName    = "/portcullis.v1.Audit/ListSigningKeys"
@@ -50,6 +51,9 @@ type AuditClient interface {
 	ReadRecords(ctx context.Context, in *ReadRecordsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadRecordsResponse], error)
 	// Streams the recent calls that this node refused for lack of rights, oldest first. They are not replicated.
 	ListRefusedCalls(ctx context.Context, in *ListRefusedCallsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListRefusedCallsResponse], error)
+	// Streams the matching entries of the decision logs of all nodes in the tenant's shard, in order of time, and the gaps
+	// in those logs. It needs `audit`. A reviewer may ask about the request or grant under review.
+	ListDecisions(ctx context.Context, in *ListDecisionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDecisionsResponse], error)
 	// Returns a proof that a leaf is in the tree.
 	ProveInclusion(ctx context.Context, in *ProveInclusionRequest, opts ...grpc.CallOption) (*ProveInclusionResponse, error)
 	// Returns a proof that a later tree is an append-only extension of an earlier one.
@@ -151,6 +155,25 @@ func (c *auditClient) ListRefusedCalls(ctx context.Context, in *ListRefusedCalls
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Audit_ListRefusedCallsClient = grpc.ServerStreamingClient[ListRefusedCallsResponse]
+
+func (c *auditClient) ListDecisions(ctx context.Context, in *ListDecisionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDecisionsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Audit_ServiceDesc.Streams[3], Audit_ListDecisions_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListDecisionsRequest, ListDecisionsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Audit_ListDecisionsClient = grpc.ServerStreamingClient[ListDecisionsResponse]
 
 func (c *auditClient) ProveInclusion(ctx context.Context, in *ProveInclusionRequest, opts ...grpc.CallOption) (*ProveInclusionResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -267,6 +290,9 @@ type AuditServer interface {
 	ReadRecords(*ReadRecordsRequest, grpc.ServerStreamingServer[ReadRecordsResponse]) error
 	// Streams the recent calls that this node refused for lack of rights, oldest first. They are not replicated.
 	ListRefusedCalls(*ListRefusedCallsRequest, grpc.ServerStreamingServer[ListRefusedCallsResponse]) error
+	// Streams the matching entries of the decision logs of all nodes in the tenant's shard, in order of time, and the gaps
+	// in those logs. It needs `audit`. A reviewer may ask about the request or grant under review.
+	ListDecisions(*ListDecisionsRequest, grpc.ServerStreamingServer[ListDecisionsResponse]) error
 	// Returns a proof that a leaf is in the tree.
 	ProveInclusion(context.Context, *ProveInclusionRequest) (*ProveInclusionResponse, error)
 	// Returns a proof that a later tree is an append-only extension of an earlier one.
@@ -313,6 +339,9 @@ func (UnimplementedAuditServer) ReadRecords(*ReadRecordsRequest, grpc.ServerStre
 }
 func (UnimplementedAuditServer) ListRefusedCalls(*ListRefusedCallsRequest, grpc.ServerStreamingServer[ListRefusedCallsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListRefusedCalls not implemented")
+}
+func (UnimplementedAuditServer) ListDecisions(*ListDecisionsRequest, grpc.ServerStreamingServer[ListDecisionsResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListDecisions not implemented")
 }
 func (UnimplementedAuditServer) ProveInclusion(context.Context, *ProveInclusionRequest) (*ProveInclusionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ProveInclusion not implemented")
@@ -415,6 +444,17 @@ func _Audit_ListRefusedCalls_Handler(srv interface{}, stream grpc.ServerStream) 
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Audit_ListRefusedCallsServer = grpc.ServerStreamingServer[ListRefusedCallsResponse]
+
+func _Audit_ListDecisions_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListDecisionsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(AuditServer).ListDecisions(m, &grpc.GenericServerStream[ListDecisionsRequest, ListDecisionsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Audit_ListDecisionsServer = grpc.ServerStreamingServer[ListDecisionsResponse]
 
 func _Audit_ProveInclusion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ProveInclusionRequest)
@@ -662,6 +702,11 @@ var Audit_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ListRefusedCalls",
 			Handler:       _Audit_ListRefusedCalls_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListDecisions",
+			Handler:       _Audit_ListDecisions_Handler,
 			ServerStreams: true,
 		},
 	},
