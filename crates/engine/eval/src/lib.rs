@@ -82,7 +82,7 @@ pub use snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
     Snapshot, UNKNOWN,
 };
-pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing};
+pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing, paths};
 pub use trace::{CaveatStep, StepAnswer, StepKind, TraceStep, Traced, trace};
 
 #[cfg(test)]

@@ -150,6 +150,45 @@ pub fn contributing(steps: &[ExplainedStep]) -> impl Iterator<Item = &Statement>
     })
 }
 
+/// Returns the statements that lead to the subject, without the reasons why something else does not apply.
+pub fn paths(steps: &[ExplainedStep]) -> impl Iterator<Item = &Statement> {
+    let mut statements = contributing(steps).peekable();
+    std::iter::from_fn(move || {
+        loop {
+            let statement = statements.next()?;
+            let is_on_path = match statement {
+                Statement::Arrow { to, .. } => matches!(
+                    statements.peek(),
+                    Some(Statement::Member { userset, .. }) if userset.split('#').next() == to.split('#').next()
+                ),
+                Statement::Member { .. }
+                | Statement::Granted(_)
+                | Statement::Itself(_)
+                | Statement::Has { .. }
+                | Statement::In { .. }
+                | Statement::Grant { .. }
+                | Statement::Inherits { .. }
+                | Statement::Parent { .. }
+                | Statement::Lock { .. }
+                | Statement::Deactivated { .. }
+                | Statement::Omitted(_) => true,
+                Statement::NotGranted { .. }
+                | Statement::Nil
+                | Statement::Excluding
+                | Statement::ArrowTooWide { .. }
+                | Statement::NoSubjects
+                | Statement::NotAmong(_)
+                | Statement::Holders(_)
+                | Statement::Scopes(_)
+                | Statement::NoGrant => false,
+            };
+            if is_on_path {
+                return Some(statement);
+            }
+        }
+    })
+}
+
 impl Statement {
     /// Returns the grant that the statement is about, if any.
     pub fn grant(&self) -> Option<&GrantId> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use portcullis_eval::ExplainedStep;
+use portcullis_eval::{ExplainedStep, paths};
 use portcullis_model::{Revision, Subject, Timestamp};
 
 /// A point in history: a change, or an expiry after that change.
@@ -25,6 +25,15 @@ pub struct Access {
     /// The paths, as explanation steps.
     pub steps: Vec<ExplainedStep>,
     pub truncated: bool,
+}
+
+impl Access {
+    /// Returns whether both have the same conditions and paths. The other steps change with the access of other subjects.
+    fn continues(&self, earlier: &Self) -> bool {
+        self.missing == earlier.missing
+            && self.excluded == earlier.excluded
+            && paths(&self.steps).eq(paths(&earlier.steps))
+    }
 }
 
 /// A continuous interval in which a subject had access by the same paths.
@@ -50,7 +59,7 @@ impl OpenIntervals {
     pub(super) fn advance(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Access>) -> Vec<AccessInterval> {
         let mut ended = Vec::new();
         for (subject, (since, access)) in std::mem::take(&mut self.open) {
-            if now.get(&subject) == Some(&access) {
+            if now.get(&subject).is_some_and(|later| later.continues(&access)) {
                 now.remove(&subject);
                 self.open.insert(subject, (since, access));
             } else {
@@ -72,7 +81,7 @@ impl OpenIntervals {
 
 #[cfg(test)]
 mod tests {
-    use portcullis_eval::Statement;
+    use portcullis_eval::{Statement, Truth};
 
     use super::*;
 
@@ -114,5 +123,26 @@ mod tests {
         assert_eq!(intervals(&["", "user:a=x", ""]), ["user:a 1-2 x"]);
         assert_eq!(intervals(&["user:a=x"]), ["user:a - x"]);
         assert!(intervals(&["", ""]).is_empty());
+    }
+
+    #[test]
+    fn what_does_not_lead_to_the_subject_ends_no_interval() {
+        let member = |userset: &str, truth| Statement::Member { userset: userset.into(), truth };
+        let arrow =
+            |to: &str| Statement::Arrow { from: "doc:a#parent".into(), to: to.into(), qualifier: String::new() };
+        let access = |more: Vec<(usize, Statement)>| {
+            let own = [
+                (0, member("doc:a#view", Truth::Holds)),
+                (1, arrow("folder:f")),
+                (2, member("folder:f#view", Truth::Holds)),
+            ];
+            let steps = own.into_iter().chain(more).map(|(depth, statement)| ExplainedStep { depth, statement });
+            Access { steps: steps.collect(), ..Access::default() }
+        };
+        let second = |truth| access(vec![(1, arrow("folder:g")), (2, member("folder:g#view", truth))]);
+        let plain = access(Vec::new());
+        assert!(access(vec![(1, Statement::Excluding), (2, Statement::NoSubjects)]).continues(&plain));
+        assert!(second(Truth::Fails).continues(&plain));
+        assert!(!second(Truth::Holds).continues(&plain));
     }
 }
