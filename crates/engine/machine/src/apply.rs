@@ -286,6 +286,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
         }
     }
     moves::keep_versions_rising(context, &mut outcome, &mut effects)?;
+    effects.extend(crate::expansion::record_groups(context, &effects));
     effects.extend(shard::advance_head(context, command, &effects)?);
     Ok((outcome, effects))
 }

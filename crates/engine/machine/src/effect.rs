@@ -186,6 +186,11 @@ pub enum Effect {
     PruneAudit {
         before: u64,
     },
+    /// Records the groups in the token of a change's authors, for [`expansion`](crate::expansion). It does not change the state.
+    TokenGroups {
+        tenant: TenantId,
+        authors: Vec<crate::AuthorGroups>,
+    },
 }
 
 impl Effect {

@@ -233,6 +233,8 @@ pub mod since {
     pub const MANY_LOCKS: u32 = 13;
     /// A write may have guards.
     pub const GUARDS: u32 = 13;
+    /// The record of a change that may give access has the token groups of its authors.
+    pub const RECORDED_GROUPS: u32 = 13;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -243,6 +243,17 @@ mod tests {
     }
 
     #[test]
+    fn a_group_in_the_token_of_its_author_does_not_make_a_change_about_it() {
+        let reason: Option<Reason> = "ticket 7".parse().ok();
+        let written = |group: Object| {
+            let authors = vec![crate::AuthorGroups { author: "user:cy".parse().unwrap(), groups: vec![group] }];
+            (reason.clone(), Effect::TokenGroups { tenant: TenantId::system(), authors })
+        };
+        let erasure = erasure("group:club");
+        assert_eq!(erasure.of(&written(erasure.subject().clone())), Some(written(erasure.stand_in().clone())));
+    }
+
+    #[test]
     fn evicting_the_record_of_a_subject_does_not_make_a_change_about_it() {
         let reason: Option<Reason> = "about bob".parse().ok();
         let evicts = |caller: &str, key: &str| {
@@ -318,7 +329,7 @@ mod tests {
                 assert_eq!(erased.salt, [0; 16]);
                 // From version 10, evicting the subject's idempotency record does not cost a change its reason.
                 let mut own = applied.change.clone();
-                own.effects.retain(|effect| !matches!(effect, Effect::Forget { .. }));
+                own.effects.retain(|effect| !matches!(effect, Effect::Forget { .. } | Effect::TokenGroups { .. }));
                 let keeps_reason = self.1.version >= since::DECLARED_ERASURE && !has(format!("{own:?}"));
                 assert_eq!(erased.reason, if keeps_reason { own.reason } else { None });
                 assert_eq!((erased.revision, erased.at), (applied.change.revision, applied.change.at));

@@ -1,5 +1,6 @@
 //! Detects callers that expand their own access.
 
+mod authors;
 mod groups;
 mod prefilter;
 
@@ -7,17 +8,24 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
-    Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Value, Verified, limit,
+    Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Verified, limit,
 };
 
 use crate::elevation::Put;
 use crate::membership::{Bound, Graph, GraphSource};
-use crate::{Change, Command, Effect, Read, inert_effect};
+use crate::{Change, Command, Effect, Party, Read, inert_effect};
+pub(crate) use authors::record_groups;
+pub use authors::{AGENT_USER, AuthorGroups, authors};
 use groups::GroupSearch;
 use prefilter::Prefilter;
 
-/// The field of a write's metadata that names an agent's user. No caller may set it, so that an auditor can rely on it.
-pub const AGENT_USER: &str = "portcullis_agent_user";
+/// An author of a change has gained access.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gain {
+    pub who: Object,
+    /// `grant:g-1`, `role:editor`, or an object in whose userset the author now is, such as a group.
+    pub through: Object,
+}
 
 /// The state at one revision.
 pub trait Holdings: GraphSource {
@@ -32,23 +40,11 @@ pub trait Holdings: GraphSource {
     fn holders_of(&self, tenant: &TenantId, prefixes: &BTreeSet<String>, max: usize) -> Read<BTreeSet<Subject>>;
 }
 
-/// Returns the subject that made a change and, if that is an agent, its user.
-pub fn authors(change: &Change) -> Vec<Object> {
-    let mut authors = Vec::new();
-    if let Subject::Object(who) = change.actor.person() {
-        authors.push(who.clone());
-    }
-    if let Some(Value::Text(user)) = change.metadata.as_ref().and_then(|metadata| metadata.fields().get(AGENT_USER)) {
-        authors.extend(user.parse::<Object>().ok());
-    }
-    authors
-}
-
-/// Returns the object through which an author of a change gained access: `grant:g-1`, `role:editor`, or a group that
-/// they joined. The states are those just before and just after the change, so later changes do not affect the result.
+/// Returns all access that the authors of a change gained through it. The states are those just before and just after the change,
+/// so later changes do not affect the result.
 ///
 /// Access requests, imports and the cluster's internal commands are ignored.
-pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Option<Object>> {
+pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Vec<Gain>> {
     expansion_with(before, after, change, |prefilter, search, relationship| {
         Ok(prefilter.passes(search, relationship)? && search.gives_access(relationship)?)
     })
@@ -60,29 +56,36 @@ fn expansion_with<S: Holdings>(
     after: &S,
     change: &Change,
     gives_access: impl Fn(&mut Prefilter<'_>, &mut GroupSearch<'_, S>, &Relationship) -> Read<bool>,
-) -> Read<Option<Object>> {
-    authors(change)
-        .iter()
-        .find_map(|who| expansion_of(who, before, after, change, &gives_access).transpose())
-        .transpose()
+) -> Read<Vec<Gain>> {
+    let clock = Clock { reading: change.at, error_ms: 0 };
+    let mut gains = Vec::new();
+    for Party { subject: who, groups } in authors(change) {
+        let person = Person { before, after, who: &who, groups: &[], clock };
+        // Without the token, storing a membership that the token also claims is a gain: it outlasts the token.
+        let mut found = expansion_of(&person, change, &gives_access)?;
+        if !groups.is_empty() {
+            found.extend(expansion_of(&Person { groups: &groups, ..person }, change, &gives_access)?);
+        }
+        gains.extend(found.into_iter().map(|through| Gain { who: who.clone(), through }));
+    }
+    Ok(gains)
 }
 
 fn expansion_of<'c, S: Holdings>(
-    who: &Object,
-    before: &S,
-    after: &S,
+    person: &Person<'_, S>,
     change: &'c Change,
     gives_access: impl Fn(&mut Prefilter<'_>, &mut GroupSearch<'_, S>, &Relationship) -> Read<bool>,
-) -> Read<Option<Object>> {
+) -> Read<BTreeSet<Object>> {
+    let Person { before, after, .. } = *person;
+    let mut found = BTreeSet::new();
     let is_request = |effect: &Effect| matches!(effect, Effect::Elevation { put: Put::Request(_), .. });
     let is_import = matches!(change.command, Command::ImportRecords(_));
     // A change of the configuration only cancels requests.
     let is_of_request =
         !matches!(change.command, Command::ApplyConfiguration(_)) && change.effects.iter().any(is_request);
     if change.actor.verified == Verified::Internal || is_import || is_of_request {
-        return Ok(None);
+        return Ok(found);
     }
-    let person = Person { before, after, who, clock: Clock { reading: change.at, error_ms: 0 } };
     let mut groups = BTreeMap::new();
     let mut by_group = |tenant: &'c TenantId, relationship: &Relationship| -> Read<Option<Object>> {
         // Many tenants have only relationships.
@@ -92,7 +95,7 @@ fn expansion_of<'c, S: Holdings>(
         let (prefilter, search) = match groups.entry(tenant) {
             Entry::Occupied(shared) => shared.into_mut(),
             Entry::Vacant(shared) => {
-                shared.insert((Prefilter::new(&change.effects), GroupSearch::new(&person, tenant)?))
+                shared.insert((Prefilter::new(&change.effects), GroupSearch::new(person, tenant)?))
             }
         };
         Ok(gives_access(prefilter, search, relationship)?.then(|| relationship.resource.clone()))
@@ -141,18 +144,18 @@ fn expansion_of<'c, S: Holdings>(
             | Effect::OpenFga { .. }
             | inert_effect!() => None,
         };
-        if by.is_some() {
-            return Ok(by);
-        }
+        found.extend(by);
     }
-    Ok(None)
+    Ok(found)
 }
 
-/// The author of the change.
+/// An author of the change.
 struct Person<'a, S> {
     before: &'a S,
     after: &'a S,
     who: &'a Object,
+    /// The groups in the author's token.
+    groups: &'a [Object],
     clock: Clock,
 }
 
@@ -161,7 +164,10 @@ struct RoleSearch {
     before: BTreeMap<RoleId, Role>,
     /// The direct heirs of each role.
     heirs: BTreeMap<RoleId, Vec<RoleId>>,
-    seen: BTreeSet<RoleId>,
+    /// The roles that the author is known to hold.
+    held: BTreeSet<RoleId>,
+    /// The roles that the author holds neither directly nor through an heir.
+    unheld: BTreeSet<RoleId>,
 }
 
 impl RoleSearch {
@@ -173,42 +179,52 @@ impl RoleSearch {
             }
         }
         let before = before.roles_of(tenant)?.into_iter().map(|role| (role.id.clone(), role)).collect();
-        Ok(Self { before, heirs, seen: BTreeSet::new() })
+        Ok(Self { before, heirs, held: BTreeSet::new(), unheld: BTreeSet::new() })
     }
 }
 
-impl<S: Holdings> Person<'_, S> {
+impl<'a, S: Holdings> Person<'a, S> {
+    fn graph(&self, state: &'a S, tenant: &'a TenantId) -> Read<Graph<'a, S>> {
+        Ok(Graph::new(state, tenant, self.clock)?.with_token_groups(self.groups))
+    }
+
     /// Returns whether the author may be `subject`, or a member of it.
-    fn is(&self, tenant: &TenantId, subject: &Subject) -> Read<bool> {
+    fn is(&self, tenant: &'a TenantId, subject: &Subject) -> Read<bool> {
         match subject {
             Subject::Object(object) => Ok(object == self.who),
             Subject::Userset { .. } | Subject::Wildcard(_) => {
-                Graph::new(self.after, tenant, self.clock)?.is_member(self.who, subject, Bound::Upper)
+                self.graph(self.after, tenant)?.is_member(self.who, subject, Bound::Upper)
             }
         }
     }
 
     /// A role that gains something gives it to its own holders, and to those of every role that inherits it.
-    fn by_role(&self, tenant: &TenantId, role: &Role, search: &mut RoleSearch) -> Read<Option<Object>> {
+    fn by_role(&self, tenant: &'a TenantId, role: &Role, search: &mut RoleSearch) -> Read<Option<Object>> {
         let is_covered_by = |earlier: &Role| {
             role.permissions.is_subset(&earlier.permissions) && role.inherits.is_subset(&earlier.inherits)
         };
         if search.before.get(&role.id).is_some_and(is_covered_by) {
             return Ok(None);
         }
-        let graph = Graph::new(self.after, tenant, self.clock)?;
+        let graph = self.graph(self.after, tenant)?;
         let mut ahead = vec![&role.id];
+        let mut seen = BTreeSet::new();
         while let Some(next) = ahead.pop() {
-            if !search.seen.insert(next.clone()) {
+            if search.unheld.contains(next) || !seen.insert(next.clone()) {
                 continue;
             }
-            let filter = GrantFilter { role: Some(next.clone()), ..GrantFilter::default() };
-            let grants = self.after.grants_of(tenant, &filter, limit::ENDED_BY_FILTER_MAX)?;
-            if graph.is_among(self.who, grants.iter().map(|grant| &grant.subject), Bound::Upper)? {
+            let is_held = search.held.contains(next) || {
+                let filter = GrantFilter { role: Some(next.clone()), ..GrantFilter::default() };
+                let grants = self.after.grants_of(tenant, &filter, limit::ENDED_BY_FILTER_MAX)?;
+                graph.is_among(self.who, grants.iter().map(|grant| &grant.subject), Bound::Upper)?
+            };
+            if is_held {
+                search.held.extend([next.clone(), role.id.clone()]);
                 return Ok(Some(object("role", role.id.as_str())));
             }
             ahead.extend(search.heirs.get(next).into_iter().flatten());
         }
+        search.unheld.extend(seen);
         Ok(None)
     }
 }

@@ -48,7 +48,7 @@ pub use demand::Demand;
 pub use effect::description::{Description, Direction, Item, Stored};
 pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
-pub use expansion::{AGENT_USER, Holdings, authors, expansion};
+pub use expansion::{AGENT_USER, AuthorGroups, Gain, Holdings, authors, expansion};
 pub use extent::{EntryFilter, Extent, Preamble, Selected};
 pub use impact::{Classifier, Impact};
 pub use invariant::Invariant;

@@ -105,6 +105,7 @@ impl Memory {
             | Effect::HistoryRetention { .. }
             | Effect::LeaderPreference(_)
             | Effect::PruneAudit { .. }
+            | Effect::TokenGroups { .. }
             | Effect::PruneChanges { .. } => {}
             Effect::Import { tenant, progress } => self.contents_mut(tenant).import = Some(**progress),
             Effect::PutNotBefore { subject, time } => drop(self.not_before.insert(subject.clone(), *time)),

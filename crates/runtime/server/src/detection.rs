@@ -12,6 +12,7 @@ mod replay;
 mod scan;
 mod triage;
 mod turn;
+mod visit;
 
 use std::sync::Arc;
 

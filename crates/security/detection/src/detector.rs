@@ -117,11 +117,16 @@ impl Detector {
         }
     }
 
+    /// Processes a gain of access. Its subject need not have been active, so no other rule sees it.
+    pub fn expanded(&self, gain: &Activity) -> Vec<Raised> {
+        let alert = self.self_expansion.as_ref().and_then(|rule| rule.see(gain));
+        alert.into_iter().map(|alert| Raised { tenant: gain.tenant.clone(), alert }).collect()
+    }
+
     /// Processes an activity event.
     pub fn done(&mut self, activity: &Activity) -> Vec<Raised> {
         let seen = [
             self.mass_revocation.as_mut().and_then(|rule| rule.see(activity)),
-            self.self_expansion.as_ref().and_then(|rule| rule.see(activity)),
             self.break_glass.as_ref().and_then(|rule| rule.see(activity)),
             self.elevation_hours.as_ref().and_then(|rule| rule.see(activity)),
             self.dormant.as_mut().and_then(|rule| rule.see(activity)),
@@ -159,7 +164,7 @@ mod tests {
             by: "user:root".parse().unwrap(),
             what: ActivityKind::Expanded("role:editor".parse().unwrap()),
         };
-        assert_eq!(detector.done(&activity).len(), 1);
+        assert_eq!(detector.expanded(&activity).len(), 1);
         assert_eq!(raised(&mut detector, 60_000), 20);
     }
 

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::RaiseAlert;
-use portcullis_machine::{Change, IdempotencyRecordKey, Operation, Refusal, since};
-use portcullis_model::{Actor, Alert, IdempotencyKey, Object, RelationName, Revision, Subject, TenantId, Verified};
+use portcullis_machine::{Change, Gain, IdempotencyRecordKey, Operation, Refusal, since};
+use portcullis_model::{Actor, Alert, IdempotencyKey, RelationName, Revision, Subject, TenantId, Verified};
 use portcullis_storage::state::ReadLimits;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -33,8 +33,8 @@ impl Events<'_> {
         Ok(self.node.reader.followed_relations(tenant)?)
     }
 
-    /// Returns the object through which the caller of a change expanded its own access, if any. Blocks on disk I/O.
-    pub fn expansion(self, change: &Change) -> Result<Option<Object>, ViewError> {
+    /// Returns the access that the authors of a change gained through it. Blocks on disk I/O.
+    pub fn expansion(self, change: &Change) -> Result<Vec<Gain>, ViewError> {
         self.node.reader.expansion(change).map_err(|error| {
             let floor = self.node.history_floor();
             if change.revision <= floor {

@@ -123,7 +123,12 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::Shard(_)) => super::moves::effect(),
         Some(Effect::Move { .. }) => super::openfga::effect(),
         Some(Effect::OpenFga { .. }) => Effect::PruneAudit { before: 300 },
-        Some(Effect::PruneAudit { .. }) => return None,
+        Some(Effect::PruneAudit { .. }) => {
+            let groups = ["group:g".parse().unwrap()].into();
+            let author = portcullis_machine::AuthorGroups { author: "user:a".parse().unwrap(), groups };
+            Effect::TokenGroups { tenant, authors: vec![author] }
+        }
+        Some(Effect::TokenGroups { .. }) => return None,
     })
 }
 

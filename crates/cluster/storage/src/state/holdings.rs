@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use portcullis_machine::membership::GraphSource;
 use portcullis_machine::{Change, Holdings, Read, Unreadable};
 use portcullis_model::{
-    Grant, GrantFilter, Object, Qualifier, RelationName, Relationship, Revision, Role, Subject, TenantId, Tuple,
-    TupleFilter,
+    Grant, GrantFilter, Qualifier, RelationName, Relationship, Revision, Role, Subject, TenantId, Tuple, TupleFilter,
 };
 use portcullis_schema::{Definition, Expression, Schema};
 
@@ -24,8 +23,8 @@ struct Past {
 }
 
 impl Reader {
-    /// Returns the object through which the author of a published change expanded their own access, if any.
-    pub fn expansion(&self, change: &Change) -> Read<Option<Object>> {
+    /// Returns the access that the authors of a published change gained through it.
+    pub fn expansion(&self, change: &Change) -> Read<Vec<portcullis_machine::Gain>> {
         let previous = Revision(change.revision.0.saturating_sub(1));
         let [before, after] = [previous, change.revision].map(|revision| self.holdings_at(revision));
         portcullis_machine::expansion(&before, &after, change)

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::JoinHandle;
 
 use portcullis_fault::{Fault, Point, Points};
-use portcullis_machine::Effect;
+use portcullis_machine::{Direction, Effect};
 use portcullis_model::TenantId;
 use serde::{Deserialize, Serialize};
 
@@ -157,8 +157,8 @@ impl Store {
         let mut drops_deletion = self.options.faults.has(Fault::LoadDropsDeletion);
         for effect in effects.iter().flat_map(Effect::unwrapped) {
             // Bookkeeping would fill the queue several times as fast as the changes that a load needs.
-            let is_own = effect.describe().tenant == Some(tenant)
-                && !matches!(effect, Effect::Remember { .. } | Effect::Forget { .. } | Effect::HoldingsReduced(..));
+            let description = effect.describe();
+            let is_own = description.tenant == Some(tenant) && description.direction != Direction::Bookkeeping;
             let is_full = is_own && signals.queued.fetch_add(1, Ordering::Relaxed) >= QUEUED_MAX;
             // The load's database snapshot would keep an erased name on disk.
             let is_outdated = matches!(effect, Effect::EraseSubject { .. })

@@ -177,7 +177,7 @@ impl Batch<'_> {
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
             Effect::Webhook { tenant, id, effect } => self.write_webhook(tenant, id, effect),
             // An alert is stored only in the change record and the audit leaf.
-            Effect::Alert { .. } => Ok(()),
+            Effect::Alert { .. } | Effect::TokenGroups { .. } => Ok(()),
             Effect::Remember { tenant, caller, key, idempotency_record } => {
                 let record = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 self.remember(&record, idempotency_record)

@@ -85,6 +85,7 @@ macro_rules! inert_effect {
             | $crate::Effect::WitnessHead(_)
             | $crate::Effect::RightsReduced(_)
             | $crate::Effect::HoldingsReduced(..)
+            | $crate::Effect::TokenGroups { .. }
             | $crate::Effect::Alert { .. }
             | $crate::Effect::Shard(_)
     };
@@ -148,9 +149,10 @@ impl Effect {
             Self::Webhook { tenant, effect, .. } => {
                 Description { has_secrets: matches!(effect, WebhookEffect::Put(_)), ..unwatched(tenant, Neutral) }
             }
-            Self::Remember { tenant, .. } | Self::Forget { tenant, .. } | Self::HoldingsReduced(tenant, _) => {
-                unwatched(tenant, Bookkeeping)
-            }
+            Self::Remember { tenant, .. }
+            | Self::Forget { tenant, .. }
+            | Self::HoldingsReduced(tenant, _)
+            | Self::TokenGroups { tenant, .. } => unwatched(tenant, Bookkeeping),
             Self::RightsReduced(_) | Self::Shard(crate::shard::Put::Head { .. } | crate::shard::Put::History(_)) => {
                 cluster(Bookkeeping)
             }

@@ -46,7 +46,7 @@ impl<'a, S: Holdings> GroupSearch<'a, S> {
             tenant,
             schema: person.after.schema_of(tenant)?,
             before: None,
-            after: Graph::new(person.after, tenant, person.clock)?,
+            after: person.graph(person.after, tenant)?,
             arrows: BTreeMap::new(),
             involved: BTreeMap::new(),
             searched: BTreeSet::new(),
@@ -127,7 +127,7 @@ impl<'a, S: Holdings> GroupSearch<'a, S> {
         }
         let before = match self.before.take() {
             Some(graph) => graph,
-            None => Graph::new(person.before, self.tenant, person.clock)?,
+            None => person.graph(person.before, self.tenant)?,
         };
         let bound = if is_put { Bound::Lower } else { Bound::Upper };
         Ok(!self.before.insert(before).is_member(person.who, group, bound)?)

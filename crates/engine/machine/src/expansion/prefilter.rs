@@ -135,6 +135,8 @@ impl Reach {
         let who = search.person.who;
         let mut objects = BTreeSet::from([who.clone()]);
         let mut ahead = vec![SubjectFilter::from(&Subject::Wildcard(who.object_type.clone())), naming(who)];
+        objects.extend(search.person.groups.iter().cloned());
+        ahead.extend(search.person.groups.iter().map(naming));
         let mut room = max;
         while let Some(subject) = ahead.pop() {
             let above = search.above(subject, room + 1)?;

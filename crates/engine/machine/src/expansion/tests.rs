@@ -86,8 +86,10 @@ impl Machine for Noting<'_> {
         READS.set(0);
         let found = expansion(&before, &after, &applied.change)?;
         assert_eq!(found, expected, "at revision {revision}");
-        if let Some(by) = found {
-            self.noted.borrow_mut().push(format!("{revision} {by}"));
+        for Gain { who, through } in found {
+            let is_actor = Subject::Object(who.clone()) == *applied.change.actor.person();
+            let whose = if is_actor { String::new() } else { format!(" for {who}") };
+            self.noted.borrow_mut().push(format!("{revision} {through}{whose}"));
         }
         Ok(applied)
     }
@@ -152,6 +154,33 @@ apply-configuration update-role viewer document#edit && delete-entitlement e";
     let played = play(script, || Noting { memory: Memory::default(), noted: &noted }).unwrap();
     assert!(played.contains("pending"), "{played}");
     assert_eq!(noted.into_inner(), ["6 role:viewer"], "{played}");
+}
+
+#[test]
+fn every_gain_of_every_author_is_found() {
+    let script = format!(
+        "{START}
+{ROLE}
+create-role editor document#edit
+create-grant g1 group:eng#member viewer document:plan
+create-grant g2 group:ops#member editor document:plan
+as user:ann
+write-relationships create group:eng#member@user:ann create group:ops#member@user:ann
+apply-configuration update-role viewer document#* && update-role editor document#*
+as user:bob
+create-grant g3 group:idp#member viewer document:plan
+require token-groups group:idp
+create-grant g4 group:idp#member viewer document:memo
+require token-groups group:idp
+write-relationships create group:eng#member@group:idp#member
+require token-groups group:idp
+write-relationships create group:idp#member@user:bob
+as service:portal for user:cy
+create-grant g5 service:portal viewer document:plan"
+    );
+    let own = ["6 group:eng", "6 group:ops", "7 role:editor", "7 role:viewer"];
+    let by_token = ["9 grant:g4", "10 group:eng", "11 group:idp"];
+    assert_eq!(expansions(&script), [&own[..], &by_token, &["12 grant:g5 for service:portal"]].concat());
 }
 
 /// Plays a script in which nothing is refused, and returns its self-expansions.

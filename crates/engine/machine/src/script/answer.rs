@@ -73,6 +73,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::PutTuple { tenant, tuple } => format!("{tenant}: put {tuple}"),
         Effect::PutSchema { tenant, schema } => format!("{tenant}: put schema of {}", schema.written),
         Effect::Import { tenant, progress } => format!("{tenant}: {} records imported", progress.imported),
+        Effect::TokenGroups { tenant, authors } => format!("{tenant}: token groups of {} authors", authors.len()),
         Effect::PruneAudit { before } => format!("audit log pruned before {before}"),
         Effect::PruneChanges { upto, .. } => format!("changes pruned up to {upto}"),
         Effect::HistoryRetention { seconds } => format!("history for {seconds} s"),

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_model::{Alert, Timestamp, limit};
+use portcullis_machine::{Change, Effect};
+use portcullis_model::{Alert, Revision, Timestamp, limit};
 
-use super::outbox::{Finding, Identity};
+use super::outbox::{Finding, Identity, identity};
 
 /// The most alerts that are remembered, and the most findings that are held. Beyond it, an alert may be raised twice.
 const ALERTS_MAX: usize = 100_000;
@@ -19,8 +20,16 @@ pub(super) struct PastAlerts {
 }
 
 impl PastAlerts {
-    /// Notes an alert in the log.
-    pub(super) fn note(&mut self, identity: Identity, raised: Timestamp) {
+    /// Notes the alerts that a change has raised in the tenant that was created at `created`.
+    pub(super) fn note_alerts_of(&mut self, change: &Change, created: Revision) {
+        for effect in &change.effects {
+            if let Effect::Alert { tenant, alert } = effect {
+                self.note(identity(tenant, created, alert), change.at);
+            }
+        }
+    }
+
+    fn note(&mut self, identity: Identity, raised: Timestamp) {
         if self.held.get(&identity).is_some_and(|(_, at)| covers(raised, *at)) {
             self.held.remove(&identity);
         }
@@ -61,7 +70,7 @@ fn covers(raised: Timestamp, changed: Timestamp) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use portcullis_model::{AlertRule, Revision, TenantId};
+    use portcullis_model::{AlertRule, TenantId};
 
     use super::*;
 

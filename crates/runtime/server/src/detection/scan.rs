@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use portcullis_detection::{ActivityKind, Denial, Detector, Raised};
-use portcullis_machine::{Change, Effect};
+use portcullis_detection::{Activity, ActivityKind, Denial, Detector, Raised};
+use portcullis_machine::{Change, Effect, Gain};
 use portcullis_model::{Alert, AlertRule, Revision, Subject, TenantId, Timestamp};
 use portcullis_node::{Erased, ErasureSubscription, Node, ViewError, WriteError};
 use portcullis_pki::ClusterKey;
@@ -27,6 +27,7 @@ use super::outbox::{Finding, Outbox, identity};
 use super::replay::PastAlerts;
 use super::triage::Triage;
 use super::turn::{Turn, has_moved};
+use super::visit::{Disposition, Pass, Visit};
 use crate::meter;
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -246,16 +247,16 @@ impl Scanner {
             self.count_pruned(node, live.reached)?;
             for change in &changes {
                 self.triage.invalidate(change);
-                self.scan(node, change, false);
+                self.scan(node, change, if self.replay.is_some() { Pass::BesideReplay } else { Pass::Live });
             }
             self.live = Some(Cursor { reached, ..live });
             return Ok(reached < live.target || self.replay.is_some());
         }
-        let Some(after) = self.replay.as_ref().map(|replay| replay.reached) else { return Ok(false) };
+        let Some(&Replay { reached: after, live_from, .. }) = self.replay.as_ref() else { return Ok(false) };
         let (changes, reached) = node.watches().changes(after).await?;
         self.count_pruned(node, after)?;
         for change in changes.iter().take_while(|change| change.revision <= live.reached) {
-            self.scan(node, change, true);
+            self.scan(node, change, if change.revision <= live_from { Pass::Replay } else { Pass::CatchUp });
         }
         self.replay = self.replay.take().filter(|_| reached < live.reached).map(|replay| Replay { reached, ..replay });
         if self.replay.is_none() {
@@ -308,18 +309,18 @@ impl Scanner {
         }
     }
 
-    fn scan(&mut self, node: &Node, change: &Arc<Change>, is_replay: bool) {
-        // The replay ends with changes that the live cursor has passed.
-        let is_first_visit =
-            !is_replay || self.replay.as_ref().is_some_and(|replay| change.revision <= replay.live_from);
+    fn scan(&mut self, node: &Node, change: &Arc<Change>, pass: Pass) {
+        let visit =
+            Visit { change, pass, is_judged: change.revision <= self.judged, is_recent: self.is_recent(change) };
         let is_uncounted = change.revision > self.counted;
-        if is_replay || self.replay.is_none() {
+        if pass != Pass::BesideReplay {
             self.counted = self.counted.max(change.revision);
         }
-        // A record with a pseudonym would raise its alert again, about another name.
-        // The root judges the changes that other shards copy.
-        let is_own = !change.is_altered() && change.command.name() != "CopySystem";
-        if is_own && is_first_visit && is_uncounted && self.is_recent(change) && change.effects.iter().any(is_weakening)
+        if is_uncounted
+            && pass.is_first()
+            && visit.is_recent
+            && visit.is_original()
+            && change.effects.iter().any(is_weakening)
         {
             meter::alert_raised(AlertRule::ApprovalWeakened);
         }
@@ -327,47 +328,42 @@ impl Scanner {
             return;
         }
         let created = self.creation(node, &change.tenant, change.revision);
-        if created.is_none() && !has_moved(node, &change.tenant) {
-            return;
+        match created {
+            Some(created) if pass.is_replay() => self.past.note_alerts_of(change, created),
+            None if !has_moved(node, &change.tenant) => return,
+            Some(_) | None => {}
         }
-        if is_replay && let Some(created) = created {
-            for effect in &change.effects {
-                if let Effect::Alert { tenant, alert } = effect {
-                    self.past.note(identity(tenant, created, alert), change.at);
-                }
-            }
-        }
-        let alerts_in = created.filter(|_| is_own && change.revision > self.judged);
-        // A new leader cannot tell whether the change was judged before the erasure or the move. An hour's backlog has been counted
-        // as overdue.
-        let may_be_unjudged = is_first_visit && change.revision > self.judged && self.is_recent(change);
-        let is_lost = (change.is_altered() || created.is_none()) && (self.replay.is_none() || may_be_unjudged);
-        let loss = if created.is_none() { Loss::Expired } else { Loss::Erased };
+        let disposition = visit.disposition(created);
         if self.shared.rules.judges_expansions()
-            && is_first_visit
+            && pass.is_first()
             && self.triage.passes(node, change, created.is_none())
         {
-            if alerts_in.is_some() {
-                self.backlog.push(change, is_replay);
-            } else if is_lost {
-                self.losses.add(loss, Some(&change.tenant), 1);
+            match disposition {
+                Disposition::Raise { .. } => self.backlog.push(change, pass.is_replay()),
+                Disposition::Lost(loss) => self.losses.add(loss, Some(&change.tenant), 1),
+                Disposition::Ignore => {}
             }
         }
-        if !is_uncounted {
-            return;
+        if is_uncounted {
+            self.count(node, change, pass, disposition);
         }
+    }
+
+    /// Shows a change to the rules that count. They must see it even if it may not raise an alert.
+    fn count(&mut self, node: &Node, change: &Change, pass: Pass, disposition: Disposition) {
         for activity in activities(change) {
-            let interim = self.replay.as_mut().filter(|_| !is_replay).map(|replay| &mut replay.interim);
-            // The detector must see every activity, including those that may not raise an alert.
-            let raised = interim.unwrap_or(&mut self.detector).done(&activity);
-            if let Some(created) = alerts_in {
-                self.found(node, change, created, raised);
-            } else if is_lost {
-                self.losses.add(loss, Some(&change.tenant), raised.len() as u64);
+            let raised = match &mut self.replay {
+                Some(replay) if pass == Pass::BesideReplay => replay.interim.done(&activity),
+                Some(_) | None => self.detector.done(&activity),
+            };
+            match disposition {
+                Disposition::Raise { created } => self.found(node, change, created, raised),
+                Disposition::Lost(loss) => self.losses.add(loss, Some(&change.tenant), raised.len() as u64),
+                Disposition::Ignore => {}
             }
         }
         // The previous leader has reported the evictions that a replay repeats.
-        if is_replay && is_first_visit {
+        if pass == Pass::Replay {
             self.detector.take_evicted();
         }
     }
@@ -441,7 +437,7 @@ impl Scanner {
     }
 
     async fn finish_turn(&mut self, node: &Node, mut turn: Turn) {
-        for (revision, by) in turn.found {
+        for (revision, gains) in turn.found {
             let Some(created) = self.creation(node, &turn.key.tenant, revision) else {
                 turn.expired += u64::from(has_moved(node, &turn.key.tenant));
                 continue;
@@ -450,8 +446,12 @@ impl Scanner {
             match node.events().change(revision).await {
                 Ok(Some(change)) if change.is_altered() => turn.erased += 1,
                 Ok(Some(change)) => {
-                    let raised = self.detector.done(&activity(&change, ActivityKind::Expanded(by)));
-                    self.found(node, &change, created, raised);
+                    for Gain { who, through } in gains {
+                        let gained =
+                            Activity { by: Subject::Object(who), ..activity(&change, ActivityKind::Expanded(through)) };
+                        let raised = self.detector.expanded(&gained);
+                        self.found(node, &change, created, raised);
+                    }
                 }
                 Ok(None) => turn.expired += 1,
                 Err(_) => turn.unreadable += 1,

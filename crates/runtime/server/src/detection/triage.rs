@@ -36,7 +36,7 @@ impl Triage {
         let authors = portcullis_machine::authors(change);
         let mut may_join = |tenant: &TenantId, Relationship { relation, subject, .. }: &Relationship| {
             has_moved
-                || !matches!(subject, Subject::Object(other) if !authors.contains(other))
+                || !matches!(subject, Subject::Object(other) if authors.iter().all(|author| author.subject != *other))
                 || self.may_follow(node, tenant, relation, change.revision)
         };
         is_by_caller(change)

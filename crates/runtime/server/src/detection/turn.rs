@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use portcullis_machine::Change;
-use portcullis_model::{Object, Revision, TenantId};
+use portcullis_machine::{Change, Gain};
+use portcullis_model::{Revision, TenantId};
 use portcullis_node::{Node, ViewError};
 use tokio::time::Instant;
 
@@ -17,8 +17,8 @@ pub(super) struct Turn {
     pub(super) key: Key,
     /// The revision up to which the tenant's changes are judged, or counted below.
     pub(super) reached: Revision,
-    /// The changes that expanded their author's access, and through what.
-    pub(super) found: Vec<(Revision, Object)>,
+    /// The changes that expanded their authors' access.
+    pub(super) found: Vec<(Revision, Vec<Gain>)>,
     pub(super) was_slow: bool,
     pub(super) erased: u64,
     pub(super) expired: u64,
@@ -44,15 +44,19 @@ impl Turn {
             unreadable: 0,
             started: Instant::now(),
         };
-        let created = node.reads().tenant_created(&turn.key.tenant);
-        let before_tenant = Revision(created.map_or(u64::MAX, |created| created.0.saturating_sub(1)));
-        let floor = before_tenant.max(node.history_floor());
-        let ignored_upto = if has_moved(node, &turn.key.tenant) { Revision(0) } else { before_tenant };
+        // The last revision before the present tenant of this name. If there is none, that is every revision.
+        let before_tenant = match node.reads().tenant_created(&turn.key.tenant) {
+            Some(created) => Revision(created.0.saturating_sub(1)),
+            None => Revision(u64::MAX),
+        };
+        let needs_no_alerts = if has_moved(node, &turn.key.tenant) { Revision(0) } else { before_tenant };
+        let cannot_be_judged = before_tenant.max(node.history_floor());
         for span in spans {
-            turn.reached = ignored_upto.clamp(span.after, span.upto);
-            let retained = floor.clamp(turn.reached, span.upto);
-            turn.expired += retained.0 - turn.reached.0;
-            turn.reached = retained;
+            // A span has three parts, any of which may be empty: it is skipped, then lost, then judged.
+            let skipped_upto = needs_no_alerts.clamp(span.after, span.upto);
+            let lost_upto = cannot_be_judged.clamp(skipped_upto, span.upto);
+            turn.expired += lost_upto.0 - skipped_upto.0;
+            turn.reached = lost_upto;
             while turn.reached < span.upto && !turn.was_slow {
                 if let Some(change) = span.cached.upgrade() {
                     turn.judge(node, &change);
@@ -95,7 +99,8 @@ impl Turn {
             self.erased += 1;
         } else {
             match node.events().expansion(change) {
-                Ok(by) => self.found.extend(by.map(|by| (change.revision, by))),
+                Ok(gains) if gains.is_empty() => {}
+                Ok(gains) => self.found.push((change.revision, gains)),
                 Err(ViewError::NotRetained { .. }) => self.expired += 1,
                 Err(error) => self.fail(change.revision, &error),
             }

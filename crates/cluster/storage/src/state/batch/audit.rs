@@ -177,7 +177,11 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
             let with = with.map(|with| format!(" with {with}")).unwrap_or_default();
             format!("alert {rule} about {}{with}, {times} seen", names.subject(subject)?)
         }
-        Effect::RightsReduced(_) | Effect::HoldingsReduced(..) | Effect::Remember { .. } | Effect::Forget { .. } => {
+        Effect::RightsReduced(_)
+        | Effect::HoldingsReduced(..)
+        | Effect::Remember { .. }
+        | Effect::Forget { .. }
+        | Effect::TokenGroups { .. } => {
             unreachable!("INVARIANT: leaves omit bookkeeping")
         }
     })

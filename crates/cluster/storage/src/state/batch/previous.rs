@@ -115,6 +115,7 @@ impl Replaced {
             | Effect::Shard(_)
             | Effect::Move { .. }
             | Effect::PruneAudit { .. }
+            | Effect::TokenGroups { .. }
             | Effect::PruneChanges { .. } => None,
         })
     }

@@ -338,6 +338,7 @@ impl LatestReader {
                     | Effect::PutNotBefore { .. }
                     | Effect::Elevation { .. }
                     | Effect::Alert { .. }
+                    | Effect::TokenGroups { .. }
                     | Effect::RightsReduced(_)
                     | Effect::Remember { .. }
                     | Effect::Forget { .. }

@@ -62,7 +62,8 @@ enums! {
         DeleteRisk { tenant, subject }, HoldingsReduced(a, b), LeaderPreference(a),
         PutDeactivation { tenant, deactivation }, DeleteDeactivation { tenant, subject }, Import { tenant, progress },
         PruneChanges { upto, kept }, PutRoute { tenant, route }, DeleteRoute { tenant, id }, Idp { tenant, put },
-        HistoryRetention { seconds }, Shard(a), Move { tenant, put }, OpenFga { tenant, put }, PruneAudit { before }
+        HistoryRetention { seconds }, Shard(a), Move { tenant, put }, OpenFga { tenant, put }, PruneAudit { before },
+        TokenGroups { tenant, authors }
     }
     crate::Outcome {
         Done, Tenant(a), Role(a), Grant(a), Grants(a), Relationships { created, deleted }, Leases(a),

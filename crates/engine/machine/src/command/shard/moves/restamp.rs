@@ -33,6 +33,7 @@ impl Effect {
             Self::Webhook { .. }
                 | Self::HoldingsReduced(..)
                 | Self::Alert { .. }
+                | Self::TokenGroups { .. }
                 | Self::Move { .. }
                 | Self::PutTenant(_)
                 | Self::DropTenant(_)
