@@ -255,6 +255,16 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{ labels: '{alertname="PortcullisDecisionsDropped"}', value: 1 }]
+  - name: PortcullisDecisionsEvicted
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_decision_log_evicted_total{job="portcullis",instance="a"}'
+        values: 0 0 1x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{alertname="PortcullisDecisionsEvicted"}', value: 1 }]
   - name: PortcullisDetectionLagging
     interval: 1m
     input_series:

@@ -217,6 +217,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has dropped decisions from its decision log."
           runbook: "docs/runbook.md#portcullisdecisionsdropped"
+      - alert: PortcullisDecisionsEvicted
+        expr: increase(portcullis_decision_log_evicted_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has deleted decisions before their time, for lack of room."
+          runbook: "docs/runbook.md#portcullisdecisionsevicted"
       - alert: PortcullisDetectionLagging
         expr: portcullis_detection_lag_seconds > 60
         for: 5m

@@ -56,13 +56,15 @@ class Portcullis:
     http: httpx2.AsyncClient
     nodes: list[str]
 
-    async def decide(self, checks: list[Check]) -> list[bool]:
+    async def decide(self, checks: list[Check], *, is_filter: bool = False) -> list[bool]:
         """Decides all checks at one revision. Nothing is cached, because a cached allow outlives a revocation."""
         if not checks:
             return []
+        headers = {"portcullis-purpose": "filter"} if is_filter else {}
         for node in self.nodes:
             try:
-                response = await self.http.post(f"https://{node}/access/v1/evaluations", json={"evaluations": checks})
+                url = f"https://{node}/access/v1/evaluations"
+                response = await self.http.post(url, json={"evaluations": checks}, headers=headers)
                 return [each["decision"] is True for each in response.raise_for_status().json()["evaluations"]]
             except httpx2.HTTPError as error:
                 log.warning("%s gave no decision: %r", node, error)
@@ -85,7 +87,7 @@ class Guard(Middleware):
         self, context: MiddlewareContext[Any], call_next: CallNext[Any, Sequence[Tool]]
     ) -> Sequence[Tool]:
         tools = await call_next(context)
-        decisions = await self.portcullis.decide([may_call(tool.name) for tool in tools])
+        decisions = await self.portcullis.decide([may_call(tool.name) for tool in tools], is_filter=True)
         return [tool for tool, is_allowed in zip(tools, decisions, strict=True) if is_allowed]
 
 

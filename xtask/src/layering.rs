@@ -55,7 +55,20 @@ const PARTLY_PURE: &[(&str, &[&str])] = &[
     ("portcullis-identity", &["src/jwt/fetch.rs", "src/jwt/agent.rs", "src/jwt/sign_in.rs"]),
     ("portcullis-webhook", &["src/send.rs"]),
     ("portcullis-audit", &[]),
-    ("portcullis-decisions", &["src/folder.rs", "src/segment.rs", "src/log.rs", "src/writer.rs", "src/queue.rs"]),
+    (
+        "portcullis-decisions",
+        &[
+            "src/folder.rs",
+            "src/segment.rs",
+            "src/log.rs",
+            "src/writer.rs",
+            "src/queue.rs",
+            "src/erasures.rs",
+            "src/summary.rs",
+            "src/query/outline.rs",
+            "src/query/scan.rs",
+        ],
+    ),
 ];
 
 /// Crates that a pure crate must not depend on, even transitively: runtimes, storage engines, randomness, clocks and

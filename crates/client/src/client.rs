@@ -99,6 +99,7 @@ pub struct Client {
     pub(crate) tenant_key: TenantKey,
     run_as: Option<MetadataValue<Ascii>>,
     shard: Option<MetadataValue<Ascii>>,
+    is_filtering: bool,
     authorization: Option<MetadataValue<Ascii>>,
 }
 
@@ -177,6 +178,7 @@ impl Client {
             options: Arc::new(options),
             run_as,
             shard: None,
+            is_filtering: false,
             authorization,
         })
     }
@@ -203,6 +205,13 @@ impl Client {
     pub fn for_shard(&self, shard: &str) -> Self {
         let name = MetadataValue::try_from(shard).unwrap_or_else(|_| MetadataValue::from_static("?"));
         Self { shard: Some(name), ..self.about(&format!("/{shard}")) }
+    }
+
+    /// Returns a client whose checks only decide what to show, such as the rows of a list. Their denials raise no alerts,
+    /// and the decision log marks them.
+    #[must_use]
+    pub fn for_filtering(&self) -> Self {
+        Self { is_filtering: true, ..self.clone() }
     }
 
     /// Returns a client that shares this client's connections and repeats a removal for this long, at most a day.
@@ -327,6 +336,9 @@ impl Client {
         }
         if let Some(run_as) = &self.run_as {
             request.metadata_mut().insert("portcullis-as", run_as.clone());
+        }
+        if self.is_filtering {
+            request.metadata_mut().insert(portcullis_wire::PURPOSE_HEADER, MetadataValue::from_static("filter"));
         }
         if let Some(shard) = &self.shard {
             request.metadata_mut().insert(portcullis_wire::SHARD_HEADER, shard.clone());

@@ -296,7 +296,9 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Cluster(cluster::Command::ForceNew(flags)) => return force_new::run(output, flags).await,
         Command::Cluster(cluster::Command::SkipEntry(flags)) => return skip_entry::run(output, flags).await,
         Command::Audit(audit::Command::Verify(verify)) => return audit::verify(output, &verify),
-        Command::Audit(audit::Command::Decisions(command)) => return decisions::run(output, &command),
+        Command::Audit(audit::Command::Decisions(decisions::Command::Local(command))) => {
+            return decisions::run(output, &command);
+        }
         Command::Audit(audit::Command::Replay { decisions }) => return replay::run(global, &decisions).await,
         Command::Audit(audit::Command::Witness(flags)) => return witness::run(global, flags).await,
         Command::Backup(command) => return backup::run(global, command).await,
@@ -364,6 +366,9 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Watch(watch) => watch::run(&client, output, watch).await?,
         Command::Target(command) => target::run(&client, output, command).await?,
         Command::Webhook(command) => webhook::run(&client, output, command).await?,
+        Command::Audit(audit::Command::Decisions(decisions::Command::List(flags))) => {
+            return decisions::list::run(&client, output, flags).await;
+        }
         Command::Audit(command) => audit::run(&client, global, command).await?,
         Command::Key(command) => key::run(&client, output, command).await?,
         Command::NotBefore(command) => key::set_not_before(&client, output, command).await?,

@@ -1,11 +1,12 @@
 //! Configures and starts a node's decision log.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
-use portcullis_decisions::{Access, Log, Options, Policy, Retention, folder};
-use portcullis_node::{Config, Node, Origin};
+use portcullis_decisions::{Access, Erasure, Log, Options, Policy, Replica, Retention, folder};
+use portcullis_model::{GrantId, Revision, TenantId};
+use portcullis_node::{CompletedErasure, Config, Node};
 use portcullis_settings::Settings;
 
 const MIB: u64 = 1_024 * 1_024;
@@ -56,18 +57,39 @@ pub(crate) fn of_shards(options: Options) -> portcullis_server::DecisionLogs {
 
 pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Result<Log> {
     let Some(options) = options else { return Ok(Log::default()) };
-    let clock = Arc::downgrade(node);
-    let node = Arc::downgrade(node);
-    let log = Log::start(
-        options,
-        Box::new(move |tenant, grant| {
-            Some(match node.upgrade()?.reads().origin(tenant, grant).ok()? {
-                Origin::Given => Access::Standing,
-                Origin::Requested => Access::Elevated,
-                Origin::Emergency => Access::Emergency,
-            })
-        }),
-        Box::new(move || clock.upgrade()?.confirmed_time()),
-    );
-    log.context("cannot start the decision log")
+    Log::start(options, Box::new(Logged(Arc::downgrade(node)))).context("cannot start the decision log")
+}
+
+struct Logged(Weak<Node>);
+
+impl Replica for Logged {
+    fn access_of(&self, tenant: &TenantId, grant: &GrantId) -> Option<Access> {
+        self.0.upgrade()?.reads().origin(tenant, grant).ok().map(portcullis_service::logged_access)
+    }
+
+    fn confirmed_time(&self) -> Option<SystemTime> {
+        self.0.upgrade()?.confirmed_time()
+    }
+
+    fn position(&self) -> Option<(Vec<u64>, Revision)> {
+        let node = self.0.upgrade()?;
+        let mut members: Vec<u64> = node.group_status().nodes.iter().map(|member| member.id.0).collect();
+        members.sort_unstable();
+        Some((members, node.visible()))
+    }
+
+    fn started_empty(&self) -> bool {
+        self.0.upgrade().is_some_and(|node| node.history().started_empty())
+    }
+
+    fn take_erasures(&self) -> Vec<Erasure> {
+        let Some(node) = self.0.upgrade() else { return Vec::new() };
+        let logged = |CompletedErasure { revision, previous, digest }| Erasure {
+            revision,
+            previous,
+            digest,
+            time: node.wall().reading,
+        };
+        node.history().take_completed_erasures().into_iter().map(logged).collect()
+    }
 }

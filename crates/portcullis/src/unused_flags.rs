@@ -120,7 +120,7 @@ fn with_all_tenants(matches: &ArgMatches) -> Option<&ArgMatches> {
 fn with_shard(matches: &ArgMatches) -> Option<&ArgMatches> {
     match matches.subcommand() {
         // These read one tenant's part of the selected log.
-        Some(("tail" | "show" | "refused", _)) => None,
+        Some(("tail" | "show" | "refused" | "decisions", _)) => None,
         Some((_, inner)) => with_shard(inner),
         None => matches!(matches.try_get_one::<String>("shard"), Ok(Some(_))).then_some(matches),
     }

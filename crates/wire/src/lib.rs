@@ -48,6 +48,10 @@ pub const CLUSTER_HEADER: &str = "portcullis-cluster";
 /// it, such a call goes to the root. Any other call fails with it.
 pub const SHARD_HEADER: &str = "portcullis-shard";
 
+/// The metadata key under which a call says why it checks. The only value is `filter`: the checks only decide what to
+/// show, so their denials raise no alerts.
+pub const PURPOSE_HEADER: &str = "portcullis-purpose";
+
 /// The metadata key that marks a response from a node that does not host the call's shard. A node that does is faster.
 pub const FORWARDED_HEADER: &str = "portcullis-forwarded";
 

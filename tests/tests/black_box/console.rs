@@ -99,7 +99,12 @@ async fn access_is_requested_approved_and_ended_and_markup_stays_text() -> anyho
     erin.post("/ui/approvals/decide", &approval).await?.assert_refused(403, "cannot review");
     assert_shows(&bob.submit("/ui/approvals/decide", &approval).await?, &["for 20m"]);
     assert_eq!(erin.get(&page).await?.body.matches(ESCAPED).count(), 3);
+    assert_shows(&bob.get(&page).await?, &["No use was recorded"]);
     assert!(cli(&dev, "check user:erin view folder:finance").await?.starts_with("ALLOW"));
+    assert_shows(
+        &bob.get(&format!("/ui/approvals/use?request={id}")).await?,
+        &["Allowed checks", "recorded only allows"],
+    );
     assert_shows(
         &erin.submit("/ui/grants/relinquish", &[("id", &id), ("reason", MARKUP)]).await?,
         &["In force on every node"],

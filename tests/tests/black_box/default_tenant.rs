@@ -68,7 +68,8 @@ async fn calls_that_name_no_tenant_go_to_the_keys() -> anyhow::Result<()> {
 /// A request type in a `needs!` list that does not expose its `tenant` would silently go to `default`.
 #[test]
 fn every_tenant_field_takes_the_default() {
-    const FILLED_BY_HANDLER: [&str; 5] = [
+    const FILLED_BY_HANDLER: [&str; 6] = [
+        "ListDecisionsRequest",
         "StreamCheckRequest",
         "ImportRelationshipsRequest",
         "LoadRelationshipsRequest",

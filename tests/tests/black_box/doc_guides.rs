@@ -129,7 +129,7 @@ async fn the_portcullis_commands_of_the_deployment_guides_work() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_decision_log_is_exported_verified_and_replayed() -> anyhow::Result<()> {
-    let [export, verify, replay] = commands("docs/govern/decision-log.md")?;
+    let [by_request, by_resource, by_subject, export, verify, replay] = commands("docs/govern/decision-log.md")?;
     let cluster = Cluster::start(1).await?;
     let mut shell = Shell::start(&cluster.node(1).client_address)?;
     run(&mut shell, "portcullis role create viewer --permission document#view", ANY).await?;
@@ -142,6 +142,13 @@ async fn the_decision_log_is_exported_verified_and_replayed() -> anyhow::Result<
     eventually(&mut shell, &format!("rm -f decisions.jsonl && {export}"), "intact: 1 decision…").await?;
     run(&mut shell, &verify, "intact: 1 decision…").await?;
     run(&mut shell, &replay, "1 decision…on replay, and 0 differ").await?;
+    run(&mut shell, "portcullis role update viewer --permission record#view", ANY).await?;
+    run(&mut shell, "portcullis entitlement create ward --role viewer --scope record:r1 --who user:ann", ANY).await?;
+    run(&mut shell, "portcullis --as user:ann request create ward --id e-17", ANY).await?;
+    run(&mut shell, "portcullis check user:ann view record:r1", "ALLOW…").await?;
+    for query in [by_request, by_resource, replaced(&by_subject, &[("2027-01-01", "2020-01-01")])?] {
+        run(&mut shell, &format!("{query} 2>/dev/null | grep -c e-17"), "1").await?;
+    }
     cluster.finish()
 }
 

@@ -39,6 +39,7 @@ mod crashes;
 mod credentials;
 mod curl;
 mod decision_log;
+mod decision_queries;
 mod declared_containers;
 mod default_tenant;
 mod dev_regions;

@@ -80,6 +80,20 @@ async fn denials_in_a_batch_raise_an_alert() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_denials_of_a_filter_raise_no_alert() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    deny(&cluster.client(1).for_filtering(), "lister").await?;
+    deny(cluster.client(1), "eve").await?;
+    let is_raised = async || {
+        Ok(Some(run(&cluster, "audit tail --command RaiseAlert").await?).filter(|log| log.contains("user:eve")))
+    };
+    assert!(!wait::until("the alert", WAIT_TIMEOUT, is_raised).await?.contains("user:lister"));
+    until_metric(&cluster, &format!(r#"portcullis_detection_filtered_total{{group="1"}} {DENIALS}"#)).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_rules_keep_a_node_from_starting() -> anyhow::Result<()> {
     for (rules, says) in [
         ("bursts=1/1m", "`bursts=1/1m` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`"),

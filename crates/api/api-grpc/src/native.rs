@@ -73,6 +73,7 @@ services! {
     Audit {
         read_records;
         list_refused_calls;
+        list_decisions;
         get_tree_head;
         read_leaves;
         prove_inclusion;

@@ -155,7 +155,7 @@ function merge(region, fresh) {
 }
 
 async function refresh() {
-  const answer = await send(source, REFRESH_TIMEOUT_MS).catch(() => null);
+  const answer = await send(source, REFRESH_TIMEOUT_MS, { headers: { "portcullis-script": "1", "portcullis-refresh": "1" } }).catch(() => null);
   if (answer?.redirect) return location.assign(answer.redirect);
   const user = answer?.page.getElementById("user");
   document.getElementById("connection").textContent = user ? "" : "Live updates are interrupted, so this page may be out of date. Retrying…";

@@ -388,7 +388,7 @@ pub(crate) fn state_only(request: v1::AccessRequest) -> v1::AccessRequest {
     v1::AccessRequest { id: request.id, state: request.state, ..v1::AccessRequest::default() }
 }
 
-fn missing(id: &RequestId) -> Error {
+pub(crate) fn missing(id: &RequestId) -> Error {
     reason::REQUEST_NOT_FOUND.error(format!("request `{id}` does not exist: see `request list`"))
 }
 

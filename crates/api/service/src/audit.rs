@@ -1,5 +1,6 @@
 //! `portcullis.v1.Audit`.
 
+pub(crate) mod decisions;
 pub(crate) mod erasure;
 mod pruning;
 mod records;

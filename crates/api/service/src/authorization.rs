@@ -135,6 +135,8 @@ pub(crate) async fn explain_in_steps(
     let evaluation =
         v1::Evaluation { lease: Some(lease_used(&call.node, &served)), ..evaluation(call.basis(&tenant, &served)) };
     let response = v1::ExplainResponse { evaluation: Some(evaluation), ..explanation(&why) };
+    let mut call = call.context();
+    call.purpose = Some(portcullis_decisions::Purpose::Explain);
     Ok(call.record_and_guard((response, why.steps), tenant, question, why.answer, served))
 }
 

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use portcullis_call::{DEADLINE_MAX, parse_timeout};
 use portcullis_consensus::{Ack, Acked};
-use portcullis_decisions::Log;
+use portcullis_decisions::{Log, Purpose};
 use portcullis_machine::{Guards, Operation, Output, Precondition, Refusal};
 use portcullis_model::{Revision, Subject, TenantId, Token, limit};
 use portcullis_node::{
@@ -58,6 +58,7 @@ pub struct CallContext {
     premises: Premises,
     pub(crate) decisions: Log,
     pub(crate) denials: Option<Arc<Denials>>,
+    pub(crate) purpose: Option<Purpose>,
     origin: Origin,
     in_force: InForce,
     /// Whether [`Self::source`] returns this node's rows without waiting.
@@ -106,6 +107,7 @@ impl<T> Call<T> {
             deadline: deadline(&request),
             premises: Premises::default(),
             denials: None,
+            purpose: None,
             origin: Origin::of(&request),
             decisions: Log::default(),
             in_force: InForce::InAllShards,
@@ -181,6 +183,7 @@ impl CallContext {
             premises,
             decisions,
             denials,
+            purpose: crate::check::purpose::of(message, &request.headers)?,
             origin,
             in_force,
             reads_locally: false,

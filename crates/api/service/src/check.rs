@@ -6,11 +6,13 @@
 mod decisions;
 pub(crate) mod delegated;
 pub(crate) mod denials;
+pub(crate) mod purpose;
 mod stream;
 mod watch;
 
 use std::borrow::Borrow;
 
+use portcullis_decisions::Purpose;
 use portcullis_eval::{Expanded, TraceStep};
 use portcullis_model::{Object, PermissionName, TenantId, Token, limit};
 use portcullis_node::{Answer, CheckError, CheckQuery, DecideError, Decision, Freshness, Node, Served, Traced};
@@ -190,7 +192,11 @@ impl CallContext {
             && let Some(denials) = &self.denials
             && served.as_of().is_none()
         {
-            denials.note(tenant, served.view.revision, &query.subject, &query.resource);
+            if self.purpose == Some(Purpose::Filter) {
+                meter::filter_denied();
+            } else {
+                denials.note(tenant, served.view.revision, &query.subject, &query.resource);
+            }
         }
     }
 

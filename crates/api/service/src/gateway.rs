@@ -80,9 +80,13 @@ impl Service {
     /// Returns the user if the route rules and the tenant's data allow its request, or `anonymous` on a public route.
     pub async fn check_route(
         &self,
-        request: Request<CheckRouteRequest>,
+        mut request: Request<CheckRouteRequest>,
         forwarded: &Forwarded<'_>,
     ) -> Result<Guarded<String>, Rejection> {
+        // A gateway copies its user's headers, and a user must not hide its attempts.
+        if request.headers.contains_key(portcullis_wire::PURPOSE_HEADER) {
+            std::sync::Arc::make_mut(&mut request.headers).remove(portcullis_wire::PURPOSE_HEADER);
+        }
         let (call, message) = Call::new(self, request).await.map_err(Rejection::of_gateway)?.split();
         let tenant = portcullis_wire::tenant(&message.tenant).map_err(Error::from)?;
         let rules = call.node.checks().current_routes(&tenant, call.deadline).await;

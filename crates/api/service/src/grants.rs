@@ -58,10 +58,7 @@ impl Service {
         let id: GrantId = wire::field("id", &message.id)?;
         let source = call.source(&tenant, message.consistency.as_ref()).await?;
         let read = call.node.reads().grant(&source, &tenant, &id)?;
-        let grant = read
-            .found
-            .filter(|grant| reader.sees(grant, read.revision))
-            .ok_or_else(|| reason::GRANT_NOT_FOUND.error(format!("grant `{id}` does not exist: see `grants list`")))?;
+        let grant = read.found.filter(|grant| reader.sees(grant, read.revision)).ok_or_else(|| missing(&id))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         let grant = reader.restrict(shown(&call, &source, &tenant, &[grant]).await?).pop();
         Ok(v1::GetGrantResponse { grant, position })
@@ -348,4 +345,8 @@ fn create(message: &v1::CreateGrantRequest) -> Result<CreateGrant, FieldError> {
             Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration)?),
         },
     })
+}
+
+pub(crate) fn missing(id: &GrantId) -> Error {
+    reason::GRANT_NOT_FOUND.error(format!("grant `{id}` does not exist: see `grants list`"))
 }

@@ -11,6 +11,7 @@
 
 pub mod audit_export;
 mod auth;
+mod background;
 mod call;
 mod check;
 pub mod error;
@@ -71,6 +72,7 @@ use portcullis_pki::tls::Credentials;
 pub use access_requests::queue::{ApprovalStatus, Obstacle, RequestOrder, RequestPage};
 pub use access_requests::shown::permissions_digest;
 pub use access_reviews::sheet::{ReviewRow, ReviewSheet};
+pub use audit::decisions::access as logged_access;
 pub use audit::tls_migration::{TlsMigrationError, complete_tls_migration};
 pub use auth::gateway_users::UserCredential;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
@@ -92,7 +94,7 @@ pub use lookup::definite::context_missing;
 pub use lookup::provenance::{GrantSource, PastAccess};
 pub use portcullis_call::Guarded;
 pub use portcullis_call::routing::Redirect;
-pub use portcullis_eval::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing};
+pub use portcullis_eval::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth, contributing, paths};
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
     CursorError, CursorKey, Decision, Found, FoundNames, Freshness, HeldAccess, ListedStore, LookupQuery, Reach,
@@ -151,6 +153,7 @@ impl Service {
             dependencies;
         callers.report_alarms_to(node);
         gateway_users.report_alarms_to(node);
+        audit::decisions::serve(node, decisions.clone());
         Self {
             node: Arc::clone(node).into(),
             backups,

@@ -14,6 +14,7 @@ static CHECKS: LazyLock<Checks> = LazyLock::new(|| {
         denied: checks("deny"),
         conditional: checks("conditional"),
         failed: checks("error"),
+        filtered: counter!("portcullis_detection_filtered_total", "group" => group()),
     }
 });
 
@@ -49,6 +50,7 @@ struct Checks {
     conditional: Counter,
     denied: Counter,
     failed: Counter,
+    filtered: Counter,
 }
 
 /// Counters of decision requests, by how freshness was established.
@@ -101,6 +103,10 @@ pub(crate) fn decided(answered: &Result<(Answer, Served), DecideError>) {
 }
 
 /// Counts a decision request by how its freshness was established.
+pub(crate) fn filter_denied() {
+    CHECKS.filtered.increment(1);
+}
+
 pub(crate) fn served(by: ServedBy) {
     match by {
         ServedBy::Lease => SERVED.lease.increment(1),

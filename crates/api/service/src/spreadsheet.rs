@@ -52,6 +52,86 @@ pub const REQUEST_HEADER: [&str; 23] = [
     "use reviewed at",
 ];
 
+/// The columns of [`decision_cells`].
+pub const DECISION_HEADER: [&str; 12] = [
+    "time",
+    "subject",
+    "permission",
+    "resource",
+    "decision",
+    "access",
+    "grants",
+    "purpose",
+    "caller",
+    "as",
+    "node",
+    "as of",
+];
+
+pub fn decision_cells(logged: &v1::LoggedDecision) -> [String; DECISION_HEADER.len()] {
+    let decision = logged.decision().as_str_name().trim_start_matches("DECISION_").to_lowercase();
+    [
+        time_text(logged.time.as_ref()),
+        logged.subject.clone(),
+        logged.permission.clone(),
+        logged.resource.clone(),
+        if logged.locked { format!("{decision} (locked)") } else { decision },
+        logged.access.clone(),
+        logged.grants.join(" "),
+        logged.purpose.clone(),
+        logged.caller.clone(),
+        logged.on_behalf_of.clone(),
+        logged.node.to_string(),
+        time_text(logged.as_of.as_ref()),
+    ]
+}
+
+/// Describes a gap in the decision log, such as `node 2 from … until …: the node was killed (interrupted)`.
+pub fn gap_text(gap: &v1::DecisionGap) -> String {
+    let nodes = if gap.node == 0 { "all nodes".to_owned() } else { format!("node {}", gap.node) };
+    let dropped = if gap.dropped == 0 { String::new() } else { format!(" {}", gap.dropped) };
+    format!(
+        "{nodes}{} ({}{dropped}): {}",
+        period_text(gap.since.as_ref(), gap.until.as_ref()),
+        gap.cause,
+        gap.description
+    )
+}
+
+/// The caveat of every answer about a grant.
+pub const ONE_OF_SEVERAL: &str =
+    "if another grant or a relationship gives the same access, a check may not name this grant";
+
+/// Describes what the nodes recorded, in one line if they all had the same rules.
+pub fn recording_text(all: &[v1::RecordingRules]) -> Vec<String> {
+    let recorded = |rules: &str| match rules {
+        "elevated" => "only allows through requested or emergency access, and denials by locks".to_owned(),
+        "*" => "every check".to_owned(),
+        rules => format!("allows through requested or emergency access, denials by locks, and what `{rules}` selects"),
+    };
+    match all {
+        [first, rest @ ..] if rest.iter().all(|other| other.rules == first.rules) => {
+            vec![format!("the nodes recorded {}", recorded(&first.rules))]
+        }
+        _ => all
+            .iter()
+            .map(|it| {
+                format!(
+                    "node {}{} recorded {}",
+                    it.node,
+                    period_text(it.since.as_ref(), it.until.as_ref()),
+                    recorded(&it.rules)
+                )
+            })
+            .collect(),
+    }
+}
+
+fn period_text(since: Option<&wire::Timestamp>, until: Option<&wire::Timestamp>) -> String {
+    let ends = [("from", since), ("until", until)].into_iter().filter(|(_, time)| time.is_some());
+    ends.flat_map(|(word, time)| [" ".to_owned(), word.to_owned(), " ".to_owned(), time_text(time)]).collect()
+}
+
 pub fn review_cells(review: &v1::AccessReview, item: &v1::ReviewedGrant) -> [String; REVIEW_HEADER.len()] {
     let grant = item.grant.clone().unwrap_or_default();
     let state = grant.state().as_str_name().trim_start_matches("STATE_").to_lowercase();

@@ -43,6 +43,15 @@ impl Client {
         list_refused_calls: Audit, ListRefusedCallsRequest => stream ListRefusedCallsResponse
     );
     method!(
+        /// Streams the matching entries of all nodes' decision logs, and the gaps in them. The answer is complete only if no
+        /// message has a gap.
+        ///
+        /// # Errors
+        ///
+        /// `REQUEST_NOT_FOUND` or `GRANT_NOT_FOUND`. Also the [common errors](Error#common-errors).
+        list_decisions: Audit, ListDecisionsRequest => stream ListDecisionsResponse, tenant
+    );
+    method!(
         /// Returns a proof that a leaf is in the audit log.
         ///
         /// # Errors

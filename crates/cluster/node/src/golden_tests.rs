@@ -317,7 +317,8 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::Announce(_)) => Message::ShouldLead,
         Some(Message::ShouldLead) => Message::Shard(GroupId(300), crate::shards::Request::Ping, Duration::from_secs(7)),
         Some(Message::Shard(..)) => Message::Loading,
-        Some(Message::Loading) => return None,
+        Some(Message::Loading) => Message::DecisionLog("{}".to_owned()),
+        Some(Message::DecisionLog(_)) => return None,
     })
 }
 
@@ -427,7 +428,8 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
             Answer::Loading(portcullis_storage::state::LoadProgress { tenants: 2, relationships: 300 })
         }
         Some(Answer::Loading(_)) => Answer::Undecided,
-        Some(Answer::Undecided) => return None,
+        Some(Answer::Undecided) => Answer::DecisionLog("{}".to_owned()),
+        Some(Answer::DecisionLog(_)) => return None,
     })
 }
 

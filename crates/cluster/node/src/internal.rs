@@ -48,6 +48,8 @@ pub(crate) enum Message {
     Shard(GroupId, shards::Request, Duration),
     /// Asks what the receiver has yet to load.
     Loading,
+    /// A request to the receiver's decision log.
+    DecisionLog(String),
 }
 
 /// A membership or leadership change.
@@ -161,6 +163,7 @@ pub(crate) enum Answer {
     Loading(portcullis_storage::state::LoadProgress),
     /// The guards of the write depend on entries that are not applied yet. Nothing was proposed.
     Undecided,
+    DecisionLog(String),
 }
 
 /// A node's self-reported status.

@@ -49,7 +49,9 @@ pub use portcullis_model::Contextual;
 pub use portcullis_storage::ROOT_GROUP;
 pub use portcullis_storage::pool::{Pool, PoolLimits};
 pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError, TupleChange};
-pub use portcullis_storage::state::{Erased, ErasureCount, ErasureSubscription, RequestsByAge};
+pub use portcullis_storage::state::{
+    CompletedErasure, Erased, ErasureCount, ErasureSubscription, RequestsByAge, erased_digest,
+};
 pub use portcullis_storage::stats::Stats as DatabaseStats;
 pub use process::{Dependencies, Process};
 pub use quotas::quota::{Measured, OverQuota};
@@ -58,6 +60,7 @@ pub use read::audit_records::{RecordFilter, SelectedRecord};
 pub use read::check::{Answer, CheckError, CheckQuery, Decision, ExplainedDecision, Pair, Permissions};
 pub use read::comparison::{AccessChanges, ComparedPage};
 pub use read::decide::DecideError;
+pub use read::decision_logs::DecisionLogReader;
 pub use read::delegated::{Alternatives, Contact, Reach};
 pub use read::elevation::{Concern, Origin, Reviewer};
 pub use read::export::TenantExport;

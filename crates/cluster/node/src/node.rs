@@ -96,6 +96,9 @@ pub struct Node {
     pub(crate) backed_up: std::sync::atomic::AtomicU64,
     /// The revision up to which the detection rules no longer need the history, or the highest without rules.
     pub(crate) judged: std::sync::atomic::AtomicU64,
+    /// Whether its state was empty when it started.
+    pub(crate) started_empty: bool,
+    pub(crate) decision_log: std::sync::OnceLock<crate::DecisionLogReader>,
     /// Whether it was told to stop, so that the end of its tasks is no failure.
     pub(crate) is_stopping: AtomicBool,
 }
@@ -373,6 +376,7 @@ impl Node {
             Ok(Message::CallBack) => self.monitor().reaches(from).await,
             Ok(Message::Replication) => Answer::Replication(self.monitor().own_replication()),
             Ok(Message::Loading) => Answer::Loading(self.reader.load_progress()),
+            Ok(Message::DecisionLog(request)) => self.history().answer_from_decision_log(request).await,
             Ok(Message::Shard(group, request, timeout)) => {
                 let deadline = tokio::time::Instant::now() + timeout.min(SHARD_TIMEOUT_MAX);
                 Answer::Shard(self.shards().handle(group, request, deadline).await)

@@ -8,6 +8,7 @@ pub(crate) mod comparison;
 pub(crate) mod contextual;
 pub(crate) mod deactivations;
 pub(crate) mod decide;
+pub(crate) mod decision_logs;
 pub(crate) mod delegated;
 pub(crate) mod elevation;
 pub(crate) mod expand;

@@ -180,6 +180,7 @@ impl Node {
                 faults: process.faults,
                 points: process.points.clone(),
             };
+            let started_empty = reader.view().revision.0 == 0;
             let group = Group::start(options, parts).await?;
             let (last_fresh, _) = watch::channel(clock.read());
             let writers = FairQueue::new(propose::slot_limits(config.timing));
@@ -189,6 +190,8 @@ impl Node {
                 this: this.clone(),
                 runtime: tokio::runtime::Handle::current(),
                 lineage: OnceLock::new(),
+                started_empty,
+                decision_log: OnceLock::new(),
                 group,
                 refused: RefusedCalls::new(reader.subscribe_to_erasures()),
                 reader,

@@ -70,7 +70,7 @@ pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
 pub use dump::{BorrowedRow, Dump, OpenDump, Tally};
 pub use erasure::SubjectRows;
-pub use erasure_notices::{Erased, ErasureCount, ErasureSubscription};
+pub use erasure_notices::{CompletedErasure, Erased, ErasureCount, ErasureSubscription, erased_digest};
 pub use erasure_progress::UnfinishedErasure;
 pub use export::ExportCursor;
 pub use historical::{HistoricalIndex, HistoricalReader, HistoryError};

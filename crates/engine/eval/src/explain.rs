@@ -142,7 +142,7 @@ fn explain_every_path<'a, S: Snapshot>(
     steps.splice(0..0, flat(describe_deactivation(query.subject, &joined.deactivated())));
     let value = joined.apply_locks(value, locked).without_cycles();
     let outcome = joined.outcome(&value)?;
-    let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()).or(outcome.grant), ..outcome };
+    let outcome = outcome.led_by(path.as_ref().map(|path| path.grant.clone()));
     truncated |= steps.len() > STEPS_MAX;
     steps.truncate(STEPS_MAX);
     if names_every_grant && !value.is_no() {

@@ -26,6 +26,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
             value.is_yes()
         })?;
         self.grant = grant.or(self.grant);
+        self.memory.grants.extend(grant);
         Ok(value)
     }
 

@@ -256,6 +256,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         let resource = self.resource;
         self.grant = None;
         let Side::BySchema(members) = &mut self.side else { return Ok(Value::NO) };
+        members.memory.grants.clear();
         let Some(item) = item else {
             require_listed_by_role(self.snapshot, &resource.object_type, permission)?;
             return Ok(Value::NO);
@@ -378,8 +379,16 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         if let Some(failure) = self.failure(value) {
             return Err(failure);
         }
-        let grant = if value.is_yes() { self.grant.map(|grant| self.snapshot.grant_id(grant)) } else { None };
-        Ok(Outcome::new(value, grant, self.is_lessened, self.visited(), self.ends()))
+        let mut outcome = Outcome::new(value, self.is_lessened, self.visited(), self.ends());
+        if value.is_yes() {
+            outcome.grant = self.grant.map(|grant| self.snapshot.grant_id(grant));
+            if let Side::BySchema(members) = &self.side {
+                for other in members.memory.grants.iter().filter(|other| Some(**other) != self.grant) {
+                    outcome.other_grants.push(self.snapshot.grant_id(*other));
+                }
+            }
+        }
+        Ok(outcome)
     }
 
     /// Returns the error of a caveat or of a long chain that `value` depends on, if any.

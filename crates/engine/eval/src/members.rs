@@ -79,6 +79,8 @@ pub(crate) struct Memory {
     climbs: Climbs,
     /// Idle buffers for the ancestors of the term `granted`, which may be nested.
     pub(crate) scopes: Vec<Reached>,
+    /// Each grant that made the term `granted` hold. That of a failed branch stays, because a cached result would not add it again.
+    pub(crate) grants: Vec<GrantHandle>,
 }
 
 impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
@@ -94,6 +96,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     ) -> Self {
         memory.known.clear();
         memory.path.clear();
+        memory.grants.clear();
         memory.climbs.clear();
         Self {
             snapshot,

@@ -149,8 +149,7 @@ pub fn trace<'a, S: Snapshot>(
         step.answer = step_answer(&value);
     }
     let outcome = joined.outcome(&value)?;
-    let grant = if value.is_yes() { grant.or(outcome.grant) } else { outcome.grant };
-    let outcome = Outcome { grant, ..outcome };
+    let outcome = outcome.led_by(grant.filter(|_| value.is_yes()));
     Ok(Traced { outcome, step, truncated })
 }
 

@@ -18,7 +18,7 @@ use portcullis_service::audit_export::hashes;
 use super::shard::Selection;
 use super::{all_shards, decisions, witness, write_options};
 use crate::args::Write;
-pub(super) use records::{first as first_record, read as read_records};
+pub(super) use records::{first as first_record, read as read_records, warn_of_empty_period};
 pub(super) use verify::check as verify_export;
 pub(crate) use verify::{Verify, verify};
 
@@ -78,7 +78,7 @@ pub(crate) enum Command {
     },
     /// Verify an export offline. Exit status: 0 intact, 1 modified (the location is printed), 2 cannot tell.
     Verify(Verify),
-    /// Export and verify the decision log that each node keeps in its data folder.
+    /// Query, export and verify the decision log that each node keeps in its data folder.
     #[command(subcommand)]
     Decisions(decisions::Command),
     /// Store signed heads outside the cluster, and detect a log that was rolled back, forked or rewritten. Exit status:

@@ -1,4 +1,6 @@
-//! `portcullis audit decisions`, which reads files and needs no server.
+//! `portcullis audit decisions`. All but `list` read files, and need no server.
+
+pub(super) mod list;
 
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write as _};
@@ -22,6 +24,14 @@ const SHARDS: &str = "shards";
 /// `portcullis audit decisions`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// List the decisions that all nodes have recorded for a tenant, in order of time. Exit status: 2 if some may be missing.
+    List(list::Flags),
+    #[command(flatten)]
+    Local(Local),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Local {
     /// Export a node's decision log to a file. Exit status: 1 if the log was modified.
     Export {
         /// Data folder of the node, which may be running. For a shard other than the root, its subfolder `shards/ID`.
@@ -55,13 +65,13 @@ pub(crate) enum Format {
     Ocsf,
 }
 
-pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode> {
-    let (Command::Export { data_dir: given, .. } | Command::Verify { path: given }) = command;
+pub(crate) fn run(output: Output, command: &Local) -> anyhow::Result<ExitCode> {
+    let (Local::Export { data_dir: given, .. } | Local::Verify { path: given }) = command;
     mention_shards(given);
     let found = match command {
-        Command::Export { data_dir, out, format } => export(data_dir, out, *format)?,
-        Command::Verify { path } if path.is_dir() => verify_folder(path)?,
-        Command::Verify { path } => {
+        Local::Export { data_dir, out, format } => export(data_dir, out, *format)?,
+        Local::Verify { path } if path.is_dir() => verify_folder(path)?,
+        Local::Verify { path } => {
             let mut verifier = Verifier::default();
             let read = verifier.read(open(path)?);
             read.and_then(|()| verifier.finish(end_of(path))).map_err(|flaw| (path.clone(), flaw))

@@ -88,6 +88,8 @@ mod tests {
             revision: 17,
             as_of: Some(time()),
             grant: Some("fix".to_owned()),
+            grants: Vec::new(),
+            purpose: None,
             access: Some(Access::Emergency),
             locked: true,
             in_doubt: false,
@@ -97,9 +99,9 @@ mod tests {
         };
         let (previous, missing_since) = (chain.describe(), Some(time()));
         for kind in [
-            Kind::Begin { node: 1, previous, missing_since },
+            Kind::Begin { node: 1, previous, missing_since, setup: None },
             Kind::Decision(Box::new(recorded)),
-            Kind::Dropped { count: 3 },
+            Kind::Dropped { count: 3, since: None },
             Kind::Seal {},
         ] {
             chain.append(time(), kind, &mut lines);

@@ -61,14 +61,43 @@ pub enum Kind {
         /// time may be missing.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         missing_since: Option<String>,
+        /// Absent before release 0.6.0.
+        #[serde(flatten)]
+        setup: Option<Setup>,
     },
     Decision(Box<Recorded>),
     /// Decisions were dropped here, because the queue was full or a disk write failed.
     Dropped {
         count: u64,
+        /// The time of the first. Absent before release 0.6.0.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        since: Option<String>,
     },
     /// The end of a segment.
     Seal {},
+}
+
+/// The circumstances in which a segment began.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Setup {
+    /// The members of the shard. A change starts a segment, so that the others' logs name a node that was removed with its own.
+    pub members: Vec<u64>,
+    /// The rules of the setting `decision-log`.
+    pub policy: String,
+    /// The node's visible revision.
+    pub revision: u64,
+    /// Absent if the segment follows the previous one without a break.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<Start>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Start {
+    /// The replica was empty, so it has decided nothing before.
+    New,
+    /// The node may have decided checks that it did not record.
+    Resumed,
 }
 
 /// A decision, with the inputs needed to replay it.
@@ -96,9 +125,12 @@ pub struct Recorded {
     /// The evaluation time, if the check was about the past.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
-    /// The grant that allowed access, if the schema alone did not.
+    /// The most elevated grant that the allow rests on, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<String>,
+    /// All such grants, starting with `grant`, if there are several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grants: Vec<String>,
     /// How the grant was obtained. Absent if the node could not determine it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<Access>,
@@ -108,11 +140,30 @@ pub struct Recorded {
     /// Whether access was denied only because a pending write affected the result and the caller chose not to wait.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<Purpose>,
     pub caller: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
     /// How the caller was authenticated.
     pub verified: String,
+}
+
+impl Recorded {
+    /// Returns every grant that the allow rests on, the most elevated first.
+    pub fn all_grants(&self) -> &[String] {
+        if self.grants.is_empty() { self.grant.as_slice() } else { &self.grants }
+    }
+}
+
+/// Why a check was made, if not to use the access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Purpose {
+    /// To decide what to show.
+    Filter,
+    /// To explain the decision.
+    Explain,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,8 +175,8 @@ pub enum Answer {
     Conditional,
 }
 
-/// How a grant was obtained.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How a grant was obtained, from the least to the most elevated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Access {
     /// It was granted without an access request.

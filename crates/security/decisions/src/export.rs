@@ -125,7 +125,7 @@ fn words(entry: &Entry) -> String {
             };
             format!("{} {may} {} {}", recorded.subject, recorded.permission, recorded.resource)
         }
-        Kind::Dropped { count } => format!("{count} decisions are missing"),
+        Kind::Dropped { count, .. } => format!("{count} decisions are missing"),
         Kind::Seal {} => "segment end".to_owned(),
     }
 }

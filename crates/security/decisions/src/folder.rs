@@ -24,6 +24,7 @@ pub const NAME: &str = "decisions";
 const PLAIN: &str = "jsonl";
 const PACKED: &str = "jsonl.gz";
 const UNFINISHED: &str = "jsonl.gz.new";
+const SUMMARY: &str = "summary";
 
 /// The retention limits. Whole segments are removed, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +66,10 @@ impl SegmentPath {
         self.named(UNFINISHED)
     }
 
+    pub(crate) fn summary(&self) -> PathBuf {
+        self.named(SUMMARY)
+    }
+
     fn named(&self, extension: &str) -> PathBuf {
         self.folder.join(format!("{:010}.{extension}", self.ordinal))
     }
@@ -83,7 +88,9 @@ impl SegmentPath {
     }
 
     fn remove(&self) -> io::Result<()> {
-        [self.plain(), self.unfinished(), self.packed()].iter().try_for_each(|path| remove_if_there(path))
+        [self.summary(), self.plain(), self.unfinished(), self.packed()]
+            .iter()
+            .try_for_each(|path| remove_if_there(path))
     }
 }
 
@@ -156,7 +163,7 @@ fn end(ordinal: u64, last: &[u8]) -> Tail {
     Tail { ordinal, chain, unsealed_since: (entry.kind != Kind::Seal {}).then_some(entry.time) }
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_if_there(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
@@ -164,21 +171,23 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 }
 
 /// Removes the oldest segments until the rest, plus one new segment, fit the retention limits. The last segment is
-/// never removed.
-pub(crate) fn prune(folder: &Path, keep: Retention, now: SystemTime) -> io::Result<()> {
+/// never removed. Returns how many were removed only for lack of room.
+pub(crate) fn prune(folder: &Path, keep: Retention, now: SystemTime) -> io::Result<u64> {
     let mut locations = segments(folder)?;
     locations.pop();
     let files: Vec<_> =
         locations.iter().map(|location| Ok((location, fs::metadata(location.path())?))).collect::<io::Result<_>>()?;
     let mut bytes = files.iter().map(|(_, file)| file.len()).sum::<u64>() + SEGMENT_BYTES;
+    let mut evicted = 0;
     for (location, file) in files {
         // If the clock was set back, the age is zero.
         let age = now.duration_since(file.modified()?).unwrap_or_default();
         if bytes <= keep.bytes && age <= keep.age {
-            return Ok(());
+            break;
         }
         location.remove()?;
         bytes -= file.len();
+        evicted += u64::from(age <= keep.age);
     }
-    Ok(())
+    Ok(evicted)
 }

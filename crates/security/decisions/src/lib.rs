@@ -7,29 +7,34 @@
 //! INVARIANT: a check never waits for the log. The check builds a small value and tries to enqueue it ([`Log::note`]).
 //! If the queue is full, the decision is dropped and counted, and the count is logged as an entry.
 //!
+//! A [`query`] reads the logs of all members of a shard, and says what they may lack.
+//!
 //! Apart from the files and the writer thread, this crate is pure.
 //!
 //! This crate is internal: its API may change in any release.
 
 mod chain;
 mod entry;
+mod erasures;
 mod export;
 pub mod folder;
 mod log;
 mod policy;
+pub mod query;
 mod queue;
 mod queued;
 pub mod replay;
 mod segment;
 mod standing;
+mod summary;
 mod verify;
 mod writer;
 
-pub use entry::{Access, Answer, Entry, Kind, Recorded};
+pub use entry::{Access, Answer, Entry, Kind, Purpose, Recorded, Setup, Start};
+pub use erasures::Erasure;
 pub use export::{Export, Format};
 pub use folder::Retention;
-pub use log::{Log, Options};
+pub use log::{Log, Options, Replica};
 pub use policy::{Policy, PolicyError};
 pub use queued::Decided;
 pub use verify::{End, Intact, Verifier, VerifyError};
-pub use writer::{AccessOf, ConfirmedTime};

@@ -1,10 +1,11 @@
 //! Selects the decisions to record in addition to those that are always recorded.
 
+use std::fmt;
 use std::str::FromStr;
 
 use portcullis_model::{NameError, PermissionName, PermissionPattern, TypeName};
 
-use crate::entry::Answer;
+use crate::entry::{Answer, Purpose};
 
 /// The name of the policy with no rules.
 const ELEVATED: &str = "elevated";
@@ -13,18 +14,28 @@ const ALL: &str = "*";
 
 /// A list of rules. The first rule that matches a decision applies; a decision that matches none is not recorded.
 ///
-/// `elevated` is the empty list. Otherwise rules are separated by commas, each `PERMISSION[:ANSWER][=SHARE]`:
-/// `*:deny,document#view=0.01`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policy(Vec<Rule>);
+/// `elevated` is the empty list. Otherwise rules are separated by commas, each `PERMISSION[:ANSWER|:filter][=SHARE]`:
+/// `*:filter=0,*:deny,document#view=0.01`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Policy {
+    rules: Vec<Rule>,
+    text: String,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Rule {
     /// `None` matches all permissions.
     permission: Option<PermissionPattern>,
-    /// `None` matches all results.
-    answer: Option<Answer>,
+    selector: Selector,
     share: SampleRate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Selector {
+    All,
+    Answer(Answer),
+    /// The checks that filter a list, whatever their results.
+    Filter,
 }
 
 /// A sampling rate: the number of decisions recorded out of 2^32.
@@ -39,7 +50,7 @@ pub enum PolicyError {
      `document#*`"
     )]
     Permission { rule: String, source: NameError },
-    #[error("`{given}` is not a valid decision: give `allow`, `deny` or `conditional`")]
+    #[error("`{given}` is not a valid decision: give `allow`, `deny`, `conditional` or `filter`")]
     Answer { given: String },
     #[error("`{given}` is not a valid sampling rate: give a number from 0 to 1, such as `0.01` for one in a hundred")]
     Share { given: String },
@@ -52,6 +63,7 @@ impl Policy {
         &self,
         (object_type, permission): (&TypeName, &PermissionName),
         answer: Answer,
+        purpose: Option<Purpose>,
         draw: impl FnOnce() -> u32,
     ) -> bool {
         let fits = |rule: &&Rule| {
@@ -60,9 +72,14 @@ impl Policy {
                 Some(PermissionPattern::All(of)) => of == object_type,
                 Some(PermissionPattern::One(one)) => one.object_type == *object_type && one.name == *permission,
             };
-            is_named && rule.answer.is_none_or(|only| only == answer)
+            is_named
+                && match rule.selector {
+                    Selector::All => true,
+                    Selector::Answer(only) => only == answer,
+                    Selector::Filter => purpose == Some(Purpose::Filter),
+                }
         };
-        self.0.iter().find(fits).is_some_and(|rule| rule.share.has(draw))
+        self.rules.iter().find(fits).is_some_and(|rule| rule.share.has(draw))
     }
 }
 
@@ -78,10 +95,14 @@ impl FromStr for Policy {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
-        if text == ELEVATED {
-            return Ok(Self::default());
-        }
-        text.split(',').map(|rule| rule.trim().parse()).collect::<Result<_, _>>().map(Self)
+        let rules = text.split(',').filter(|_| text != ELEVATED).map(|rule| rule.trim().parse());
+        Ok(Self { rules: rules.collect::<Result<_, _>>()?, text: text.to_owned() })
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
     }
 }
 
@@ -95,14 +116,16 @@ impl FromStr for Rule {
             ALL => None,
             name => Some(name.parse().map_err(|source| PolicyError::Permission { rule: rule.to_owned(), source })?),
         };
-        let answer = answer.map(|given| match given {
-            "allow" => Ok(Answer::Allow),
-            "deny" => Ok(Answer::Deny),
-            "conditional" => Ok(Answer::Conditional),
-            _ => Err(PolicyError::Answer { given: given.to_owned() }),
-        });
+        let selector = match answer {
+            None => Selector::All,
+            Some("allow") => Selector::Answer(Answer::Allow),
+            Some("deny") => Selector::Answer(Answer::Deny),
+            Some("conditional") => Selector::Answer(Answer::Conditional),
+            Some("filter") => Selector::Filter,
+            Some(given) => return Err(PolicyError::Answer { given: given.to_owned() }),
+        };
         let share = share.map_or(Ok(SampleRate::ALL), str::parse)?;
-        Ok(Self { permission, answer: answer.transpose()?, share })
+        Ok(Self { permission, selector, share })
     }
 }
 
@@ -124,7 +147,17 @@ mod tests {
     fn wants(policy: &str, permission: &str, answer: Answer, drawn: u32) -> bool {
         let (object_type, name) = permission.split_once('#').unwrap();
         let permission = (&object_type.parse().unwrap(), &name.parse().unwrap());
-        policy.parse::<Policy>().unwrap().wants(permission, answer, || drawn)
+        policy.parse::<Policy>().unwrap().wants(permission, answer, None, || drawn)
+    }
+
+    #[test]
+    fn filters_match_every_rule_and_their_own() {
+        let permission = (&"document".parse().unwrap(), &"view".parse().unwrap());
+        let wants =
+            |policy: &str, purpose| policy.parse::<Policy>().unwrap().wants(permission, Answer::Deny, purpose, || 0);
+        assert!(wants("*:deny", Some(Purpose::Filter)));
+        assert!(!wants("*:filter=0,*", Some(Purpose::Filter)));
+        assert!(wants("*:filter=0,*", None) && wants("*:filter=0,*", Some(Purpose::Explain)));
     }
 
     #[test]

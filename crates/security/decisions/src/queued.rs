@@ -7,7 +7,7 @@ use portcullis_model::{
     Actor, Context, Contextual, GrantId, Object, PermissionName, Revision, Subject, TenantId, Timestamp,
 };
 
-use crate::entry::{Access, Answer, Recorded};
+use crate::entry::{Access, Answer, Purpose, Recorded};
 
 /// A decision, borrowed from the check that made it.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,9 @@ pub struct Decided<'a> {
     pub missing: Option<&'a BTreeSet<Arc<str>>>,
     /// The grant that allowed access, if the schema alone did not.
     pub grant: Option<&'a GrantId>,
-    /// Whether the grant may have an expiry. Every elevated grant has one.
+    /// The other grants that it rests on. They may repeat.
+    pub other_grants: &'a [GrantId],
+    /// Whether a grant may have an expiry. Every elevated grant has one.
     pub may_expire: bool,
     /// Whether a lock denied access that would otherwise be allowed.
     pub locked: bool,
@@ -36,7 +38,14 @@ pub struct Decided<'a> {
     pub revision: Revision,
     /// The evaluation time, if the check was about the past.
     pub as_of: Option<Timestamp>,
+    pub purpose: Option<Purpose>,
     pub actor: &'a Actor,
+}
+
+impl Decided<'_> {
+    pub(crate) fn grants(&self) -> impl Iterator<Item = &GrantId> {
+        self.grant.into_iter().chain(self.other_grants)
+    }
 }
 
 /// An owned decision for the queue. Names are reference-counted, so no text is copied.
@@ -44,9 +53,9 @@ pub struct Decided<'a> {
 pub(crate) struct QueuedDecision {
     pub(crate) time: Timestamp,
     pub(crate) tenant: TenantId,
-    /// `None` if the grant has no expiry, and so needs no lookup.
+    /// `None` if no grant has an expiry, so that none needs a lookup.
     pub(crate) generation: Option<Revision>,
-    pub(crate) grant: Option<GrantId>,
+    pub(crate) grants: Vec<GrantId>,
     /// Whether the decision is recorded regardless of the kind of grant.
     pub(crate) selected: bool,
     subject: Subject,
@@ -60,6 +69,7 @@ pub(crate) struct QueuedDecision {
     in_doubt: bool,
     revision: Revision,
     as_of: Option<Timestamp>,
+    purpose: Option<Purpose>,
     actor: Actor,
 }
 
@@ -69,7 +79,7 @@ impl QueuedDecision {
             time,
             tenant: decided.tenant.clone(),
             generation: decided.may_expire.then_some(decided.generation),
-            grant: decided.grant.cloned(),
+            grants: decided.grants().cloned().collect(),
             selected,
             subject: decided.subject.clone(),
             permission: decided.permission.clone(),
@@ -82,12 +92,14 @@ impl QueuedDecision {
             in_doubt: decided.in_doubt,
             revision: decided.revision,
             as_of: decided.as_of,
+            purpose: decided.purpose,
             actor: decided.actor.clone(),
         }
     }
 
-    /// Converts the decision to its logged form, adding how its grant was obtained.
+    /// Converts the decision to its logged form, adding how its first grant was obtained.
     pub(crate) fn recorded(self, access: Option<Access>) -> Recorded {
+        let mut grants: Vec<String> = self.grants.iter().map(ToString::to_string).collect();
         let context = (self.context != Context::default()).then(|| self.context.to_string());
         Recorded {
             tenant: self.tenant.to_string(),
@@ -101,10 +113,12 @@ impl QueuedDecision {
             missing: self.missing.into_iter().collect(),
             revision: self.revision.0,
             as_of: self.as_of.map(|time| time.to_string()),
-            grant: self.grant.map(|grant| grant.to_string()),
+            grant: if grants.len() == 1 { grants.pop() } else { grants.first().cloned() },
+            grants,
             access,
             locked: self.locked,
             in_doubt: self.in_doubt,
+            purpose: self.purpose,
             caller: self.actor.caller.to_string(),
             on_behalf_of: self.actor.on_behalf_of.map(|whom| whom.to_string()),
             verified: self.actor.verified.to_string(),

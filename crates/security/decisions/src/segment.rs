@@ -9,13 +9,16 @@ use std::time::Instant;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use crate::folder::SegmentPath;
+use crate::folder::{SegmentPath, remove_if_there};
+use crate::summary::Summary;
 
 /// An open segment and its compressed copy.
 pub(crate) struct Segment {
     pub(crate) location: SegmentPath,
     pub(crate) bytes: u64,
     pub(crate) begun: Instant,
+    /// Describes the lines that were written or are about to be.
+    pub(crate) summary: Summary,
     plain: File,
     packed: GzEncoder<File>,
 }
@@ -29,11 +32,12 @@ impl Segment {
             Ok(()) | Err(_) => {}
         }
         let location = SegmentPath::new(folder, ordinal);
+        remove_if_there(&location.summary())?;
         let create = |path: &Path| OpenOptions::new().append(true).create_new(true).mode(0o600).open(path);
         let plain = create(&location.plain())?;
         let packed = GzEncoder::new(create(&location.unfinished())?, Compression::fast());
         File::open(folder)?.sync_all()?;
-        Ok(Self { location, bytes: 0, begun: Instant::now(), plain, packed })
+        Ok(Self { location, bytes: 0, begun: Instant::now(), summary: Summary::default(), plain, packed })
     }
 
     /// Appends lines. After this call they survive a process crash.
@@ -54,6 +58,7 @@ impl Segment {
         self.packed.finish()?.sync_all()?;
         fs::rename(self.location.unfinished(), self.location.packed())?;
         File::open(folder)?.sync_all()?;
+        self.summary.save(&self.location);
         fs::remove_file(self.location.plain())
     }
 }

@@ -192,7 +192,7 @@ impl Verifier {
             None if self.position == Position::Within && self.chain.behind(bytes).hash == hash => {
                 // The rest of the chain still shows whether it was changed.
                 self.unsupported.get_or_insert(VerifyError::Unsupported { entry: expected, line });
-                Entry { number: expected, time: String::new(), kind: Kind::Dropped { count: 0 } }
+                Entry { number: expected, time: String::new(), kind: Kind::Dropped { count: 0, since: None } }
             }
             None => return Err(malformed()),
         };
@@ -229,7 +229,7 @@ impl Verifier {
                 self.found.decisions += 1;
                 Position::Within
             }
-            (Kind::Dropped { count }, Position::Within) => {
+            (Kind::Dropped { count, .. }, Position::Within) => {
                 self.found.dropped += count;
                 Position::Within
             }

@@ -3,26 +3,20 @@
 //! It polls the queue instead of blocking on it, because waking a blocked thread costs more than the rest of a check.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant, SystemTime};
 
-use portcullis_model::{GrantId, NodeId, TenantId};
+use portcullis_model::{GrantId, Timestamp};
 
 use crate::chain::Chain;
-use crate::entry::{Access, Kind};
+use crate::entry::{Access, Kind, Setup, Start};
 use crate::folder::{self, Retention, SEGMENT_BYTES};
-use crate::queue::{Open, QUEUE_MAX, now};
+use crate::log::Replica;
+use crate::queue::{Open, QUEUE_MAX, Written, lock, now};
 use crate::queued::QueuedDecision;
 use crate::segment::Segment;
-
-/// Returns how a grant was obtained, if known. May block on disk I/O.
-pub type AccessOf = Box<dyn Fn(&TenantId, &GrantId) -> Option<Access> + Send>;
-
-/// Returns the time, if it is certain enough to delete segments by their age.
-pub type ConfirmedTime = Box<dyn Fn() -> Option<SystemTime> + Send>;
 
 /// The queue polling interval. Decisions still queued when the process is killed are lost.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,12 +32,11 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) struct Writer {
     open: Arc<Open>,
     noted: Receiver<Box<QueuedDecision>>,
-    access_of: AccessOf,
-    time: ConfirmedTime,
+    replica: Box<dyn Replica>,
+    /// The members that the open segment names.
+    members: Vec<u64>,
     /// Whether pruning by age is waiting for a confirmed time.
     is_pruning_due: bool,
-    folder: PathBuf,
-    node: NodeId,
     keep: Retention,
     /// The head of the hash chain. It is unknown while no segment is open.
     chain: Chain,
@@ -52,6 +45,8 @@ pub(crate) struct Writer {
     lines: Vec<u8>,
     buffered: u64,
     missing: u64,
+    /// When the count of dropped decisions was last taken.
+    swept: Timestamp,
     /// The time of the last sync. `is_synced` is false if anything was written since.
     synced: Instant,
     is_synced: bool,
@@ -62,20 +57,16 @@ impl Writer {
     pub(crate) fn new(
         open: Arc<Open>,
         noted: Receiver<Box<QueuedDecision>>,
-        access_of: AccessOf,
-        time: ConfirmedTime,
-        folder: PathBuf,
-        node: NodeId,
+        replica: Box<dyn Replica>,
         keep: Retention,
     ) -> Self {
         Self {
             open,
             noted,
-            access_of,
-            time,
+            replica,
+            members: Vec::new(),
             is_pruning_due: false,
-            folder,
-            node,
+            swept: now(),
             keep,
             chain: Chain::default(),
             segment: None,
@@ -94,9 +85,15 @@ impl Writer {
             // Every decision recorded before the stop is in the queue by the time the flag is seen.
             let is_last = self.open.stopped.load(Ordering::Acquire);
             let is_due = self.failed.is_none_or(|failed| failed.elapsed() >= TRY_AGAIN);
+            let began = Instant::now();
+            lock(&self.open.erasures).add(self.replica.take_erasures());
             if is_last || is_due {
                 match self.step(is_last) {
-                    Ok(()) => self.failed = None,
+                    Ok(()) => {
+                        self.failed = None;
+                        let segment = self.segment.as_ref().map(|segment| segment.location.ordinal);
+                        *lock(&self.open.written) = segment.map(|segment| Written { upto: began, segment });
+                    }
                     Err(error) => self.give_up(&error),
                 }
             }
@@ -119,68 +116,102 @@ impl Writer {
                 self.write()?;
             }
         }
-        self.missing = self.open.dropped.swap(0, Ordering::Relaxed);
-        if self.missing > 0 {
-            self.chain.append(now().to_string(), Kind::Dropped { count: self.missing }, &mut self.lines);
-        }
+        self.report_dropped();
         self.write()?;
+        lock(&self.open.erasures).save(&self.open.folder)?;
         if is_last {
             return self.seal();
         }
         if self.synced.elapsed() >= SYNC_EVERY {
             self.sync()?;
+            if self.replica.position().is_some_and(|(members, _)| members != self.members) {
+                self.rotate()?;
+            }
         }
         Ok(())
     }
 
-    /// Starts a new segment after the existing ones.
-    fn resume(&mut self) -> io::Result<()> {
-        let tail = if self.folder.exists() { folder::tail(&self.folder)? } else { None };
-        let (ordinal, unsealed_since) = match tail {
-            Some(tail) => {
-                self.chain = tail.chain;
-                (tail.ordinal + 1, tail.unsealed_since)
-            }
-            None => (1, None),
-        };
-        self.begin(ordinal, unsealed_since)
+    fn report_dropped(&mut self) {
+        let swept = std::mem::replace(&mut self.swept, now());
+        self.missing = self.open.dropped.swap(0, Ordering::Acquire);
+        if self.missing > 0 {
+            // The previous sweep may have taken the time of a decision without its count.
+            let since = Timestamp(self.open.dropped_since.swap(i64::MAX, Ordering::Relaxed)).min(swept);
+            self.append(now(), Kind::Dropped { count: self.missing, since: Some(since.to_string()) });
+        }
     }
 
-    fn begin(&mut self, ordinal: u64, missing_since: Option<String>) -> io::Result<()> {
-        let segment = Segment::create(&self.folder, ordinal)?;
-        let begin = Kind::Begin { node: self.node.0, previous: self.chain.describe(), missing_since };
-        self.chain.append(now().to_string(), begin, &mut self.lines);
-        self.segment = Some(segment);
+    /// Starts a new segment after the existing ones.
+    fn resume(&mut self) -> io::Result<()> {
+        let folder = &self.open.folder;
+        match if folder.exists() { folder::tail(folder)? } else { None } {
+            Some(tail) => {
+                self.chain = tail.chain;
+                self.begin(tail.ordinal + 1, tail.unsealed_since, Some(Start::Resumed))
+            }
+            None if self.replica.started_empty() && self.failed.is_none() => self.begin(1, None, Some(Start::New)),
+            None => self.begin(1, None, Some(Start::Resumed)),
+        }
+    }
+
+    fn begin(&mut self, ordinal: u64, missing_since: Option<String>, start: Option<Start>) -> io::Result<()> {
+        self.segment = Some(Segment::create(&self.open.folder, ordinal)?);
+        let (members, revision) = self.replica.position().unwrap_or_else(|| (self.members.clone(), <_>::default()));
+        self.members.clone_from(&members);
+        let setup = Some(Setup { members, policy: self.open.policy.to_string(), revision: revision.0, start });
+        self.append(
+            now(),
+            Kind::Begin { node: self.open.node.0, previous: self.chain.describe(), missing_since, setup },
+        );
         self.write()?;
         // Sync immediately, so that an empty segment found after a crash never held any entries.
         self.sync()?;
-        self.prune((self.time)())
+        self.prune(self.replica.confirmed_time())
     }
 
     /// Deletes old segments. Without a confirmed time, only the size limit applies.
-    fn prune(&mut self, now: Option<SystemTime>) -> io::Result<()> {
-        self.is_pruning_due = now.is_none();
-        folder::prune(&self.folder, self.keep, now.unwrap_or(SystemTime::UNIX_EPOCH))
+    fn prune(&mut self, time: Option<SystemTime>) -> io::Result<()> {
+        self.is_pruning_due = time.is_none();
+        let evicted = folder::prune(&self.open.folder, self.keep, time.unwrap_or(SystemTime::UNIX_EPOCH))?;
+        self.open.meter.evicted.increment(evicted);
+        if time.is_some() {
+            // A segment is open for a day, and is then pruned up to a day late.
+            lock(&self.open.erasures).expire(now(), self.keep.age.saturating_add(2 * SEGMENT_AGE_MAX));
+        }
+        Ok(())
     }
 
-    fn take(&mut self, noted: QueuedDecision) {
-        let access = noted.grant.as_ref().and_then(|grant| {
-            let Some(generation) = noted.generation else { return Some(Access::Standing) };
-            if self.open.standing.has(&noted.tenant, generation, grant) {
-                return Some(Access::Standing);
-            }
-            let access = (self.access_of)(&noted.tenant, grant);
-            if access == Some(Access::Standing) {
-                self.open.standing.learn(&noted.tenant, generation, grant);
-            }
+    fn take(&mut self, mut noted: QueuedDecision) {
+        noted.grants.sort_unstable();
+        noted.grants.dedup();
+        // A grant of unknown kind may be elevated, so it ranks above a standing one, and is recorded.
+        let kinds = noted.grants.iter().map(|grant| self.access_of(&noted, grant)).enumerate();
+        let most_elevated = kinds.max_by_key(|(_, access)| (*access != Some(Access::Standing), *access));
+        let access = most_elevated.and_then(|(first, access)| {
+            noted.grants.swap(0, first);
             access
         });
-        // A grant of unknown kind may be elevated, so record it.
         if noted.selected || access != Some(Access::Standing) {
-            let time = noted.time.to_string();
-            self.chain.append(time, Kind::Decision(Box::new(noted.recorded(access))), &mut self.lines);
+            self.append(noted.time, Kind::Decision(Box::new(noted.recorded(access))));
             self.buffered += 1;
         }
+    }
+
+    fn access_of(&self, noted: &QueuedDecision, grant: &GrantId) -> Option<Access> {
+        let Some(generation) = noted.generation else { return Some(Access::Standing) };
+        if self.open.standing.has(&noted.tenant, generation, grant) {
+            return Some(Access::Standing);
+        }
+        let access = self.replica.access_of(&noted.tenant, grant);
+        if access == Some(Access::Standing) {
+            self.open.standing.learn(&noted.tenant, generation, grant);
+        }
+        access
+    }
+
+    fn append(&mut self, time: Timestamp, kind: Kind) {
+        self.segment.as_mut().expect("INVARIANT: lines are made for a segment").summary.add(time, &kind);
+        self.chain.append(time.to_string(), kind, &mut self.lines);
     }
 
     /// Writes the buffered lines, and rotates the segment if it is full or too old.
@@ -194,16 +225,21 @@ impl Writer {
             self.is_synced = false;
             self.lines.clear();
         }
-        let ordinal = segment.location.ordinal;
-        let is_old = segment.begun.elapsed() >= SEGMENT_AGE_MAX;
-        if segment.bytes >= SEGMENT_BYTES || is_old {
-            self.seal()?;
-            self.begin(ordinal + 1, None)?;
+        if segment.bytes >= SEGMENT_BYTES || segment.begun.elapsed() >= SEGMENT_AGE_MAX {
+            self.rotate()?;
         }
-        if let Some(now) = self.is_pruning_due.then(&self.time).flatten() {
-            self.prune(Some(now))?;
+        if self.is_pruning_due
+            && let Some(time) = self.replica.confirmed_time()
+        {
+            self.prune(Some(time))?;
         }
         Ok(())
+    }
+
+    fn rotate(&mut self) -> io::Result<()> {
+        let Some(ordinal) = self.segment.as_ref().map(|segment| segment.location.ordinal) else { return Ok(()) };
+        self.seal()?;
+        self.begin(ordinal + 1, None, None)
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -218,12 +254,12 @@ impl Writer {
     }
 
     fn seal(&mut self) -> io::Result<()> {
+        self.append(now(), Kind::Seal {});
         let Some(mut segment) = self.segment.take() else { return Ok(()) };
-        self.chain.append(now().to_string(), Kind::Seal {}, &mut self.lines);
         segment.write(&self.lines)?;
         self.lines.clear();
         let ordinal = segment.location.ordinal;
-        segment.finish(&self.folder)?;
+        segment.finish(&self.open.folder)?;
         // If the node's process log is stored elsewhere, this hash proves that the decisions were not rewritten.
         tracing::info!(
             segment = ordinal,
@@ -237,9 +273,11 @@ impl Writer {
     /// Abandons a segment after a write error. The next segment records the gap.
     fn give_up(&mut self, error: &io::Error) {
         if self.failed.replace(Instant::now()).is_none() {
-            tracing::warn!(%error, folder = %self.folder.display(), "decisions are not recorded");
+            tracing::warn!(%error, folder = %self.open.folder.display(), "decisions are not recorded");
         }
-        self.open.lose(self.buffered);
+        if self.buffered > 0 {
+            self.open.lose(self.buffered, self.swept);
+        }
         self.open.dropped.fetch_add(self.missing, Ordering::Relaxed);
         self.buffered = 0;
         self.missing = 0;

@@ -3,6 +3,7 @@
 pub(super) mod card;
 mod review;
 mod reviews;
+mod usage;
 
 use futures::{StreamExt, stream};
 use maud::html;
@@ -24,6 +25,8 @@ const DECIDE: &str = "/ui/approvals/decide";
 const RETRACT: &str = "/ui/approvals/retract";
 const CANCEL: &str = "/ui/approvals/cancel";
 const WITHDRAW: &str = "/ui/requests/withdraw";
+/// The header with which the script asks for the live regions of a page.
+const REFRESH_HEADER: &str = "portcullis-refresh";
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get(INBOX, |cx| Box::pin(inbox(cx))),
@@ -33,6 +36,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::post(RETRACT, |cx| Box::pin(retract(cx))),
     Route::post(CANCEL, |cx| Box::pin(cancel(cx))),
     Route::post(WITHDRAW, |cx| Box::pin(withdraw(cx))),
+    Route::get(usage::PATH, |cx| Box::pin(usage::show(cx))),
     Route::get(reviews::LIST, |cx| Box::pin(reviews::list(cx))),
     Route::get(review::PATH, |cx| Box::pin(review::show(cx))),
     Route::post(review::PATH, |cx| Box::pin(review::decide(cx))),
@@ -136,7 +140,14 @@ async fn details(cx: &Context) -> Outcome {
         let may_end = is_own || has_reviewed || cx.may("revoke");
         granted = ui::card("Access", &html! { (facts) @if may_end { (my_access::controls(cx, grant)) } });
     }
-    let body = html! { div #request data-live { (shown) } div #granted data-live { (granted) } };
+    let has_grant = request.state() == State::Approved || !request.renews.is_empty();
+    let may_see_use = cx.may("audit") || cx.may("review") && (has_reviewed || status.awaits_caller);
+    let mut used = maud::Markup::default();
+    // A refresh replaces only the live regions, so it need not ask every node again.
+    if has_grant && may_see_use && !cx.visit.head.headers.contains_key(REFRESH_HEADER) {
+        used = Box::pin(usage::of_request(cx, &request.id)).await;
+    }
+    let body = html! { div #request data-live { (shown) } div #granted data-live { (granted) } (used) };
     let (label, parent) = if is_own { ("My access", HOME) } else { ("Approvals", INBOX) };
     Ok(Page::new("Access request", body).back(label, cx.url(parent, &[])).into())
 }

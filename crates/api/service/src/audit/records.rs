@@ -105,7 +105,7 @@ impl Service {
 
 impl Service {
     /// Routes a read of records to the selected shard, or else to that of its tenant.
-    async fn route_records<T>(&self, request: &Request<T>, given: &str, default: &str) -> Result<(), Error> {
+    pub(super) async fn route_records<T>(&self, request: &Request<T>, given: &str, default: &str) -> Result<(), Error> {
         let is_selected = request.headers.contains_key(wire::SHARD_HEADER);
         let home = match (given, default) {
             _ if is_selected => crate::Home::Selected,
@@ -122,7 +122,11 @@ impl Service {
 
 /// Returns the tenant to read, if it is only one, and the first revision that the caller may see. Only an auditor of
 /// the whole cluster sees deleted tenants of the same name.
-async fn scope(caller: Caller, given: &str, default: &str) -> Result<(CallContext, Option<TenantId>, Revision), Error> {
+pub(super) async fn scope(
+    caller: Caller,
+    given: &str,
+    default: &str,
+) -> Result<(CallContext, Option<TenantId>, Revision), Error> {
     let tenant: Option<TenantId> = wire::optional("tenant", given)?;
     if let Some(call) = caller.having(&[Right::Audit], &TenantId::system()).await? {
         if let Some(tenant) = &tenant {

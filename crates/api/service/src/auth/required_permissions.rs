@@ -336,6 +336,8 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     // Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.
     v1::ReadRecordsRequest: [] in later;
     v1::ListRefusedCallsRequest: [] in later;
+    // The reviewers of a grant may ask about it without `audit`.
+    v1::ListDecisionsRequest: [] in later;
     // The tenant is in the first message, so the handler authorizes these.
     Streamed<v1::ImportRelationshipsRequest>: [] in later;
     Streamed<v1::LoadRelationshipsRequest>: [] in later;

@@ -57,20 +57,11 @@ impl BackupJob {
     }
 }
 
-/// Runs blocking work on a thread of its own with a low priority, which cannot be raised again for a pool's thread.
+/// Runs a backup's blocking work at a low priority.
 pub fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<oneshot::Receiver<T>, Error> {
-    let (done, result) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
-        // On Linux, priority is per thread. If it cannot be set, the backup takes more CPU time from checks.
-        let niceness = rustix::process::getpriority_process(None).unwrap_or_default() + NICENESS;
-        let _ = rustix::process::setpriority_process(None, niceness);
-        let _ = done.send(work());
-    });
-    thread
-        .map(|_| result)
-        .map_err(|problem| Error::internal(format!("cannot start a thread for the backup: {problem}")))
+    crate::background::spawn("backup", NICENESS, work)
 }
 
 pub fn count(trigger: &'static str, is_ok: bool) {

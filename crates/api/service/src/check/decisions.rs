@@ -32,6 +32,8 @@ impl CallContext {
             answer: decision,
             missing,
             grant: answer.grant.as_ref(),
+            other_grants: &answer.other_grants,
+            purpose: self.purpose,
             may_expire: answer.ends,
             locked: answer.locked,
             // An uncertain historical result never resolves: repeating the check gives the same denial.

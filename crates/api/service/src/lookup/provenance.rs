@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use portcullis_eval::{Statement, contributing};
+use portcullis_eval::{ExplainedStep, Statement, contributing};
 use portcullis_model::{AccessRequest, GrantId, RequestFilter, RequestState, Revision, Subject, TenantId, limit};
 use portcullis_node::{AccessInterval, Origin, Part, Point, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
@@ -20,6 +20,8 @@ const INTERVALS_MAX: usize = 50_000;
 /// An interval in which a subject had access by the same paths.
 pub struct PastAccess {
     pub interval: v1::PastSubject,
+    /// The steps of `interval`, as values.
+    pub steps: Vec<ExplainedStep>,
     /// The grants on those paths.
     pub grants: Vec<Arc<GrantSource>>,
 }
@@ -74,7 +76,7 @@ async fn past_access(
     let source = call.applied_source(Part::Tenant(&tenant)).await?;
     let mut known = BTreeMap::new();
     let mut answer = Vec::with_capacity(found.len());
-    for interval in &found {
+    for interval in found {
         // The change that ends an interval is not part of it.
         let last = interval
             .until
@@ -82,19 +84,23 @@ async fn past_access(
         let mut seen = BTreeSet::new();
         let mut grants = Vec::new();
         for id in contributing(&interval.access.steps).filter_map(Statement::grant).filter(|id| seen.insert(*id)) {
-            let known = match known.entry(id) {
+            let known = match known.entry(id.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(grant_source(call, &source, &tenant, id)?.map(Arc::new)),
             };
             grants.extend(known.as_ref().map(|source| source.upto(last)));
         }
-        answer.push(PastAccess { interval: past_subject(call.node.group_id(), interval), grants });
+        answer.push(PastAccess {
+            interval: past_subject(call.node.group_id(), &interval),
+            steps: interval.access.steps,
+            grants,
+        });
     }
     Ok(answer)
 }
 
 impl From<PastAccess> for v1::PastAccess {
-    fn from(PastAccess { interval, grants }: PastAccess) -> Self {
+    fn from(PastAccess { interval, grants, .. }: PastAccess) -> Self {
         let source =
             |one: &Arc<GrantSource>| v1::GrantSource { grant: Some(one.grant.clone()), requests: one.requests.clone() };
         Self { interval: Some(interval), grants: grants.iter().map(source).collect() }

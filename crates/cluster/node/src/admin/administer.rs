@@ -260,6 +260,7 @@ impl Admin<'_> {
                 | Answer::Crowded(_)
                 | Answer::StateHash(_)
                 | Answer::Loading(_)
+                | Answer::DecisionLog(_)
                 | Answer::Undecided
                 | Answer::Replication(_)
                 | Answer::TooManyPending(_) => {

@@ -1,6 +1,6 @@
 //! Reads of access reviews and the grants under review.
 
-use portcullis_model::{AccessReview, AccessReviewId, Grant, Object, ReviewedGrant, TenantId};
+use portcullis_model::{AccessReview, AccessReviewId, Grant, GrantId, Object, ReviewedGrant, TenantId};
 use portcullis_storage::state::Page;
 
 use crate::facets::Reads;
@@ -59,6 +59,19 @@ impl Reads<'_> {
             Ok((item, grant.ok_or_else(|| ViewError::TenantDeleted(tenant.clone()))?))
         };
         Ok(Page { items: items.into_iter().map(with_grant).collect::<Result<_, ViewError>>()?, next })
+    }
+
+    /// Returns whether an access review covers a grant.
+    pub fn is_reviewed(
+        self,
+        source: &Source,
+        tenant: &TenantId,
+        review: &AccessReviewId,
+        grant: &GrantId,
+    ) -> Result<bool, ViewError> {
+        let read = source
+            .read(|past| past.is_reviewed(tenant, review, grant), |present| present.is_reviewed(tenant, review, grant));
+        Ok(read?.found)
     }
 
     /// Returns, for each grant, whether a subject with these groups in its token may benefit from it. Blocks on disk I/O.

@@ -68,6 +68,8 @@ pub struct Answer {
     /// One of the grants that support an allow, if the schema alone does not. The choice is not part of the decision,
     /// which holds as long as any such grant does.
     pub grant: Option<GrantId>,
+    /// The other grants that the allow may rest on.
+    pub other_grants: Vec<GrantId>,
     /// Whether a lock denied access that would otherwise be allowed.
     pub locked: bool,
     /// Whether this is a denial only because the result was uncertain and the check did not wait.
@@ -556,14 +558,14 @@ pub(crate) fn eval_context(now: Clock, context: &Context) -> EvaluationContext<'
 }
 
 pub(crate) fn answer(read_context: &ReadContext<'_>, outcome: eval::Outcome) -> Result<Answer, CheckError> {
-    let eval::Outcome { bounds, missing, grant, locked, visited, ends } = outcome;
+    let eval::Outcome { bounds, missing, grant, other_grants, locked, visited, ends } = outcome;
     let is_certain = !missing.is_empty() || bounds.decided().is_some();
     let decision = match missing.is_empty() {
         false => Decision::Conditional(missing),
         true if decided(read_context, bounds)? => Decision::Allow,
         true => Decision::Deny,
     };
-    Ok(Answer { decision, grant, locked, in_doubt: !is_certain, visited, ends })
+    Ok(Answer { decision, grant, other_grants, locked, in_doubt: !is_certain, visited, ends })
 }
 
 fn decided(read_context: &ReadContext<'_>, bounds: Bounds) -> Result<bool, CheckError> {

@@ -48,8 +48,15 @@ pub enum Contact {
     Listed,
 }
 
-const DENIED: Answer =
-    Answer { decision: Decision::Deny, grant: None, locked: false, in_doubt: false, visited: 0, ends: false };
+const DENIED: Answer = Answer {
+    decision: Decision::Deny,
+    grant: None,
+    other_grants: Vec::new(),
+    locked: false,
+    in_doubt: false,
+    visited: 0,
+    ends: false,
+};
 
 impl Checks<'_> {
     /// Returns the check that allows the request, one on a locked object, or else the main one, with its

@@ -574,6 +574,7 @@ fn attempt(answer: Answer) -> Attempt {
         | Answer::Announced(_)
         | Answer::Shard(_)
         | Answer::Loading(_)
+        | Answer::DecisionLog(_)
         | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
     }
 }

@@ -187,8 +187,12 @@ impl Store {
 
     /// Writes a decided change, and updates the in-memory index.
     pub(super) fn record(&mut self, id: LogId, change: &Change, version: u32) -> Result<(), ApplyError> {
-        if change.effects.iter().any(|effect| matches!(effect, Effect::EraseSubject { .. })) {
+        for effect in &change.effects {
+            let Effect::EraseSubject { subject, last, .. } = effect else { continue };
             self.reads.db.begin_erasure();
+            if *last && let Ok(previous) = self.reads.get(&ERASED, Global, ()) {
+                self.shared.erasures.completing(subject, change.revision, previous.unwrap_or_default());
+            }
         }
         self.write(id, None, Some((change, version)))?;
         self.queue_for_load(&change.effects);

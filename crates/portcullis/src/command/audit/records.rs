@@ -125,7 +125,7 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
 }
 
 /// Without a warning, the empty result would read as evidence that nothing happened.
-fn warn_of_empty_period(since: Timestamp, until: Option<Timestamp>) {
+pub(in crate::command) fn warn_of_empty_period(since: Timestamp, until: Option<Timestamp>) {
     let cause = match until {
         Some(until) if until < since => format!("--until {until} is before --since {since}: swap them"),
         Some(until) if until == since => {

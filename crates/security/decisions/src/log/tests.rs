@@ -12,8 +12,41 @@ use crate::{Access, chain, folder};
 
 const KEEP: Retention = Retention { age: Duration::from_hours(24), bytes: 1 << 30 };
 
-/// Starts a log in a directory. Grants with IDs that start with `e` are elevated, and `permanent` must not be read.
-fn start(folder: &Path, policy: &str) -> Log {
+/// Grants with IDs that start with `e` are elevated, and `permanent` must not be read.
+#[derive(Clone, Default)]
+pub(crate) struct Fixture {
+    pub(crate) members: Arc<Mutex<Vec<u64>>>,
+    pub(crate) erasures: Arc<Mutex<Vec<Erasure>>>,
+}
+
+impl Replica for Fixture {
+    fn access_of(&self, _: &TenantId, grant: &GrantId) -> Option<Access> {
+        assert_ne!(grant.as_str(), "permanent");
+        Some(if grant.as_str().starts_with('e') { Access::Elevated } else { Access::Standing })
+    }
+
+    fn confirmed_time(&self) -> Option<SystemTime> {
+        Some(SystemTime::now())
+    }
+
+    fn position(&self) -> Option<(Vec<u64>, Revision)> {
+        Some((lock(&self.members).clone(), Revision(0)))
+    }
+
+    fn started_empty(&self) -> bool {
+        true
+    }
+
+    fn take_erasures(&self) -> Vec<Erasure> {
+        std::mem::take(&mut lock(&self.erasures))
+    }
+}
+
+pub(crate) fn start(folder: &Path, policy: &str) -> Log {
+    start_with(folder, policy, &Fixture::default())
+}
+
+pub(crate) fn start_with(folder: &Path, policy: &str, replica: &Fixture) -> Log {
     let options = Options {
         group: GroupId::FIRST,
         folder: folder.join(folder::NAME),
@@ -21,21 +54,23 @@ fn start(folder: &Path, policy: &str) -> Log {
         policy: policy.parse().unwrap(),
         keep: KEEP,
     };
-    let access_of = |_: &TenantId, grant: &GrantId| {
-        assert_ne!(grant.as_str(), "permanent");
-        Some(if grant.as_str().starts_with('e') { Access::Elevated } else { Access::Standing })
-    };
-    Log::start(options, Box::new(access_of), Box::new(|| Some(std::time::SystemTime::now()))).unwrap()
+    Log::start(options, Box::new(replica.clone())).unwrap()
 }
 
-fn note(log: &Log, subject: &str, answer: Answer, grant: Option<&str>, locked: bool) {
+pub(crate) fn note(log: &Log, subject: &str, answer: Answer, grant: Option<&str>, locked: bool) {
     note_often(log, (subject, answer, grant, locked), 1);
 }
 
-fn note_often(log: &Log, (subject, answer, grant, locked): (&str, Answer, Option<&str>, bool), times: usize) {
+/// Several grants are separated by spaces.
+pub(crate) fn note_often(
+    log: &Log,
+    (subject, answer, grant, locked): (&str, Answer, Option<&str>, bool),
+    times: usize,
+) {
     let actor = Actor { caller: "service:web".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed };
     let may_expire = grant != Some("permanent");
-    let grant = grant.map(|grant| grant.parse().unwrap());
+    let grants: Vec<GrantId> =
+        grant.unwrap_or_default().split_whitespace().map(|grant| grant.parse().unwrap()).collect();
     let decided = Decided {
         tenant: &TenantId::default_tenant(),
         generation: Revision(1),
@@ -46,7 +81,9 @@ fn note_often(log: &Log, (subject, answer, grant, locked): (&str, Answer, Option
         contextual: &portcullis_model::Contextual::default(),
         answer,
         missing: None,
-        grant: grant.as_ref(),
+        grant: grants.first(),
+        other_grants: grants.get(1..).unwrap_or_default(),
+        purpose: None,
         may_expire,
         locked,
         in_doubt: false,
@@ -65,7 +102,7 @@ fn verify(folder: &Path) -> Intact {
     verifier.finish(End::Open).unwrap()
 }
 
-fn recorded(folder: &Path) -> Vec<Recorded> {
+pub(crate) fn recorded(folder: &Path) -> Vec<Recorded> {
     let mut found = Vec::new();
     for segment in folder::segments(&folder.join(folder::NAME)).unwrap() {
         for line in std::io::BufRead::lines(segment.open().unwrap()) {
@@ -87,7 +124,7 @@ fn until(folder: &Path, decisions: u64) {
 }
 
 /// Returns a copy of the files as a process killed at this moment would leave them.
-fn killed(folder: &Path) -> TempDir {
+pub(crate) fn killed(folder: &Path) -> TempDir {
     let left = tempfile::tempdir().unwrap();
     let (from, to) = (folder.join(folder::NAME), left.path().join(folder::NAME));
     std::fs::create_dir(&to).unwrap();
@@ -137,6 +174,19 @@ fn allows_through_a_permanent_grant_need_no_read_and_displace_no_entry() {
 }
 
 #[test]
+fn an_allow_is_recorded_if_any_of_its_grants_is_elevated() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = start(folder.path(), "elevated");
+    for grants in ["a b", "a elevated a", "elevated z"] {
+        note(&log, "user:a", Answer::Allow, Some(grants), false);
+    }
+    log.stop();
+    let found = recorded(folder.path());
+    assert_eq!(found.iter().map(|it| it.grants.join(" ")).collect::<Vec<_>>(), ["elevated a", "elevated z"]);
+    assert!(found.iter().all(|it| it.access == Some(Access::Elevated) && it.grant.as_deref() == Some("elevated")));
+}
+
+#[test]
 fn a_restarted_log_continues_from_its_seal() {
     let folder = tempfile::tempdir().unwrap();
     for times in 1..=3 {
@@ -148,7 +198,10 @@ fn a_restarted_log_continues_from_its_seal() {
     }
     for file in std::fs::read_dir(folder.path().join(folder::NAME)).unwrap() {
         let file = file.unwrap();
-        assert!(file.file_name().to_str().unwrap().ends_with(".jsonl.gz"), "{file:?}");
+        assert!(
+            matches!(file.file_name().to_str().unwrap().split_once('.'), Some((_, "jsonl.gz" | "summary"))),
+            "{file:?}"
+        );
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }
@@ -209,10 +262,10 @@ fn the_oldest_segments_are_removed_and_the_rest_is_intact() {
     folder::prune(&path, KEEP, now).unwrap();
     assert_eq!(left(), [1, 2, 3, 4, 5]);
     let bytes = std::fs::metadata(path.join("0000000004.jsonl.gz")).unwrap().len() + crate::folder::SEGMENT_BYTES;
-    folder::prune(&path, Retention { bytes, ..KEEP }, now).unwrap();
+    assert_eq!(folder::prune(&path, Retention { bytes, ..KEEP }, now).unwrap(), 3);
     assert_eq!(left(), [4, 5]);
     assert_eq!(verify(folder.path()).from, 6);
-    folder::prune(&path, KEEP, now + 2 * KEEP.age).unwrap();
+    assert_eq!(folder::prune(&path, KEEP, now + 2 * KEEP.age).unwrap(), 0, "it is pruned by age");
     assert_eq!(left(), [5], "the last one stays");
 }
 

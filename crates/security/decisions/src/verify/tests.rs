@@ -21,13 +21,15 @@ impl Writing {
     fn begin(&mut self, is_after_kill: bool) {
         self.segments.push(Vec::new());
         let missing_since = is_after_kill.then(|| "2026-12-01T08:00:00Z".to_owned());
-        self.entry(Kind::Begin { node: 1, previous: self.chain.describe(), missing_since });
+        self.entry(Kind::Begin { node: 1, previous: self.chain.describe(), missing_since, setup: None });
     }
 
     fn decisions(&mut self, count: u64) {
         for index in 0..count {
             let text = |text: &str| text.to_owned();
             self.entry(Kind::Decision(Box::new(Recorded {
+                grants: Vec::new(),
+                purpose: None,
                 tenant: text("default"),
                 subject: format!("user:u{index}"),
                 permission: text("view"),
@@ -56,7 +58,7 @@ fn log() -> Vec<Vec<u8>> {
     let mut log = Writing::default();
     log.begin(false);
     log.decisions(2);
-    log.entry(Kind::Dropped { count: 3 });
+    log.entry(Kind::Dropped { count: 3, since: None });
     log.entry(Kind::Seal {});
     log.begin(false);
     log.decisions(2);
@@ -176,9 +178,9 @@ fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     // The same entries, from a log with a different earlier history.
     let mut other = Writing::default();
     other.begin(false);
-    other.entry(Kind::Dropped { count: 9 });
+    other.entry(Kind::Dropped { count: 9, since: None });
     other.decisions(1);
-    other.entry(Kind::Dropped { count: 3 });
+    other.entry(Kind::Dropped { count: 3, since: None });
     other.entry(Kind::Seal {});
     let other = other.segments.concat();
     let spliced = [&first[..3], &lines(&other)[3..]].concat().concat();

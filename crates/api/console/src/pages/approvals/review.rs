@@ -54,7 +54,9 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         ("Undecided when due", html! { @if review.unanswered() == Fate::Revoke { "Revoked" } @else { "Kept" } }),
         ("Reviewers", ui::ids(&review.reviewers)),
     ]);
-    let table = html! { @for entry in matching.iter().skip(shown.start).take(shown.len()) { (row(entry, may_decide && is_selectable(entry))) } };
+    let may_see_use = cx.may("audit") || awaits_caller && cx.may("review");
+    let use_url = |entry: &Entry<'_>| may_see_use.then(|| super::usage::url(cx, &entry.grant.id, &review.id));
+    let table = html! { @for entry in matching.iter().skip(shown.start).take(shown.len()) { (row(entry, may_decide && is_selectable(entry), use_url(entry))) } };
     let list = html! {
         (kept_fields(cx))
         (ui::hidden(MATCHING, &digest(&open)))
@@ -159,7 +161,7 @@ async fn confirmation(cx: &Context, grants: &[String], is_all: bool) -> Outcome 
     let chosen: std::collections::BTreeSet<&String> = grants.iter().collect();
     let mut entries: Vec<_> = filter::entries(&sheet.rows).filter(|entry| chosen.contains(&entry.grant.id)).collect();
     entries.sort_by_key(|entry| (&entry.grant.subject, &entry.grant.role, &entry.grant.scope));
-    let rows = html! { @for entry in entries.iter().take(CONFIRMED_SHOWN) { (row(entry, false)) } };
+    let rows = html! { @for entry in entries.iter().take(CONFIRMED_SHOWN) { (row(entry, false, None)) } };
     let title = format!("Revoke {}", counted(chosen.len(), "grant"));
     let fields = html! {
         (kept_fields(cx))
@@ -206,7 +208,7 @@ fn digest(ids: &[&str]) -> String {
     URL_SAFE_NO_PAD.encode(digest::digest(&SHA256, ids.join(" ").as_bytes()))
 }
 
-fn row(entry: &Entry<'_>, is_selectable: bool) -> Markup {
+fn row(entry: &Entry<'_>, is_selectable: bool, use_url: Option<String>) -> Markup {
     let Entry { row, grant } = entry;
     let item = &row.item;
     html! {
@@ -218,7 +220,10 @@ fn row(entry: &Entry<'_>, is_selectable: bool) -> Markup {
             }
             td { strong { (grant.role) } @if !grant.reason.is_empty() { div.small.muted { bdi { (grant.reason) } } } }
             td { (ui::id(&grant.scope)) }
-            td { (ui::time(grant.granted_at.as_ref())) }
+            td {
+                (ui::time(grant.granted_at.as_ref()))
+                @if let Some(url) = use_url { div.small { a href=(url) aria-label={ "Recorded use of grant " (grant.id) } { "Recorded use" } } }
+            }
             td {
                 @match item.decision() {
                     Fate::Keep => { (ui::badge(Tone::Good, "Kept")) }

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use portcullis_model::Timestamp;
 use portcullis_service::spreadsheet::decisions;
-use portcullis_service::{GrantSource, PastAccess};
+use portcullis_service::{GrantSource, PastAccess, Statement, paths};
 use portcullis_wire::v1::access_request::Use;
 use portcullis_wire::{self as wire, v1, wire_timestamp};
 
@@ -16,6 +16,8 @@ use crate::{Context, ui};
 const WIDTH: i64 = 1_000;
 /// The width of the shortest bar, so that a moment of access is visible.
 const BAR_MIN: i64 = 5;
+/// The most relationships and grants that a sentence names.
+const WAYS_MAX: usize = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Period {
@@ -87,8 +89,39 @@ fn describe(cx: &Context, access: &PastAccess, period: Period) -> Markup {
                 @if subject.excluded.len() > ui::PAGE_SIZE as usize { "and others" }
             }
         }
+        (how(access))
         @for source in &access.grants { (origin(cx, source)) }
-        pre.code.wrapped { @for step in &one.steps { (ui::with_times(step)) "\n" } @if one.truncated { "…" } }
+        details {
+            summary.muted.small { "Evaluation steps" }
+            pre.code.wrapped { @for step in &one.steps { (ui::with_times(step)) "\n" } @if one.truncated { "…" } }
+        }
+    }
+}
+
+/// Says in a sentence which relationships and grants gave the access.
+fn how(access: &PastAccess) -> Markup {
+    let through = |holder: &str| html! { @if holder != name(access) { " through " (ui::id(holder)) } };
+    let way = |statement: &Statement| match statement {
+        Statement::Has { userset, subject, .. } => {
+            let (object, relation) = userset.split_once('#')?;
+            Some(html! { "as " (ui::id(relation)) " of " (ui::id(object)) (through(subject)) })
+        }
+        Statement::Grant { grant, .. } => Some(
+            html! { "with the role " (ui::id(grant.role.as_str())) " on " (ui::id(&grant.scope)) (through(&grant.subject)) },
+        ),
+        Statement::Itself(object) => Some(html! { "by being " (ui::id(object)) }),
+        _ => None,
+    };
+    let ways: Vec<Markup> = paths(&access.steps).filter_map(way).collect();
+    html! {
+        @if !ways.is_empty() {
+            p {
+                "Had access "
+                @for (index, way) in ways.iter().take(WAYS_MAX).enumerate() { @if index > 0 { ", and " } (way) }
+                @if ways.len() > WAYS_MAX { ", and in " (ways.len() - WAYS_MAX) " more ways" }
+                "."
+            }
+        }
     }
 }
 

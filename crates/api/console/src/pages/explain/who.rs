@@ -89,7 +89,7 @@ pub(super) async fn csv(cx: &Context) -> Outcome {
     ];
     let Answer { period, found, .. } = ask(cx).await?;
     let cells = |access: &PastAccess| {
-        let PastAccess { interval, grants } = access;
+        let PastAccess { interval, grants, .. } = access;
         let subject = interval.subject.clone().unwrap_or_default();
         let steps = interval.steps.iter().map(|step| step.trim()).chain(interval.truncated.then_some("…"));
         let each = |cell: fn(&GrantSource) -> Vec<String>| {

@@ -47,8 +47,9 @@ pub(super) async fn run(cx: &Context, draft: &str, is_writable: bool) -> Result<
         let (tone, word) = explain::verdict(decision);
         ui::badge(tone, word)
     };
-    let message = v1::CheckRequest { tenant: cx.tenant.clone(), item: Some(item.clone()), consistency: None };
-    let now = match cx.service.check(cx.request(message)).await {
+    // A check would be logged as the subject's own attempt.
+    let message = v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item.clone()), consistency: None };
+    let now = match Box::pin(cx.service.explain(cx.request(message))).await {
         Ok(now) => now.map(|now| badge(now.decision())),
         Err(error) if error.details().code == Code::Unauthenticated => return Err(error),
         Err(error) if error.details().reason.as_deref() == Some("PERMISSION_NOT_FOUND") => {

@@ -74,6 +74,11 @@ impl Shards<'_> {
         self.node.reader.view().resident.is_elsewhere(tenant)
     }
 
+    /// Returns when a tenant moved here, if it did.
+    pub fn arrival_time(self, tenant: &TenantId) -> Option<Timestamp> {
+        self.node.reader.view().resident.arrival(tenant).map(|arrival| arrival.at)
+    }
+
     /// Returns the revision at which a tenant moved here, if it did.
     pub fn arrived_at(self, tenant: &TenantId) -> Option<Revision> {
         self.node.reader.view().resident.arrival(tenant).map(|arrival| arrival.revision)

@@ -53,6 +53,10 @@ impl<R: Source> TableReader<R> {
     ) -> Result<Page<ReviewedGrant>, R::Error> {
         self.rows.page_under(&REVIEWED_GRANT, tenant, review, after, max)
     }
+
+    pub fn is_reviewed(&self, tenant: &TenantId, review: &AccessReviewId, grant: &GrantId) -> Result<bool, R::Error> {
+        Ok(self.rows.get(&REVIEWED_GRANT, tenant, (review, grant))?.is_some())
+    }
 }
 
 impl LatestReader {
