@@ -106,6 +106,10 @@ impl Cluster {
         process::output(&mut self.command(arguments)).map(drop)
     }
 
+    pub(crate) fn data_dir(&self, node: u16) -> PathBuf {
+        self.folder.path().join(format!("data/node-{node}"))
+    }
+
     /// Returns the process of a node.
     pub(crate) fn node(&self, id: u16) -> Result<Observed> {
         self.process.child_with(&format!("node-{id}"))

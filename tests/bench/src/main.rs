@@ -12,6 +12,7 @@ mod checks;
 mod cluster;
 mod compare;
 mod containers;
+mod decisions;
 mod drive;
 mod footprint;
 mod gateway;
@@ -89,6 +90,7 @@ enum Group {
     Writes,
     Bulk,
     Guards,
+    Decisions,
     Mix,
     Roles,
     Watches,
@@ -176,6 +178,7 @@ async fn measure(group: Group, args: &Args, report: &mut Report) -> Result<()> {
         (Group::Moves, _) => report.add_all(moves::run(args).await?),
         (Group::Aged, _) => report.add_all(aged::run(args).await?),
         (Group::Guards, _) => Box::pin(guards::run(args, report)).await?,
+        (Group::Decisions, _) => Box::pin(decisions::run(args, report)).await?,
         (Group::Join, _) => report.add_all(join::run(args).await?),
         (Group::Scale, _) => Box::pin(scale::run(args, report)).await?,
         (Group::Sync, _) => report.add_all(Box::pin(sync::run(args)).await?),

@@ -80,18 +80,19 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let crowded = schedule.compare(&ours, &theirs, MANY_CALLERS).await?;
     report.add(Row::rates("Single writes, plain tenant, 256 callers", crowded, ETCD));
     report.add(Row::latencies("A lone write, plain tenant, median", schedule.compare(&ours, &theirs, 1).await?, ETCD));
-    let server = Server::openfga(openfga).await?;
-    let unreplicated = schedule.compare(&ours, &alternatives::openfga_writes(&server).await?, CALLERS).await?;
-    report.add(Row::rates("Single writes, plain tenant, against OpenFGA", unreplicated, OPENFGA));
-    drop(server);
 
-    let ours = batches(connections(|| cluster.client(1, &tenant))?);
+    let hundreds = batches(connections(|| cluster.client(1, &tenant))?);
     let theirs = Load::new(connections(|| channel(&leader))?, |channel, nth| {
         let success = batch(nth).map(|key| Operation { put: Put { key, value: String::new() } }).collect();
         call::<_, ()>(channel, "/etcdserverpb.KV/Txn", Transaction { success })
     });
-    let rounds = schedule.compare(&ours, &theirs, CALLERS).await?;
+    let rounds = schedule.compare(&hundreds, &theirs, CALLERS).await?;
     report.add(Row::rates("Writes of 100 relationships, plain tenant", rounds, ETCD));
+
+    cluster.cpu_time_when_idle().await?;
+    let server = Server::openfga(openfga).await?;
+    let unreplicated = schedule.compare(&ours, &alternatives::openfga_writes(&server).await?, CALLERS).await?;
+    report.add(Row::rates("Single writes, plain tenant, against OpenFGA", unreplicated, OPENFGA));
     Ok(())
 }
 

@@ -10,8 +10,9 @@ use anyhow::{Context, Result, ensure};
 use crate::cargo::Cargo;
 use crate::{build, files, subprocess, toolchain, tools};
 
-/// Together they cover every API for checks, TLS, caveats, locks, lookups, writes of each size, deletions and restarts.
-const TRAINING: &str = "--scale-down 10 checks protocols mix footprint";
+/// Together they cover every API for checks, TLS, caveats, locks, lookups, writes of each size, deletions, restarts and the
+/// decision log.
+const TRAINING: &str = "--scale-down 10 checks protocols mix footprint decisions";
 /// These groups otherwise need other products.
 const TRAINING_AGAINST_ITSELF: &str = "--scale-down 10 lookups writes bulk";
 /// Parts of the symbols of functions that only a node runs: those that apply a command and answer a check.
