@@ -133,7 +133,8 @@ fn outline(value: &Value) -> Value {
         |text: &str| text.contains('_') && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     match value {
         Value::Object(fields) => {
-            let kept = fields.iter().filter(|(name, _)| !["position", "evaluation"].contains(&name.as_str()));
+            // The decision log has gaps once a node has been killed.
+            let kept = fields.iter().filter(|(name, _)| !["position", "evaluation", "gaps"].contains(&name.as_str()));
             kept.map(|(name, value)| (name.clone(), outline(value))).collect()
         }
         Value::Array(items) => items.iter().map(outline).collect(),
@@ -204,7 +205,7 @@ mod slow {
         // It has deactivated the subject, which the documentation says.
         expected
             .iter_mut()
-            .filter(|(method, _)| method == "Offboarding/OffboardSubject")
+            .filter(|(method, _)| method.starts_with("Offboarding/OffboardSubject"))
             .for_each(|it| it.1 = unreachable());
         for node in [HOST, IDLE] {
             let case = format!("at node {node} without the root");

@@ -1,6 +1,7 @@
 //! Both ends of a request to a member's decision log.
 
 use std::hash::BuildHasher;
+use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use futures::FutureExt;
@@ -14,6 +15,10 @@ use crate::background;
 
 /// Added to the niceness of the reading thread. Under contention, other threads get 28 times as much CPU time.
 const NICENESS: i32 = 15;
+/// Even at that priority a busy thread delays checks. So after a read that had to wait for a core, reading pauses for this multiple
+/// of that wait.
+const PAUSE_PER_WAIT: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 const TENANT_SLOTS: usize = 64;
 
 /// The process reads one segment at a time. A request first waits for the others of its tenant, so tenants take turns.
@@ -43,10 +48,22 @@ async fn answer(log: Log, request: String) -> Option<String> {
         }
         Request::Erasures { .. } => None,
     };
+    let runtime = tokio::runtime::Handle::current();
     let read = move || {
-        // The turn lasts as long as the thread, even if the caller has gone.
-        let _turn = turn;
-        serde_json::to_string(&log.answer(&request)).ok()
+        let reply = serde_json::to_string(&log.answer(&request)).ok();
+        let pause = (waited_for_core().unwrap_or_default() * PAUSE_PER_WAIT).min(PAUSE_MAX);
+        // The turn outlasts the thread, even if the caller has gone.
+        runtime.spawn(async move {
+            tokio::time::sleep(pause).await;
+            drop(turn);
+        });
+        reply
     };
     background::spawn("decision query", NICENESS, read).ok()?.await.ok()?
+}
+
+/// Returns how long this thread has been ready to run without running, if the kernel says.
+fn waited_for_core() -> Option<Duration> {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    statistics.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
