@@ -257,6 +257,7 @@ impl<'a> Call<'a> {
             }
             Err(status) if (self.policy.is_retryable)(&status) || is_mismatch(&status) => {
                 self.client.endpoints.failed(&node);
+                node.report_unreachable(&status);
                 if !self.policy.is_repeatable && !changed_nothing(&status) {
                     return Some(Err(Error::answered(&status)));
                 }

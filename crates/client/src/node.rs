@@ -1,10 +1,12 @@
 //! One node: its connection, its latency and its recent failures.
 
+use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::diagnosis::{ConnectionProblem, LastProblem};
@@ -49,6 +51,8 @@ struct Record {
     decision_latency: Duration,
     /// Set from a failure to the next response: until when the node is avoided, and the length of that period.
     avoided: Option<(Instant, Duration)>,
+    /// Whether a failed connection has been logged since the last response.
+    is_reported: bool,
 }
 
 impl Node {
@@ -132,6 +136,7 @@ impl Node {
         let average = |old: Duration| if old.is_zero() { took } else { (old * 7 + took) / 8 };
         let mut record = self.record();
         record.avoided = None;
+        record.is_reported = false;
         record.latency = average(record.latency);
         if is_decision {
             record.decision_latency = average(record.decision_latency);
@@ -140,7 +145,20 @@ impl Node {
 
     /// Records an error that any node would have returned.
     pub(crate) fn refused(&self) {
-        self.record().avoided = None;
+        let mut record = self.record();
+        record.avoided = None;
+        record.is_reported = false;
+    }
+
+    /// Logs the first of a series of failed connections, which the other nodes would otherwise hide. Returns whether it did.
+    pub(crate) fn report_unreachable(&self, status: &Status) -> bool {
+        // A status that the node sent has no source.
+        let is_first = status.source().is_some() && !std::mem::replace(&mut self.record().is_reported, true);
+        if is_first {
+            let cause = self.trouble().map_or_else(|| status.message().to_owned(), |problem| problem.to_string());
+            tracing::warn!(node = self.label, cause, "cannot reach a Portcullis node");
+        }
+        is_first
     }
 
     pub(crate) fn failed(&self) {
@@ -164,6 +182,17 @@ mod tests {
 
     use super::*;
     use crate::Trust;
+
+    #[tokio::test]
+    async fn an_unreachable_node_is_reported_once_until_it_answers() {
+        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let node = Node::new(&closed.to_string(), None).unwrap();
+        let failure = ClusterClient::new(node.channel.clone()).status(StatusRequest {}).await.unwrap_err();
+        assert!(!node.report_unreachable(&Status::unavailable("no leader")));
+        assert_eq!([(); 2].map(|()| node.report_unreachable(&failure)), [true, false]);
+        node.refused();
+        assert!(node.report_unreachable(&failure));
+    }
 
     #[tokio::test]
     async fn a_node_at_one_address_keeps_the_name_of_its_host_for_tls() {
