@@ -294,6 +294,9 @@ func (c *call) finish(ctx context.Context, a *attempt) (isOver bool, err *Error)
 // retry schedules the next attempt, or returns the call's error if there can be none and none is running.
 func (c *call) retry(failed *attempt) *Error {
 	c.client.pool.failed(failed.node)
+	if failed.peer.Addr == nil && failed.err.Reason == "" && failed.err.Code == codes.Unavailable {
+		c.client.pool.reportUnreachable(failed.node, failed.err.Message)
+	}
 	if c.mayBeApplied && c.policy.isUnrepeatable {
 		return failed.err
 	}

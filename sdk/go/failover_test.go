@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"net"
 	"slices"
 	"strings"
@@ -282,6 +283,28 @@ func TestAWatchLeavesASilentNodeAndDeliversWholeCommits(t *testing.T) {
 		}
 		if !slices.Equal(seen, []string{"a0", "b3", "0TENANT_NOT_FOUND"}) {
 			t.Error(seen)
+		}
+	})
+}
+
+func TestAnUnreachableAddressIsLoggedOnceForEachOutage(t *testing.T) {
+	var output strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&output)
+	simulate(t, "23…", []script{nil, noLeader, allow}, func(t *testing.T, client *Client) {
+		for outage := 1; outage <= 2; outage++ {
+			for range 3 {
+				if err := check(t.Context(), client); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(avoidMax)
+			}
+			for _, part := range []string{"\n", "WARN", "address=127.0.0.1:1 ", "connection refused"} {
+				if strings.Count(output.String(), part) != outage {
+					t.Fatalf("outage %d: the log is %q", outage, output.String())
+				}
+			}
+			client.pool.nodes()[0].answered(0, true)
 		}
 	})
 }

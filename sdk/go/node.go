@@ -68,6 +68,8 @@ type node struct {
 	avoidPeriod  time.Duration
 	avoidedUntil time.Time
 	forwarded    map[string]time.Time
+	// isUnreachable is set from a failure to connect to the next response.
+	isUnreachable bool
 }
 
 // standing is what a node's earlier calls suggest about the next one.
@@ -102,7 +104,7 @@ func (n *node) answered(took time.Duration, isDecision bool) {
 	average := func(old time.Duration) time.Duration { return (7*cmp.Or(old, took) + took) / 8 }
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.avoidPeriod, n.avoidedUntil = 0, time.Time{}
+	n.avoidPeriod, n.avoidedUntil, n.isUnreachable = 0, time.Time{}, false
 	n.latency = average(n.latency)
 	if isDecision {
 		n.decisionLatency = average(n.decisionLatency)
@@ -113,7 +115,7 @@ func (n *node) answered(took time.Duration, isDecision bool) {
 func (n *node) refused() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.avoidPeriod, n.avoidedUntil = 0, time.Time{}
+	n.avoidPeriod, n.avoidedUntil, n.isUnreachable = 0, time.Time{}, false
 }
 
 func (n *node) failed() {
@@ -121,6 +123,14 @@ func (n *node) failed() {
 	defer n.mu.Unlock()
 	n.avoidPeriod = cmp.Or(n.avoidPeriod, avoidMin)
 	n.avoidedUntil = time.Now().Add(n.avoidPeriod)
+}
+
+// unreachable records a failure to connect, and reports whether it begins an outage.
+func (n *node) unreachable() (isFirst bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	isFirst, n.isUnreachable = !n.isUnreachable, true
+	return isFirst
 }
 
 // served records whether the node had to forward a tenant's call to another shard.

@@ -2,6 +2,7 @@ package portcullis
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -110,6 +111,13 @@ func (p *pool) interruption(ctx context.Context) *Error {
 func (p *pool) failed(n *node) {
 	n.failed()
 	p.resolveIfOlder(resolveAfterFailure)
+}
+
+// reportUnreachable logs the start of an outage, which failover would hide. With one node, the call's error reports it.
+func (p *pool) reportUnreachable(n *node, cause string) {
+	if n.unreachable() && len(p.nodes()) > 1 {
+		slog.Warn("cannot reach a Portcullis node", "address", n.address, "cause", cause)
+	}
 }
 
 // resolve starts the lookups that are due, and waits only for the first ones. Until then, a name is one node.

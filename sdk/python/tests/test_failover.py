@@ -78,6 +78,22 @@ def test_a_retry_goes_to_the_named_leader(settings):
     assert call.start_if_due(0).node.address.port == 3
 
 
+def test_an_unreachable_address_is_logged_once_for_each_outage(settings, caplog):
+    def attempt_at(now, failure=None):
+        call = call_of(settings, "Schemas/ReadSchema", now)
+        attempt = call.start_if_due(now)
+        assert attempt.node.address.port == 1
+        if failure:
+            call.fail(attempt, failure, now)
+        else:
+            call.succeed(attempt, {}, now)
+        return len(caplog.messages)
+
+    outcomes = [TIMED_OUT, UNSENT, UNSENT, None, UNSENT]
+    assert [attempt_at(100 * index, each) for index, each in enumerate(outcomes)] == [0, 1, 1, 1, 2]
+    assert caplog.messages[0] == f"cannot reach the Portcullis node at 127.0.0.1:1: {UNSENT.error}"
+
+
 def test_each_address_of_a_name_is_a_node():
     settings = Client("localhost:1")._settings
     cluster, [name] = settings.cluster, settings.cluster.endpoints

@@ -33,7 +33,7 @@ export class Cluster {
   #isClosed = false;
 
   constructor(targets: readonly Target[]) {
-    this.#endpoints = targets.map((target) => ({ target, nodes: [new Node(target)], isLookingUp: false }));
+    this.#endpoints = targets.map((target) => ({ target, nodes: [this.#newNode(target)], isLookingUp: false }));
     this.#nodes = this.#endpoints.flatMap(({ nodes }) => nodes);
   }
 
@@ -96,6 +96,17 @@ export class Cluster {
     for (const connection of this.#nodes.flatMap(({ connections }) => connections)) connection.close();
   }
 
+  #newNode(target: Target): Node {
+    return new Node(target, ({ label }, cause) => {
+      // Failover would hide the outage. With one node, the call's error reports it.
+      if (this.#nodes.length === 1) return;
+      process.emitWarning(`cannot reach the Portcullis node at ${label}: ${cause.message}`, {
+        type: "PortcullisWarning",
+        code: "PORTCULLIS_NODE_UNREACHABLE",
+      });
+    });
+  }
+
   #lookUpIfOlder(ageMs: number): Promise<void>[] {
     const now = performance.now();
     if (now - this.#lookedUpAt < ageMs) return [];
@@ -118,7 +129,8 @@ export class Cluster {
     const isOneHost = new Set(distinct.map((address) => net.isIP(address))).size === distinct.length;
     const before = endpoint.nodes;
     endpoint.nodes = (isOneHost ? [undefined] : distinct).map(
-      (address) => before.find(({ target }) => target.address === address) ?? new Node({ ...endpoint.target, address }),
+      (address) =>
+        before.find(({ target }) => target.address === address) ?? this.#newNode({ ...endpoint.target, address }),
     );
     const gone = before.filter((node) => !endpoint.nodes.includes(node));
     for (const connection of gone.flatMap(({ connections }) => connections)) connection.retire();

@@ -47,6 +47,9 @@ export class ConnectionError extends Error {
   }
 }
 
+/** Receives the outcome of each attempt to connect, even if the call that began it has gone to another node. */
+export type OpenListener = (error?: ConnectionError) => void;
+
 export class Connection {
   readonly authority: string;
   readonly #target: Target;
@@ -54,11 +57,13 @@ export class Connection {
   readonly #sessions = new Map<http2.ClientHttp2Session, number>();
   #current?: { session: http2.ClientHttp2Session; ready: Promise<void> };
   #isRetired = false;
+  readonly #onOpen: OpenListener;
 
-  constructor(target: Target) {
+  constructor(target: Target, onOpen: OpenListener) {
     const host = net.isIPv6(target.host) ? `[${target.host}]` : target.host;
     this.authority = new URL(`${target.tls ? "https" : "http"}://${host}:${String(target.port)}`).origin;
     this.#target = target;
+    this.#onOpen = onOpen;
   }
 
   async request(method: string, path: string, headers: http2.OutgoingHttpHeaders): Promise<http2.ClientHttp2Stream> {
@@ -151,6 +156,14 @@ export class Connection {
         resolve();
       });
     });
+    ready.then(
+      () => {
+        this.#onOpen();
+      },
+      (error: unknown) => {
+        if (error instanceof ConnectionError && !this.#isRetired) this.#onOpen(error);
+      },
+    );
     return { session, ready };
   }
 }

@@ -3,7 +3,7 @@
 import type { Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import net from "node:net";
-import { Connection, type Target } from "./connection.js";
+import { Connection, type ConnectionError, type Target } from "./connection.js";
 
 /** The shortest wait for a decision before a second node is asked. */
 export const HEDGE_DELAY_MIN_MS = 20;
@@ -33,12 +33,18 @@ export class Node {
   /** Set from a failure to the next response. */
   #avoided?: { until: number; periodMs: number };
   readonly #forwardsUntil = new Map<string, number>();
+  #isUnreachable = false;
 
-  constructor(target: Target) {
+  /** `onUnreachable` is called for the first failure to connect of each outage. */
+  constructor(target: Target, onUnreachable: (node: Node, cause: ConnectionError) => void) {
     const host = target.address ?? target.host;
     this.target = target;
     this.label = `${net.isIPv6(host) ? `[${host}]` : host}:${String(target.port)}`;
-    this.connections = [new Connection(target), new Connection(target)];
+    const onOpen = (error?: ConnectionError): void => {
+      if (error && !this.#isUnreachable) onUnreachable(this, error);
+      this.#isUnreachable = error !== undefined;
+    };
+    this.connections = [new Connection(target, onOpen), new Connection(target, onOpen)];
     this.calls = transportOn(this.connections[0], target);
     this.streams = transportOn(this.connections[1], target);
   }

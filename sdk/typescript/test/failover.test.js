@@ -1,6 +1,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import assert from "node:assert/strict";
 import dns from "node:dns";
+import { once } from "node:events";
+import net from "node:net";
 import { test } from "node:test";
 import { Authorization, Decision } from "Portcullis-SDK/v1/authorization";
 import { Credentials } from "Portcullis-SDK/v1/credentials";
@@ -35,6 +37,35 @@ test("an unknown decision is not an allow", async (t) => {
 test("a check is hedged long before its attempt would time out", { timeout: 60_000 }, async (t) => {
   const { client } = await serving(t, Authorization.method.check, [never, allow], { timeoutMs: 3_600_000 });
   assert.equal(await check(client), true);
+});
+
+test("an unreachable address causes one warning for each outage", async (t) => {
+  const warn = t.mock.method(process, "emitWarning", () => undefined);
+  const { port } = await fakeNode(t, (router) => router.rpc(Authorization.method.check, allow));
+  // The relay's node is the only one that allows, so every check needs it.
+  let [isDown, refusals, relayed] = [true, 0, undefined];
+  const relay = net.createServer((socket) => {
+    if (isDown) {
+      isDown = ++refusals % 3 !== 0;
+      socket.destroy();
+    } else {
+      relayed = socket.on("error", () => undefined);
+      socket.pipe(net.connect(port, "127.0.0.1").on("error", () => undefined)).pipe(socket);
+    }
+  });
+  await once(relay.listen(0, "127.0.0.1"), "listening");
+  t.after(() => relay.close());
+  const endpoint = `127.0.0.1:${relay.address().port}`;
+  const unavailable = () => Promise.reject(new ConnectError("no leader", Code.Unavailable));
+  const other = await fakeNode(t, (router) => router.rpc(Authorization.method.check, unavailable));
+  const client = clientFor(t, { endpoints: [endpoint, other.endpoint] });
+  for (const outages of [1, 2]) {
+    assert.equal(await check(client), true);
+    assert.deepEqual([refusals, warn.mock.callCount()], [3 * outages, outages]);
+    isDown = true;
+    relayed.destroy();
+  }
+  assert.match(warn.mock.calls[0].arguments[0], new RegExp(`at ${endpoint}: .*if the node uses TLS`));
 });
 
 test("each address of a name is a node", async (t) => {

@@ -1,5 +1,6 @@
 """What all calls of a client share: the nodes behind its endpoints, the cluster's identity and the budget of hedges."""
 
+import logging
 import math
 import socket
 import threading
@@ -16,6 +17,8 @@ LOOKUP_AFTER_FAILURE_S = 1.0
 HEDGE_COST = 10
 HEDGE_BURST = 100
 CLUSTER_HEADER = "portcullis-cluster"
+
+logger = logging.getLogger("portcullis_client")
 
 
 class Cluster:
@@ -56,6 +59,13 @@ class Cluster:
     def record_failure(self, node: Node, now: float) -> None:
         node.record_failure(now)
         self.refresh(LOOKUP_AFTER_FAILURE_S)
+
+    def report_unreachable(self, node: Node, cause: Exception) -> None:
+        """Logs the start of an outage, which failover would hide. With one node, the call's error reports it."""
+        with _fork.lock:
+            was_unreachable, node.is_unreachable = node.is_unreachable, True
+        if not was_unreachable and len(self.nodes) > 1:
+            logger.warning("cannot reach the Portcullis node at %s: %s", node.address, cause)
 
     def observe(self, node: Node, headers: Headers) -> None:
         """Adopts the first identity that a node reports, and another only once all nodes report it."""

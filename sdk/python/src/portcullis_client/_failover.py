@@ -111,6 +111,8 @@ class Call:
             raise self._outcome(failure.error)
         self._running.remove(attempt)
         self._cluster.record_failure(attempt.node, now)
+        if failure.is_unsent:
+            self._cluster.report_unreachable(attempt.node, failure.error)
         if self._may_have_applied and not self._method.is_repeatable:
             raise self._outcome(failure.error)
         # A wrong address or a wrong TLS setting is reported at the usual timeout.

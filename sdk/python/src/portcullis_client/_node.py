@@ -49,6 +49,8 @@ class Node:
     address: Endpoint
     cluster_id: str | None = None
     latency: float = 0.0
+    # Set from a failure to connect to the next response.
+    is_unreachable: bool = False
     _decision_latency: float = 0.0
     # Set from a failure to the next response: until when the node is avoided, and the length of that period.
     _avoided: tuple[float, float] | None = None
@@ -73,7 +75,7 @@ class Node:
             self._avoided = (now + period, period)
 
     def record_response(self, took: float, is_decision: bool) -> None:
-        self._avoided = None
+        self._avoided, self.is_unreachable = None, False
         self.latency = _average(self.latency, took)
         if is_decision:
             self._decision_latency = _average(self._decision_latency, took)
@@ -88,7 +90,7 @@ class Node:
 
     def record_refusal(self) -> None:
         """Records an error that any node would have returned."""
-        self._avoided = None
+        self._avoided, self.is_unreachable = None, False
 
     def record_failure(self, now: float) -> None:
         avoided = self._avoided
