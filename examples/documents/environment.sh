@@ -10,6 +10,8 @@ if [ "${2:-}" != lint ]; then
     }
 fi
 export PORTCULLIS_BIN PYTHONDONTWRITEBYTECODE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+# These tests need nodes of their own.
+unset PORTCULLIS_TEST_ENDPOINT
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit
 
 tools=$cache/tools

@@ -7,6 +7,8 @@ case ${2:-both} in
     *) echo "unknown part \`$2\`: give \`lint\` or \`test\`" >&2 && exit 2 ;;
 esac
 . "$(dirname "$0")/tools/environment.sh"
+# These tests need nodes of their own.
+unset PORTCULLIS_TEST_ENDPOINT
 
 if [ "$part" != test ]; then
     "$sdk/generate.sh" "$scratch/stubs"

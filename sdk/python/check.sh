@@ -10,6 +10,8 @@ cache=$(cd "$1" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
 tools=$cache/tools
 export PYTHONDONTWRITEBYTECODE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+# These tests need nodes of their own.
+unset PORTCULLIS_TEST_ENDPOINT
 
 if ! cmp -s "$here/requirements-check.txt" "$tools/requirements.txt"; then
     python3 -m venv --clear "$tools"

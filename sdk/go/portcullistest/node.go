@@ -21,18 +21,37 @@ const (
 	pollEvery    = 20 * time.Millisecond
 )
 
-// Node is a running `portcullis dev` with one node, without TLS.
+// Node is a running `portcullis dev` with one node, without TLS, or the node at PORTCULLIS_TEST_ENDPOINT.
 type Node struct {
 	// Endpoint is the `host:port` for clients.
 	Endpoint string
 
+	caFile, apiKey string
+	// dev is nil for a node that was already running.
 	dev *exec.Cmd
 	// exited is closed once dev has exited.
 	exited chan struct{}
 	pid    int
 }
 
-func start() (*Node, error) {
+// attachOrStart returns the node at PORTCULLIS_TEST_ENDPOINT, or else starts one.
+func attachOrStart() (*Node, error) {
+	endpoint := os.Getenv("PORTCULLIS_TEST_ENDPOINT")
+	if endpoint == "" {
+		return start()
+	}
+	key := os.Getenv("PORTCULLIS_API_KEY")
+	if file := os.Getenv("PORTCULLIS_API_KEY_FILE"); key == "" && file != "" {
+		contents, err := os.ReadFile(file)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read PORTCULLIS_API_KEY_FILE: %w", err)
+		}
+		key = string(contents)
+	}
+	return &Node{Endpoint: endpoint, caFile: os.Getenv("PORTCULLIS_CA_FILE"), apiKey: strings.TrimSpace(key)}, nil
+}
+
+func start(flags ...string) (*Node, error) {
 	folder, err := os.MkdirTemp("", "portcullistest-")
 	if err != nil {
 		return nil, err
@@ -47,6 +66,7 @@ func start() (*Node, error) {
 
 	readyFile := filepath.Join(folder, "ready")
 	dev := exec.Command(cmp.Or(os.Getenv("PORTCULLIS_BIN"), "portcullis"), "dev", "--nodes", "1", "--base-port", "0", "--ready-file", readyFile)
+	dev.Args = append(dev.Args, flags...)
 	// The node would take the developer's settings for another cluster as its own.
 	dev.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "PORTCULLIS_") })
 	dev.Stdout, dev.Stderr, dev.SysProcAttr = log, log, stopWithParent()
@@ -104,8 +124,12 @@ func (n *Node) awaitReady(file string) error {
 	}
 }
 
-// Stop stops the node, removes its data and waits for both. It may be called repeatedly.
+// Stop stops the node, removes its data and waits for both. It may be called repeatedly. It does nothing to
+// the node at PORTCULLIS_TEST_ENDPOINT.
 func (n *Node) Stop() {
+	if n.dev == nil {
+		return
+	}
 	// The signals fail only if the process has already exited.
 	n.dev.Process.Signal(syscall.SIGTERM)
 	select {

@@ -7,10 +7,15 @@
 //	func TestSharing(t *testing.T) {
 //		client := portcullistest.NewClient(t)
 //	}
+//
+// If PORTCULLIS_TEST_ENDPOINT is set, they share the node that is running there, and each tenant is deleted after its test.
+// The client then uses PORTCULLIS_CA_FILE, and PORTCULLIS_API_KEY or PORTCULLIS_API_KEY_FILE.
 package portcullistest
 
 import (
+	"context"
 	"crypto/rand"
+	"errors"
 	"strings"
 	"sync"
 	"testing"
@@ -58,7 +63,7 @@ func Shared(tb testing.TB) *Node {
 		tb.Fatal("nothing would stop the shared node: add `func TestMain(m *testing.M) { os.Exit(portcullistest.Run(m)) }`")
 	}
 	if shared.node == nil && shared.err == nil {
-		shared.node, shared.err = start()
+		shared.node, shared.err = attachOrStart()
 	}
 	if shared.err != nil {
 		tb.Fatal(shared.err)
@@ -67,6 +72,7 @@ func Shared(tb testing.TB) *Node {
 }
 
 // Start starts a node for one test, such as one that stops it. The node stops with the test at the latest.
+// It ignores PORTCULLIS_TEST_ENDPOINT.
 func Start(tb testing.TB) *Node {
 	tb.Helper()
 	node, err := start()
@@ -81,14 +87,33 @@ func Start(tb testing.TB) *Node {
 func (n *Node) NewClient(tb testing.TB) *portcullis.Client {
 	tb.Helper()
 	tenant := "test-" + strings.ToLower(rand.Text())
-	client, err := portcullis.New(portcullis.Options{Endpoints: []string{n.Endpoint}, Timeout: callTimeout, MaxDecisionAge: callTimeout})
+	// The test may close its client, so the tenant is managed through another.
+	tenants := pb.NewTenantsClient(n.connect(tb))
+	if _, err := tenants.CreateTenant(tb.Context(), &pb.CreateTenantRequest{Id: tenant}); err != nil {
+		tb.Fatalf("cannot create a tenant: %v", err)
+	}
+	// A node that this package started may have been stopped by the test, and its data is deleted anyway.
+	if n.dev == nil {
+		tb.Cleanup(func() {
+			// The test's context has ended by now.
+			_, err := tenants.DeleteTenant(context.Background(), &pb.DeleteTenantRequest{Id: tenant})
+			if err != nil && !errors.Is(err, portcullis.ErrNotFound) {
+				tb.Errorf("cannot delete the tenant %s: %v", tenant, err)
+			}
+		})
+	}
+	return n.connect(tb).ForTenant(tenant)
+}
+
+func (n *Node) connect(tb testing.TB) *portcullis.Client {
+	tb.Helper()
+	client, err := portcullis.New(portcullis.Options{
+		Endpoints: strings.Split(n.Endpoint, ","), CAFile: n.caFile, APIKey: n.apiKey,
+		Timeout: callTimeout, MaxDecisionAge: callTimeout,
+	})
 	if err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { client.Close() })
-	client = client.ForTenant(tenant)
-	if _, err := pb.NewTenantsClient(client).CreateTenant(tb.Context(), &pb.CreateTenantRequest{Id: tenant}); err != nil {
-		tb.Fatalf("cannot create a tenant: %v", err)
-	}
 	return client
 }

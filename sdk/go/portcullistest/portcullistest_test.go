@@ -7,10 +7,13 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
+
+	pb "portcullis.invalid/portcullis/portcullisv1"
 )
 
 func TestMain(m *testing.M) {
@@ -31,6 +34,47 @@ func TestEachClientHasItsOwnTenant(t *testing.T) {
 		if err := NewClient(t).CreateRole(t.Context(), "viewer", []string{"document#view"}); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+func TestARunningNodeKeepsRunningAndLosesEachTenant(t *testing.T) {
+	data := t.TempDir()
+	secured, err := start("--secure", "--data-dir", data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer secured.Stop()
+	t.Setenv("PORTCULLIS_BIN", "/no/such/file")
+	t.Setenv("PORTCULLIS_TEST_ENDPOINT", secured.Endpoint)
+	t.Setenv("PORTCULLIS_CA_FILE", filepath.Join(data, "node-1/tls/ca.crt"))
+	t.Setenv("PORTCULLIS_API_KEY_FILE", filepath.Join(data, "admin.key"))
+	node, err := attachOrStart()
+	if err != nil {
+		t.Fatal(err)
+	}
+	count := func(t *testing.T) int {
+		listed, err := pb.NewTenantsClient(node.connect(t)).ListTenants(t.Context(), &pb.ListTenantsRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(listed.Tenants)
+	}
+	before := count(t)
+	t.Run("two tenants", func(t *testing.T) {
+		for range 2 {
+			client := node.NewClient(t)
+			if err := client.CreateRole(t.Context(), "viewer", []string{"document#view"}); err != nil {
+				t.Fatal(err)
+			}
+			client.Close()
+		}
+		if count(t) != before+2 {
+			t.Error("the tenants are not on the running node")
+		}
+	})
+	node.Stop()
+	if count(t) != before {
+		t.Error("a tenant remains")
 	}
 }
 

@@ -9,8 +9,9 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { known } from "./arguments.js";
 import { Client } from "./client.js";
+import { PortcullisError } from "./errors.js";
 import { Tenants } from "./gen/portcullis/v1/tenants_pb.js";
-import { duration } from "./options.js";
+import { type ClientOptions, duration } from "./options.js";
 import { withTimeout } from "./timeout.js";
 
 const START_TIMEOUT_MS = 60_000;
@@ -29,7 +30,7 @@ kill $watcher 2>/dev/null
 exit $status`;
 
 export interface TestServerOptions {
-  /** Defaults to the variable `PORTCULLIS_BIN`, or else `portcullis` on the path. */
+  /** Defaults to the variable `PORTCULLIS_BIN`, or else `portcullis` on the path. Overrides `PORTCULLIS_TEST_ENDPOINT`. */
   binary?: string;
   /** Defaults to 60,000. */
   startTimeoutMs?: number;
@@ -44,7 +45,10 @@ export interface TestServer {
   endpoints: string[];
   /** Creates an empty tenant, so that tests do not see each other's data. */
   createTenant: (options?: { schema?: string }) => Promise<TestTenant>;
-  /** Stops the node and removes its data. Without this call, that happens when the process ends. */
+  /**
+   * Stops the node and removes its data. Without this call, that happens when the process ends. The node at
+   * `PORTCULLIS_TEST_ENDPOINT` keeps running, and only this call deletes the tenants that were created there.
+   */
   stop: () => Promise<void>;
 }
 
@@ -52,11 +56,16 @@ interface Ready {
   nodes: { client: string; pid: number }[];
 }
 
-/** Starts `portcullis dev` with one node on free ports, and waits until it is ready. */
+/**
+ * Starts `portcullis dev` with one node on free ports, and waits until it is ready. If `PORTCULLIS_TEST_ENDPOINT` is set,
+ * uses the node that is running there, with `PORTCULLIS_CA_FILE`, and `PORTCULLIS_API_KEY` or `PORTCULLIS_API_KEY_FILE`.
+ */
 export async function startTestServer(options: TestServerOptions = {}): Promise<TestServer> {
   known(options, ["binary", "startTimeoutMs"]);
   const binary = options.binary ?? process.env.PORTCULLIS_BIN ?? "portcullis";
   const timeoutMs = duration("startTimeoutMs", options.startTimeoutMs ?? START_TIMEOUT_MS);
+  const endpoint = variable("PORTCULLIS_TEST_ENDPOINT");
+  if (endpoint !== undefined && options.binary === undefined) return attach(endpoint);
   const folder = mkdtempSync(join(tmpdir(), "portcullis-test-"));
   const [readyFile, logFile] = [join(folder, "ready.json"), join(folder, "dev.log")];
   const dev = new Supervised([binary, "dev", "--nodes", "1", "--base-port", "0", "--ready-file", readyFile], logFile);
@@ -77,24 +86,51 @@ export async function startTestServer(options: TestServerOptions = {}): Promise<
     rmSync(folder, { recursive: true, force: true });
   }
   const { nodes } = ready;
-  const endpoints = nodes.map((node) => node.client);
-  const client = new Client({ endpoints });
+  return serverAt({ endpoints: nodes.map((node) => node.client) }, () => dev.stop(nodes.map(({ pid }) => pid)));
+}
+
+function attach(endpoint: string): TestServer {
+  const keyFile = variable("PORTCULLIS_API_KEY_FILE");
+  const apiKey = variable("PORTCULLIS_API_KEY") ?? (keyFile === undefined ? undefined : readFileSync(keyFile, "utf8"));
+  const options = { endpoints: endpoint.split(","), caFile: variable("PORTCULLIS_CA_FILE"), apiKey };
+  return serverAt(options, async (client, tenants) => {
+    for (const id of tenants) {
+      try {
+        await client.stub(Tenants).deleteTenant({ id });
+      } catch (error) {
+        if (!(error instanceof PortcullisError && error.kind === "not_found")) throw error;
+      }
+    }
+  });
+}
+
+function variable(name: string): string | undefined {
+  return process.env[name] === "" ? undefined : process.env[name];
+}
+
+function serverAt(options: ClientOptions, cleanUp: (client: Client, tenants: string[]) => Promise<void>): TestServer {
+  const client = new Client(options);
   const clients = [client];
+  const tenants: string[] = [];
+  let stopped: Promise<void> | undefined;
   return {
-    endpoints,
+    endpoints: [...options.endpoints],
     async createTenant(tenantOptions = {}) {
       known(tenantOptions, ["schema"]);
       const id = `test-${randomUUID()}`;
       await client.stub(Tenants).createTenant({ id });
+      tenants.push(id);
       // Each has its own connections, so that a test may close its client.
-      const tenant = { id, client: new Client({ endpoints, tenant: id }) };
+      const tenant = { id, client: new Client({ ...options, tenant: id }) };
       clients.push(tenant.client);
       if (tenantOptions.schema !== undefined) await tenant.client.writeSchema(tenantOptions.schema);
       return tenant;
     },
     async stop() {
-      for (const each of clients) each.close();
-      await dev.stop(nodes.map(({ pid }) => pid));
+      for (const each of clients.splice(1)) each.close();
+      await (stopped ??= cleanUp(client, tenants).finally(() => {
+        client.close();
+      }));
     },
   };
 }

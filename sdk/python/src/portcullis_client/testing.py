@@ -1,4 +1,4 @@
-"""A throwaway node for an application's tests. It needs a POSIX system."""
+"""Nodes for an application's tests: a throwaway one, or one that is already running."""
 
 import json
 import os
@@ -10,13 +10,14 @@ import time
 import uuid
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from ._client import Client
-from .v1.tenants_pb2 import CreateTenantRequest
+from ._errors import NotFoundError
+from .v1.tenants_pb2 import CreateTenantRequest, DeleteTenantRequest
 from .v1.tenants_pb2_grpc import TenantsStub
 
-__all__ = ["DevNode"]
+__all__ = ["DevNode", "RunningNode"]
 
 START_TIMEOUT_S = 120
 STOP_TIMEOUT_S = 20
@@ -24,8 +25,57 @@ STOP_TIMEOUT_S = 20
 LAUNCHER = 'exec 3<&0; (read -r _ <&3; kill 0) & exec "$@"'
 
 
-class DevNode:
-    """Starts `portcullis dev` with one node on a free port. The binary is `binary`, `$PORTCULLIS_BIN` or on the path."""
+class RunningNode:
+    """Creates tenants on a node that is already running, and deletes them again. `options` are those of `Client`."""
+
+    def __init__(self, endpoint: str, **options: Any) -> None:
+        self.endpoint: str = endpoint
+        self.client_options: dict[str, Any] = options
+        self._client = Client(endpoint, **{"timeout": START_TIMEOUT_S, **options})
+        self._tenants: set[str] = set()
+
+    @staticmethod
+    def from_environment() -> "RunningNode | None":
+        """Returns the node at `$PORTCULLIS_TEST_ENDPOINT`, or `None` if that is unset or empty."""
+        if not (endpoint := os.environ.get("PORTCULLIS_TEST_ENDPOINT")):
+            return None
+        key = os.environ.get("PORTCULLIS_API_KEY") or None
+        if key is None and (key_file := os.environ.get("PORTCULLIS_API_KEY_FILE")):
+            key = Path(key_file).read_text()
+        return RunningNode(endpoint, ca_file=os.environ.get("PORTCULLIS_CA_FILE") or None, api_key=key)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def create_tenant(self) -> str:
+        """Creates an empty tenant, and returns its ID."""
+        tenant = f"test-{uuid.uuid4().hex}"
+        TenantsStub(self._client.channel).CreateTenant(CreateTenantRequest(id=tenant))
+        self._tenants.add(tenant)
+        return tenant
+
+    def delete_tenant(self, tenant: str) -> None:
+        """Deletes a tenant that `create_tenant` returned, unless it is already gone."""
+        if tenant in self._tenants:
+            self._tenants.remove(tenant)
+            with suppress(NotFoundError):
+                TenantsStub(self._client.channel).DeleteTenant(DeleteTenantRequest(id=tenant))
+
+    def stop(self) -> None:
+        """Deletes the remaining tenants of `create_tenant`. The node keeps running."""
+        with self._client:
+            for tenant in list(self._tenants):
+                self.delete_tenant(tenant)
+
+
+class DevNode(RunningNode):
+    """Starts `portcullis dev` with one node on a free port. It needs a POSIX system.
+
+    The binary is `binary`, `$PORTCULLIS_BIN` or on the path.
+    """
 
     def __init__(self, binary: str | os.PathLike[str] | None = None) -> None:
         name = os.fspath(binary or os.environ.get("PORTCULLIS_BIN") or "portcullis")
@@ -47,21 +97,9 @@ class DevNode:
                 start_new_session=True,
             )
             stack.callback(_stop, process)
-            self.endpoint: str = _wait_until_ready(process, ready, log)
-            self._client = stack.enter_context(Client(self.endpoint, timeout=START_TIMEOUT_S))
+            super().__init__(_wait_until_ready(process, ready, log))
+            stack.enter_context(self._client)
             self._stack = stack.pop_all()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()
-
-    def create_tenant(self) -> str:
-        """Creates an empty tenant, and returns its ID."""
-        tenant = f"test-{uuid.uuid4().hex}"
-        TenantsStub(self._client.channel).CreateTenant(CreateTenantRequest(id=tenant))
-        return tenant
 
     def stop(self) -> None:
         """Stops the node, and deletes its data."""
