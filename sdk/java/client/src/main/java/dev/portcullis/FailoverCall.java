@@ -327,7 +327,10 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
         committed = this;
         node.responded();
         listener.onHeaders(responseHeaders);
-        call.request((int) Math.min(Math.max(demand - 1, 0), Integer.MAX_VALUE));
+        // gRPC fails a stream that requests no message.
+        if (demand > 1) {
+          call.request((int) Math.min(demand - 1, Integer.MAX_VALUE));
+        }
       }
       listener.onMessage(message);
     }
@@ -346,7 +349,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
     }
 
     private CallOptions attemptOptions() {
-      CallOptions traced = options.withExecutor(Runnable::run).withStreamTracerFactory(new ClientStreamTracer.Factory() {
+      ClientStreamTracer.Factory tracer = new ClientStreamTracer.Factory() {
         @Override
         public ClientStreamTracer newClientStreamTracer(ClientStreamTracer.StreamInfo info, Metadata metadata) {
           return new ClientStreamTracer() {
@@ -356,7 +359,8 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
             }
           };
         }
-      });
+      };
+      CallOptions traced = options.withExecutor(Runnable::run).withStreamTracerFactory(tracer);
       if (!policy.isStream()) {
         return traced.withDeadlineAfter(shareNanos, TimeUnit.NANOSECONDS);
       }

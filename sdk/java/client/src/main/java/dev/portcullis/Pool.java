@@ -189,7 +189,8 @@ final class Pool {
     } catch (StatusRuntimeException e) {
       if (node.channel.getState(false) == ConnectivityState.TRANSIENT_FAILURE) {
         node.isReported = true;
-        LOG.log(System.Logger.Level.WARNING, "the Portcullis node at {0} cannot be reached, so calls use the others: {1}",
+        LOG.log(System.Logger.Level.WARNING,
+            "the Portcullis node at {0} cannot be reached, so calls use the others: {1}",
             node.address, PortcullisException.from(e).getMessage());
       }
     }

@@ -49,7 +49,8 @@ record Settings(String tenant, Ref actingFor, Supplier<String> token, boolean is
   /** Returns the request with the client's tenant, if it names none. In the audit log, a tenant would be a filter. */
   Message withTenant(MethodDescriptor<?, ?> method, Message request) {
     FieldDescriptor field = request.getDescriptorForType().findFieldByName("tenant");
-    if (field == null || !"".equals(request.getField(field)) || AuditGrpc.SERVICE_NAME.equals(method.getServiceName())) {
+    boolean lacksTenant = field != null && "".equals(request.getField(field));
+    if (!lacksTenant || AuditGrpc.SERVICE_NAME.equals(method.getServiceName())) {
       return request;
     }
     return request.toBuilder().setField(field, tenant).build();
