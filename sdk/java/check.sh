@@ -8,7 +8,7 @@ esac
 . "$(dirname "$0")/tools/environment.sh"
 
 if [ "$part" != test ]; then
-    # Among the tests, the driver is compiled with the same warnings.
+    # Among the tests, the driver gets the same compiler warnings and linter.
     cp -R "$driver/src/main/java/." "$sdk/client/src/test/java"
     maven --file "$sdk/client" --activate-profiles lint process-test-classes
 fi

@@ -62,7 +62,6 @@
               <violationSeverity>warning</violationSeverity>
               <sourceDirectories>
                 <directory>${project.basedir}/src</directory>
-                <directory>${project.basedir}/../../../tests/interop/sdk/drivers/java/src</directory>
               </sourceDirectories>
             </configuration>
             <executions>

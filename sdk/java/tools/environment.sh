@@ -14,9 +14,10 @@ driver=$scratch/tests/interop/sdk/drivers/java
 tar -C "$repository" --exclude=target -c proto/portcullis/v1 sdk/java tests/interop/sdk/drivers/java | tar -C "$scratch" -x
 
 # These runs are too short for the optimizing compiler to pay off.
-export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto ${MAVEN_OPTS:-}"
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto -Djansi.noreset=true ${MAVEN_OPTS:-}"
 maven() {
-    mvn --batch-mode --quiet "-Dmaven.repo.local=$cache/repository" "$@"
+    # `--quiet` would hide the findings of the linters, which are warnings.
+    mvn --batch-mode -Dorg.slf4j.simpleLogger.defaultLogLevel=warn "-Dmaven.repo.local=$cache/repository" "$@"
 }
 
 # The stubs take most of a build's time, so they are built only when their inputs have changed.

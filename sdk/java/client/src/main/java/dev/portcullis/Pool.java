@@ -45,6 +45,7 @@ final class Pool {
   private final ScheduledExecutorService maintenance = Executors.newScheduledThreadPool(2, Pool::daemon);
   /** The channels of watches and of former nodes, which must also end with the client. */
   private final Set<ManagedChannel> otherChannels = ConcurrentHashMap.newKeySet();
+  private final Set<Endpoint> unresolved = ConcurrentHashMap.newKeySet();
   private final AtomicInteger turn = new AtomicInteger();
   private final AtomicInteger hedgeDebt = new AtomicInteger();
   private volatile List<Node> nodes = List.of();
@@ -141,8 +142,11 @@ final class Pool {
 
   private List<String> addressesOf(Endpoint endpoint) {
     try {
-      return endpoint.nodesAmong(List.of(InetAddress.getAllByName(endpoint.host())));
+      List<InetAddress> addresses = List.of(InetAddress.getAllByName(endpoint.host()));
+      unresolved.remove(endpoint);
+      return endpoint.nodesAmong(addresses);
     } catch (UnknownHostException e) {
+      unresolved.add(endpoint);
       // Known nodes outlast a failure of DNS. Without any, the name's own channel reports the failure.
       List<String> known = nodes.stream().filter(node -> node.endpoint.equals(endpoint)).map(n -> n.address).toList();
       return known.isEmpty() ? List.of(endpoint.toString()) : known;
@@ -173,7 +177,10 @@ final class Pool {
         if (isAnyReady && !node.isReported) {
           report(node);
         }
-        node.channel.resetConnectBackoff();
+        // gRPC logs each failed lookup of a name, so such a channel keeps its growing backoff.
+        if (!unresolved.contains(node.endpoint) || !node.address.equals(node.endpoint.toString())) {
+          node.channel.resetConnectBackoff();
+        }
       } else if (state == ConnectivityState.READY && node.isReported) {
         node.isReported = false;
         LOG.log(System.Logger.Level.INFO, "the Portcullis node at {0} can be reached again", node.address);
