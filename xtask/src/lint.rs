@@ -29,7 +29,7 @@ pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
     steps.run("deny", || deny::step(checkout));
     steps.run("ruff", || pypi::ruff(checkout));
     steps.run("sqlfluff", || pypi::sqlfluff(checkout));
-    for package in sdk::PACKAGES.iter().chain([&sdk::LISTS, &sdk::AGENTS]) {
+    for package in sdk::PACKAGES.iter().chain([&sdk::LISTS, &sdk::AGENTS, &sdk::SPRING, &sdk::JAVA_CLIENTS]) {
         steps.run(package.name, || package.check_if_changed(&cargo, checkout, "lint"));
     }
     steps.check("clippy", || clippy(&cargo, mirror.is_some()));

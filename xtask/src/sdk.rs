@@ -43,9 +43,16 @@ const TYPESCRIPT: Package = Package {
     probe: &["npm", "version"],
     needs: "Node.js with npm",
 };
+const JAVA: Package = Package {
+    name: "java",
+    folder: "sdk/java",
+    inputs: &["proto/", "examples/service-config.json", "tests/interop/sdk/"],
+    probe: &["mvn", "--batch-mode", "--version"],
+    needs: "Java 17 with Maven",
+};
 const APPLICATION: Package =
     Package { name: "example", folder: "examples/documents", inputs: &["proto/", "sdk/python/"], ..PYTHON };
-pub(crate) const PACKAGES: [Package; 4] = [PYTHON, GO, TYPESCRIPT, APPLICATION];
+pub(crate) const PACKAGES: [Package; 5] = [PYTHON, GO, TYPESCRIPT, JAVA, APPLICATION];
 /// The recipes for lists. Their tests need PostgreSQL, so only `interop` runs them.
 pub(crate) const LISTS: Package = Package {
     name: "lists",
@@ -57,8 +64,24 @@ pub(crate) const LISTS: Package = Package {
 /// The example MCP server. Its tests need Envoy, so only `interop` runs them.
 pub(crate) const AGENTS: Package =
     Package { name: "agents", folder: "tests/interop/agents", inputs: &["examples/agents/"], ..PYTHON };
+/// The Spring example. Its test needs PostgreSQL, so only `interop` runs it.
+pub(crate) const SPRING: Package = Package {
+    name: "spring",
+    folder: "examples/spring",
+    inputs: &["proto/", "sdk/java/", "docs/integrate/clients.md"],
+    ..JAVA
+};
+/// The tests of SpiceDB's and OpenFGA's own Java clients.
+pub(crate) const JAVA_CLIENTS: Package =
+    Package { name: "java-clients", folder: "tests/interop/java_clients", inputs: &["proto/", "sdk/java/"], ..JAVA };
 
 impl Package {
+    /// Builds the server, and runs the tests of a package that only `interop` runs.
+    pub(crate) fn test(&self, cargo: &Cargo) -> Result<()> {
+        cargo.build(&["--bin", "portcullis"])?;
+        self.run(cargo, cargo.root(), "check.sh", &["test"]).map(drop)
+    }
+
     /// Runs one part of `check.sh`: `lint` or `test`.
     pub(crate) fn check(&self, cargo: &Cargo, checkout: &Path, part: &str) -> Result<Outcome> {
         if self.toolchain().is_err() {
@@ -105,6 +128,7 @@ pub(crate) fn scenarios(cargo: &Cargo) -> Result<()> {
         ("python-async", python.join("driver-async")),
         ("go", install(GO)?.join("driver")),
         ("typescript", install(TYPESCRIPT)?.join("driver")),
+        ("java", install(JAVA)?.join("driver")),
     ];
     let mut runner = Command::new("python3");
     runner.arg("-B").arg(cargo.root().join("tests/interop/sdk/run.py")).arg(cargo.binary("portcullis"));
