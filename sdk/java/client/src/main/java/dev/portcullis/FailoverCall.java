@@ -213,7 +213,8 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
       schedule.extendTo(timeoutNanos(settings.limits().removalTimeout()));
     }
     long now = System.nanoTime();
-    long pauseNanos = schedule.failed(attempt.node, now - attempt.sent.monotonicNanos() >= attempt.shareNanos / 2);
+    boolean wasSlow = now - attempt.sent.monotonicNanos() >= attempt.shareNanos / 2;
+    long pauseNanos = schedule.failed(attempt.node, wasSlow, policy == Policy.DECISION);
     if (!schedule.isTooLate(now + pauseNanos)) {
       attemptAfter(pauseNanos);
     } else if (running.isEmpty()) {

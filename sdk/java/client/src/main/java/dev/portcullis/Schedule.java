@@ -12,14 +12,17 @@ import java.util.concurrent.TimeUnit;
  * Decides when and where the attempts of one call go. Times are those of {@link System#nanoTime}.
  *
  * <p>After a failure, the next attempt goes at once to a node that the call has not tried. Backoff begins only when it
- * has tried all.
+ * has tried all, and follows only quick failures.
  */
 final class Schedule {
   private static final long PAUSE_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
   private static final long PAUSE_MAX_NANOS = TimeUnit.MILLISECONDS.toNanos(500);
   /** An attempt needs the timeout divided by this. A shorter one would time out and hide the previous error. */
   private static final int LAST_ATTEMPT_SHARE = 10;
-  /** An attempt that used up its time counts as this many, so that nodes that fail quickly are retried first. */
+  /**
+   * An attempt that used up its time counts as this many, so that nodes that fail quickly are retried first. A hedged
+   * call counts it as one: a hung node cannot hold it up, and a slow one may be about to elect a leader.
+   */
   private static final int TIMEOUT_WEIGHT = 4;
 
   private final List<Node> order;
@@ -48,9 +51,9 @@ final class Schedule {
   }
 
   /** Records a failure, and returns the pause before the next attempt. */
-  long failed(Node node, boolean wasSlow) {
-    failures.merge(node, wasSlow ? TIMEOUT_WEIGHT : 1, Integer::sum);
-    if (failures.size() < order.size()) {
+  long failed(Node node, boolean wasSlow, boolean isHedged) {
+    failures.merge(node, wasSlow && !isHedged ? TIMEOUT_WEIGHT : 1, Integer::sum);
+    if (wasSlow || failures.size() < order.size()) {
       return 0;
     }
     long pause = ThreadLocalRandom.current().nextLong(pauseNanos / 2, pauseNanos);
