@@ -4,7 +4,9 @@ import dev.portcullis.ClientBuilder;
 import dev.portcullis.Portcullis;
 import dev.portcullis.PortcullisException;
 import dev.portcullis.Ref;
+import java.io.IOException;
 import java.io.Serializable;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Optional;
 import org.slf4j.LoggerFactory;
@@ -27,12 +29,16 @@ import org.springframework.web.bind.annotation.RestControllerAdvice;
 @EnableMethodSecurity
 class Permissions {
   @Bean
-  Portcullis portcullis(Environment settings) {
+  Portcullis portcullis(Environment settings) throws IOException {
     String endpoints = settings.getProperty("portcullis.endpoint", "127.0.0.1:8620,127.0.0.1:8630,127.0.0.1:8640");
     ClientBuilder builder = Portcullis.builder(endpoints.split(","));
     Optional.ofNullable(settings.getProperty("portcullis.tenant")).ifPresent(builder::tenant);
     Optional.ofNullable(settings.getProperty("portcullis.ca-file")).map(Path::of).ifPresent(builder::caFile);
-    Optional.ofNullable(settings.getProperty("portcullis.api-key")).ifPresent(builder::apiKey);
+    String key = settings.getProperty("portcullis.api-key");
+    String keyFile = settings.getProperty("portcullis.api-key-file");
+    if (key != null || keyFile != null) {
+      builder.apiKey(key != null ? key : Files.readString(Path.of(keyFile)).strip());
+    }
     return builder.build();
   }
 

@@ -46,7 +46,7 @@ public final class ClientBuilder {
 
   /** Limits a call, including its retries. The default is 5 s. The deadline of a gRPC context can shorten it. */
   public ClientBuilder timeout(Duration timeout) {
-    this.timeout = Require.positive("timeout", timeout);
+    this.timeout = limit("timeout", timeout);
     return this;
   }
 
@@ -55,7 +55,7 @@ public final class ClientBuilder {
    * shorter. The default is 20 s if the timeout is 5 s, and otherwise the timeout.
    */
   public ClientBuilder removalTimeout(Duration timeout) {
-    removalTimeout = Require.positive("removal timeout", timeout);
+    removalTimeout = limit("removal timeout", timeout);
     return this;
   }
 
@@ -142,5 +142,11 @@ public final class ClientBuilder {
     } catch (IOException e) {
       throw new IllegalArgumentException("cannot read a file for TLS: " + e.getMessage(), e);
     }
+  }
+
+  /** Calls count time in nanoseconds, which a timeout that stands for "never" would overflow. */
+  private static Duration limit(String name, Duration timeout) {
+    Duration longest = Duration.ofDays(365);
+    return Require.positive(name, timeout).compareTo(longest) > 0 ? longest : timeout;
   }
 }

@@ -14,6 +14,8 @@ record Endpoint(String host, int port) {
     var parts = FORM.matcher(Require.text("endpoint", text));
     int port = parts.matches() ? Integer.parseInt(parts.group(2)) : 0;
     Require.that(port > 0 && port <= PORT_MAX, "`" + text + "` is not an endpoint: expected `host:port`");
+    Require.that(!text.contains("_"),
+        "gRPC does not accept the underscore in `" + text + "`: use an alias or an IP address");
     return new Endpoint(parts.group(1), port);
   }
 

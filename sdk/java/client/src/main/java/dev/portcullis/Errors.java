@@ -66,6 +66,12 @@ final class Errors {
     return new PortcullisException(status.withDescription(message), info, null);
   }
 
+  /** Returns why a connection failed. Netty reports a TLS alert, which begins with these bytes, as a bad frame. */
+  static String causeOf(PortcullisException error) {
+    boolean wantsTls = error.getMessage().matches("(?s).*was not SETTINGS.*: 1503.*");
+    return wantsTls ? "the node speaks TLS only: set caFile, or PORTCULLIS_CA_FILE in tests" : error.getMessage();
+  }
+
   /** Supplies the code that the error of a batch's item lacks. */
   static PortcullisException ofItem(String reason, String message) {
     Status status = switch (reason) {

@@ -40,6 +40,8 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   private final MethodDescriptor<Q, R> method;
   private final CallOptions options;
   private final Context context = Context.current();
+  /** Ends the attempts from any thread. A blocking stub runs {@code events} only while its caller reads. */
+  private final Context.CancellableContext attempts = context.withCancellation();
   private final Executor events;
   /** Has at most two attempts, earliest first. */
   private final List<Attempt> running = new ArrayList<>();
@@ -53,6 +55,8 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   /** The attempt whose stream has delivered a message, after which no other can replace it. */
   private Attempt committed;
   private long demand;
+  private int reopenings;
+  private volatile Node responder;
   private boolean mayBeApplied;
   private boolean isOver;
 
@@ -69,7 +73,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
     this.listener = listener;
     this.headers = headers;
     try {
-      settings.authenticate(headers);
+      settings.authenticate(headers, options);
     } catch (PortcullisException e) {
       post(() -> fail(e, new Metadata()));
     }
@@ -110,6 +114,12 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
     if (listener != null) {
       post(() -> fail(Errors.of(Status.CANCELLED.withCause(cause), "", "cancelled: " + message), new Metadata()));
     }
+    attempts.cancel(cause);
+  }
+
+  /** Returns the node that gave the call's result or its final error, if one did. */
+  Optional<Node> responder() {
+    return Optional.ofNullable(responder);
   }
 
   private void post(Runnable event) {
@@ -166,6 +176,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   }
 
   private void succeeded(Attempt attempt, Metadata trailers) {
+    responder = attempt.node;
     attempt.node.responded();
     running.stream().filter(other -> other.sent.monotonicNanos() - attempt.sent.monotonicNanos() < 0)
         .forEach(overtaken -> overtaken.node.failed());
@@ -194,6 +205,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
       retry(attempt, error, trailers);
     } else if (error.code() != Status.Code.RESOURCE_EXHAUSTED || running.isEmpty()) {
       // With another attempt running, the hedge may be what exceeded the limit, so that attempt decides.
+      responder = attempt.node;
       attempt.node.responded();
       fail(error, trailers);
     }
@@ -213,6 +225,11 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
       schedule.extendTo(timeoutNanos(settings.limits().removalTimeout()));
     }
     long now = System.nanoTime();
+    // A lookup may work for longer than the timeout before its first message, so the next node starts afresh.
+    boolean wasOpen = policy == Policy.STREAM && attempt.responseHeaders != null;
+    if (wasOpen && error.code() != Status.Code.DEADLINE_EXCEEDED && ++reopenings < pool.size()) {
+      schedule = new Schedule(pool.order(), now, timeoutNanos(settings.limits().timeout()));
+    }
     boolean wasSlow = now - attempt.sent.monotonicNanos() >= attempt.shareNanos / 2;
     long pauseNanos = schedule.failed(attempt.node, wasSlow, policy == Policy.DECISION);
     if (!schedule.isTooLate(now + pauseNanos)) {
@@ -220,7 +237,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
     } else if (running.isEmpty()) {
       boolean isFromCluster = !error.reason().isEmpty() && !error.reason().equals(Errors.CLUSTER_MISMATCH);
       fail(isFromCluster ? error : Errors.of(Status.UNAVAILABLE.withCause(error), "", "no node could be reached at "
-          + pool.endpoints + " within " + schedule.allowedMs() + " ms: " + error.getMessage()), trailers);
+          + pool.endpoints + " within " + schedule.allowedMs() + " ms: " + Errors.causeOf(error)), trailers);
     }
   }
 
@@ -235,6 +252,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
       nextAttempt.cancel(false);
     }
     running.forEach(Attempt::abandon);
+    attempts.close();
     listener.onClose(status, trailers);
   }
 
@@ -262,7 +280,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
       node.attempted();
       // A node limits the calls and the unread responses of a connection, so a watch does not share one with checks.
       ManagedChannel channel = policy == Policy.ENDLESS_STREAM ? pool.dial(node) : node.channel;
-      call = channel.newCall(method, attemptOptions());
+      attempts.run(() -> call = channel.newCall(method, attemptOptions()));
       if (policy.isStream()) {
         opening = pool.schedule(() -> post(this::giveUpOpening), shareNanos);
       }

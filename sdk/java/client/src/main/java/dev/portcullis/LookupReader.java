@@ -77,8 +77,14 @@ final class LookupReader<M> implements AutoCloseable {
   }
 
   private List<Found> next() {
-    M message = isComplete ? null : receive();
+    if (isComplete) {
+      return null;
+    }
+    M message = receive();
     if (message == null) {
+      // The remaining results have been revoked since the last page.
+      isComplete = true;
+      at = new Cursor(0, "", at.consistency, at.isStrict);
       return null;
     }
     Page part = unpack.apply(message);

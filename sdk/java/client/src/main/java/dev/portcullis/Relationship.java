@@ -24,7 +24,8 @@ public final class Relationship {
   /** Adds a caveat and its stored parameters, which may be empty. Call it before {@link #withExpiration}. */
   public Relationship withCaveat(String name, Map<String, ?> parameters) {
     String stored = parameters.isEmpty() ? "" : ":" + Encoding.context(parameters);
-    return new Relationship(text + "[" + Require.text("caveat", name) + stored + "]");
+    Require.that(Require.text("caveat", name).matches("[\\w/|=+.-]+"), "`" + name + "` is not the name of a caveat");
+    return new Relationship(text + "[" + name + stored + "]");
   }
 
   /** Adds the time at which the relationship ends. */

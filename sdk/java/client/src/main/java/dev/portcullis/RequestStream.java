@@ -1,16 +1,17 @@
 package dev.portcullis;
 
 import com.google.protobuf.Message;
+import dev.portcullis.v1.CredentialsGrpc;
+import dev.portcullis.v1.WhoAmIRequest;
 import io.grpc.CallOptions;
-import io.grpc.ClientCall;
 import io.grpc.ClientInterceptors;
-import io.grpc.ConnectivityState;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
-import java.util.List;
+import io.grpc.StatusRuntimeException;
+import io.grpc.stub.ClientCalls;
 import java.util.concurrent.TimeUnit;
 
-/** An import or a stream of checks. It goes to one connected node, and is not repeated. */
+/** An import or a stream of checks. It goes to one node that answers, and is not repeated. */
 final class RequestStream<Q, R> extends ClientInterceptors.CheckedForwardingClientCall<Q, R> {
   /** Without a deadline, a node would allow only 5 s. */
   private static final int IMPORT_TIMEOUT_DAYS = 7;
@@ -18,19 +19,21 @@ final class RequestStream<Q, R> extends ClientInterceptors.CheckedForwardingClie
   private final Pool pool;
   private final Settings settings;
   private final MethodDescriptor<Q, R> method;
+  private final CallOptions options;
   private boolean needsTenant = true;
 
   RequestStream(Pool pool, Settings settings, MethodDescriptor<Q, R> method, CallOptions options) {
-    super(open(pool, method, options));
+    super(choose(pool, settings, options).channel.newCall(method, withDeadline(method, options)));
     this.pool = pool;
     this.settings = settings;
     this.method = method;
+    this.options = options;
   }
 
   @Override
   protected void checkedStart(Listener<R> listener, Metadata headers) {
     try {
-      settings.authenticate(headers);
+      settings.authenticate(headers, options);
     } catch (PortcullisException e) {
       throw Errors.statusOf(e).asRuntimeException();
     }
@@ -48,12 +51,23 @@ final class RequestStream<Q, R> extends ClientInterceptors.CheckedForwardingClie
     needsTenant = Policy.isEndless(method);
   }
 
-  private static <Q, R> ClientCall<Q, R> open(Pool pool, MethodDescriptor<Q, R> method, CallOptions options) {
-    List<Node> order = pool.order();
-    Node node = order.stream().filter(each -> each.channel.getState(false) == ConnectivityState.READY)
-        .findFirst().orElse(order.get(0));
+  private static CallOptions withDeadline(MethodDescriptor<?, ?> method, CallOptions options) {
     boolean needsDeadline = options.getDeadline() == null && !Policy.isEndless(method);
-    return node.channel.newCall(
-        method, needsDeadline ? options.withDeadlineAfter(IMPORT_TIMEOUT_DAYS, TimeUnit.DAYS) : options);
+    return needsDeadline ? options.withDeadlineAfter(IMPORT_TIMEOUT_DAYS, TimeUnit.DAYS) : options;
+  }
+
+  /** A stream cannot be repeated, so a call that can finds the node. This blocks for at most the client's timeout. */
+  private static Node choose(Pool pool, Settings settings, CallOptions options) {
+    if (pool.size() == 1) {
+      return pool.order().get(0);
+    }
+    var probe = new FailoverCall<>(pool, settings, CredentialsGrpc.getWhoAmIMethod(),
+        CallOptions.DEFAULT.withCallCredentials(options.getCredentials()));
+    try {
+      ClientCalls.blockingUnaryCall(probe, WhoAmIRequest.getDefaultInstance());
+    } catch (StatusRuntimeException expected) {
+      // The stream reports its own error.
+    }
+    return probe.responder().orElseGet(() -> pool.order().get(0));
   }
 }

@@ -3,6 +3,7 @@ package dev.portcullis;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
 import dev.portcullis.v1.AuditGrpc;
+import io.grpc.CallOptions;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
@@ -25,15 +26,17 @@ record Settings(String tenant, Ref actingFor, Supplier<String> token, boolean is
   }
 
   /** Adds the client's credential, unless the caller gave one. */
-  void authenticate(Metadata headers) {
+  void authenticate(Metadata headers, CallOptions options) {
     if (actingFor != null) {
       headers.discardAll(ACTING_FOR);
       headers.put(ACTING_FOR, actingFor.toString());
     }
-    if (headers.containsKey(AUTHORIZATION) && !isSecure) {
-      throw Errors.of(Status.INVALID_ARGUMENT, "", "`authorization` metadata is sent over TLS only: set caFile");
+    // gRPC appends a stub's call credentials later, and a node reads only the first credential.
+    boolean hasOwn = headers.containsKey(AUTHORIZATION) || options.getCredentials() != null;
+    if (hasOwn && !isSecure) {
+      throw Errors.of(Status.INVALID_ARGUMENT, "", "a call's own credential is sent over TLS only: set caFile");
     }
-    if (!headers.containsKey(AUTHORIZATION) && token != null) {
+    if (!hasOwn && token != null) {
       try {
         headers.put(AUTHORIZATION, "Bearer " + Require.headerValue("token", token.get()));
       } catch (RuntimeException e) {

@@ -50,6 +50,14 @@ class ListsTest {
   }
 
   @Test
+  void pagingEndsIfTheRemainingResultsAreRevoked(Portcullis client) {
+    allow(client, 1, 2, 3);
+    String token = client.lookupResourcesPage(LOOKUP, PageRequest.ofSize(2)).nextToken().orElseThrow();
+    client.write(List.of(Update.delete(viewer(3))));
+    assertEquals(Optional.empty(), client.lookupResourcesPage(LOOKUP, PageRequest.ofSize(2).after(token)).nextToken());
+  }
+
+  @Test
   void rowsThatAreRevokedDuringTheQueryAreLeftOut(Portcullis client) {
     allow(client, 7, 2_000);
     RowPage<Integer> page = client.permittedPage(request().size(3).fetch(query -> {

@@ -2,6 +2,9 @@ package dev.portcullis.junit;
 
 import dev.portcullis.ClientBuilder;
 import dev.portcullis.Portcullis;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
@@ -69,13 +72,23 @@ public final class TestNode {
   }
 
   static TestNode of(Map<String, String> environment) {
-    Function<String, Optional<String>> variable = name -> Optional.ofNullable(environment.get(name));
-    Optional<String> running = variable.apply("PORTCULLIS_TEST_ENDPOINT").filter(value -> !value.isEmpty());
+    Function<String, Optional<String>> variable =
+        name -> Optional.ofNullable(environment.get(name)).filter(value -> !value.isEmpty());
+    Optional<String> running = variable.apply("PORTCULLIS_TEST_ENDPOINT");
     if (running.isPresent()) {
-      return new TestNode(
-          running.get(), variable.apply("PORTCULLIS_CA_FILE").map(Path::of), variable.apply("PORTCULLIS_API_KEY"));
+      Optional<String> apiKey =
+          variable.apply("PORTCULLIS_API_KEY").or(() -> variable.apply("PORTCULLIS_API_KEY_FILE").map(TestNode::read));
+      return new TestNode(running.get(), variable.apply("PORTCULLIS_CA_FILE").map(Path::of), apiKey);
     }
-    String binary = variable.apply("PORTCULLIS_BIN").filter(value -> !value.isEmpty()).orElse("portcullis");
+    String binary = variable.apply("PORTCULLIS_BIN").orElse("portcullis");
     return new TestNode(DevProcess.start(binary), Optional.empty(), Optional.empty());
+  }
+
+  private static String read(String file) {
+    try {
+      return Files.readString(Path.of(file)).strip();
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot read PORTCULLIS_API_KEY_FILE", e);
+    }
   }
 }
