@@ -33,6 +33,8 @@ import java.util.concurrent.TimeUnit;
 final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   /** Without a deadline, a node would allow a stream only 5 s. */
   private static final int STREAM_TIMEOUT_MINUTES = 5;
+  /** With only two, both could wait for an election while the third node can answer. */
+  private static final int RUNNING_MAX = 3;
   private static final long HEDGE_RETRY_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
 
   private final Pool pool;
@@ -43,7 +45,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   /** Ends the attempts from any thread. A blocking stub runs {@code events} only while its caller reads. */
   private final Context.CancellableContext attempts = context.withCancellation();
   private final Executor events;
-  /** Has at most two attempts, earliest first. */
+  /** Has the earliest attempt first. */
   private final List<Attempt> running = new ArrayList<>();
 
   private Listener<R> listener;
@@ -151,10 +153,11 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   private void attempt() {
     boolean isHedge = !running.isEmpty();
     Optional<Node> node = schedule.choose(running.stream().map(each -> each.node).toList());
-    if (isHedge && (running.size() > 1 || node.isEmpty() || schedule.isTooLate(System.nanoTime()))) {
+    if (isHedge && (running.size() >= RUNNING_MAX || node.isEmpty() || schedule.isTooLate(System.nanoTime()))) {
       return;
     }
-    if (isHedge && !pool.spendHedge()) {
+    // Calls that are stuck earn no hedges, so after a failure the budget must not keep them on one node.
+    if (isHedge && !schedule.hasFailures() && !pool.spendHedge()) {
       if (!pool.isClosed()) {
         attemptAfter(HEDGE_RETRY_NANOS);
       }
@@ -163,7 +166,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
     Attempt attempt = new Attempt(node.orElseThrow());
     running.add(attempt);
     attempt.send();
-    if (!isHedge && policy == Policy.DECISION && pool.size() > 1) {
+    if (policy == Policy.DECISION && pool.size() > 1) {
       attemptAfter(attempt.node.hedgeDelayNanos());
     }
   }

@@ -18,7 +18,7 @@ final class Schedule {
   private static final long PAUSE_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
   private static final long PAUSE_MAX_NANOS = TimeUnit.MILLISECONDS.toNanos(500);
   /** An attempt needs the timeout divided by this. A shorter one would time out and hide the previous error. */
-  private static final int LAST_ATTEMPT_SHARE = 10;
+  private static final int LAST_ATTEMPT_SHARE = 25;
   /**
    * An attempt that used up its time counts as this many, so that nodes that fail quickly are retried first. A hedged
    * call counts it as one: a hung node cannot hold it up, and a slow one may be about to elect a leader.
@@ -64,6 +64,10 @@ final class Schedule {
   /** Allows more attempts, but no longer ones. */
   void extendTo(long totalNanos) {
     allowedNanos = Math.max(allowedNanos, totalNanos);
+  }
+
+  boolean hasFailures() {
+    return !failures.isEmpty();
   }
 
   boolean isTooLate(long at) {
