@@ -254,7 +254,7 @@ mod tests {
     fn arguments_select_steps() {
         let simulated = "unit doctests black-box sim topologies shards histories age sync";
         assert_eq!(check(&[]).unwrap(), format!("{simulated} jepsen"));
-        assert_eq!(check(&["--changed"]).unwrap(), format!("{simulated} python go node example model jepsen"));
+        assert_eq!(check(&["--changed"]).unwrap(), format!("{simulated} python go node java example model jepsen"));
         assert_eq!(check(&["leases"]).unwrap(), "unit doctests black-box");
         assert_eq!(check(&["--black-box", "leases"]).unwrap(), "black-box");
         assert_eq!(check(&["--step", "upgrade,sim"]).unwrap(), "sim upgrade");
