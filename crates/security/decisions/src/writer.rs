@@ -124,11 +124,17 @@ impl Writer {
         }
         if self.synced.elapsed() >= SYNC_EVERY {
             self.sync()?;
-            if self.replica.position().is_some_and(|(members, _)| members != self.members) {
+            if self.replica.position().is_some_and(|(members, _)| self.have_peers_changed(&members)) {
                 self.rotate()?;
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the open segment names different peers. A node need not name itself, so creating a cluster starts no segment.
+    fn have_peers_changed(&self, members: &[u64]) -> bool {
+        let is_peer = |id: &&u64| **id != self.open.node.0;
+        !members.iter().filter(is_peer).eq(self.members.iter().filter(is_peer))
     }
 
     fn report_dropped(&mut self) {
