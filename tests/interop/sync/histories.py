@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from http.client import IncompleteRead
 from random import Random
 from typing import Any
 
@@ -113,8 +114,9 @@ class History(Case):
 
         def decide() -> Any:
             body = {"tenant": self.name, "items": items}
+            # A node that withdraws an allow after the headers closes the connection.
             with (
-                suppress(ConnectionError),
+                suppress(ConnectionError, IncompleteRead),
                 request(node["http"], "/portcullis.v1.Authorization/BatchCheck", body) as response,
             ):
                 assert response.status in (200, 503), response.read()
