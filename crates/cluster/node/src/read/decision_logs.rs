@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use portcullis_consensus::NodeStatus;
+use portcullis_consensus::{NodeStatus, Traffic};
 use portcullis_model::{NodeId, Object, Revision};
 use portcullis_storage::codec;
 use portcullis_storage::state::CompletedErasure;
@@ -31,9 +31,11 @@ impl History<'_> {
         } else {
             let member = self.node.group_status().nodes.into_iter().find(|member| member.id == id)?;
             let message = codec::encode(&Message::DecisionLog(request));
+            // A reply can have a megabyte, which on a slow link must not delay lease messages and forwarded revocations.
+            let answer = self.node.group.enqueue(id, &member.peer, Traffic::LargeWrites, message, REPLY_TIMEOUT);
             tokio::select! {
                 biased;
-                answer = self.node.group.call(id, &member.peer, message, REPLY_TIMEOUT) => codec::decode(&answer.ok()?).ok()?,
+                answer = answer => codec::decode(&answer.ok()?).ok()?,
                 () = self.until_silent(&member) => return None,
             }
         };
