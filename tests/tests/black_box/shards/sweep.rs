@@ -133,8 +133,7 @@ fn outline(value: &Value) -> Value {
         |text: &str| text.contains('_') && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     match value {
         Value::Object(fields) => {
-            // The decision log has gaps once a node has been killed.
-            let kept = fields.iter().filter(|(name, _)| !["position", "evaluation", "gaps"].contains(&name.as_str()));
+            let kept = fields.iter().filter(|(name, _)| !["position", "evaluation"].contains(&name.as_str()));
             kept.map(|(name, value)| (name.clone(), outline(value))).collect()
         }
         Value::Array(items) => items.iter().map(outline).collect(),
@@ -207,6 +206,10 @@ mod slow {
             .iter_mut()
             .filter(|(method, _)| method.starts_with("Offboarding/OffboardSubject"))
             .for_each(|it| it.1 = unreachable());
+        // The shard's node has been killed once, which is a gap in its decision log.
+        for (_, answer) in expected.iter_mut().filter(|(method, _)| method == "Audit/ListDecisions") {
+            answer["gaps"] = json!([{"cause": null, "description": null, "node": null, "since": null, "until": null}]);
+        }
         for node in [HOST, IDLE] {
             let case = format!("at node {node} without the root");
             sweep.sharded.until_serves(node).await?;
