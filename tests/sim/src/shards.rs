@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use portcullis_lease::Faults;
 use portcullis_model::{GroupId, Revision, TenantId};
-use portcullis_node::{Node, ROOT_GROUP};
+use portcullis_node::{CallScope, Node, ROOT_GROUP};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -95,7 +95,7 @@ impl Home {
             Self::Root => process.replica(ROOT_GROUP),
             Self::System => {
                 let mut replicas = process.replicas();
-                replicas.retain(|replica| replica.shards().is_serving());
+                replicas.retain(|replica| replica.shards().may_serve(CallScope::Group).is_ok());
                 replicas.get(turn % replicas.len().max(1)).cloned()
             }
         }

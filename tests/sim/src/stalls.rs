@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_fault::{Point, SLOW_TENANT};
-use portcullis_node::{Alarm, Node, WriteRequest};
+use portcullis_node::{Alarm, CallScope, Node, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
@@ -34,7 +34,7 @@ pub(crate) async fn keep_stalling(world: Arc<World>, node: Arc<Node>, seed: u64)
             host.trap.hold_until(Point::StateSlowTenantCommand, end);
         }
         let mut replicas = node.process().replicas();
-        replicas.retain(|replica| replica.shards().is_serving());
+        replicas.retain(|replica| replica.shards().may_serve(CallScope::Group).is_ok());
         futures::future::join_all(replicas.into_iter().map(send_long_command)).await;
     }
 }

@@ -29,7 +29,7 @@ use portcullis_identity::jwt::{CACHED_TOKENS, FetchError, Issuers, JwksRefresher
 use portcullis_identity::limiter::{FailureLimits, Limiter};
 use portcullis_identity::{Identity, Method, Presenter};
 use portcullis_model::{Clock, Context, Object, Subject, TenantId, TypeName, Verified};
-use portcullis_node::{Admission, Credential, IssuerAlarms, Node, Party, Right, RightsError, TypeErased};
+use portcullis_node::{Admission, CallScope, Credential, IssuerAlarms, Node, Party, Right, RightsError, TypeErased};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use serde::Deserialize;
@@ -199,7 +199,7 @@ impl Service {
         let auth_request = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
         let admitted = self.node.auth().admit(auth_request.clone(), deadline).await;
         // A new node may have just received a restored root's state, which lacks newer keys and revocations that a shard has.
-        self.node.shards().require_serving(None)?;
+        self.node.shards().may_serve(CallScope::Group)?;
         match admitted {
             Ok(admission) => {
                 if let Some(auth_cache) = auth_cache {
@@ -232,12 +232,13 @@ impl Service {
     pub async fn authorize_monitoring(&self, request: &Request<()>, deadline: Instant) -> Result<(), Error> {
         let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
         let process = self.node.process();
-        let serves = |replica: &Arc<Node>| replica.shards().is_serving();
+        let serves = |replica: &Arc<Node>| replica.shards().may_serve(CallScope::Group).is_ok();
         // A node must stay observable while the root is unreachable, so any replica that can answer will do.
         let replica = process.replicas().into_iter().filter(serves).min_by_key(|replica| !replica.holds_lease());
         let Some(replica) = replica.or_else(|| (!self.callers.are_authenticated()).then(|| Arc::clone(&self.node)))
         else {
-            let obstacle = process.replicas().iter().find_map(|replica| replica.shards().require_serving(None).err());
+            let obstacle =
+                process.replicas().iter().find_map(|replica| replica.shards().may_serve(CallScope::Group).err());
             let why = obstacle.map_or_else(|| "it hosts no shard".to_owned(), |error| error.to_string());
             return Err(reason::NOT_FRESH.error(format!("this node cannot authorize callers by itself: {why}")));
         };

@@ -21,7 +21,8 @@ use portcullis_decisions::{Log, Purpose};
 use portcullis_machine::{Guards, Operation, Output, Precondition, Refusal};
 use portcullis_model::{Revision, Subject, TenantId, Token, limit};
 use portcullis_node::{
-    Admission, Freshness, InForce, Node, Part, Right, Source, Withheld, WriteError, WriteRequest, Written,
+    Admission, CallScope, Freshness, InForce, Node, Part, Right, ServeState, Source, Withheld, WriteError,
+    WriteRequest, Written,
 };
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
@@ -150,7 +151,8 @@ impl CallContext {
     ) -> Result<Self, Error> {
         check_serves(&service.node)?;
         let is_read = service.is_read(message);
-        if !service.node.shards().has_learnt_of_shards() && service.may_belong_to_shard(message, &request.headers) {
+        let is_ready = service.node.shards().serve_state() == ServeState::Ready;
+        if !is_ready && !service.is_sharded() && service.may_belong_to_shard(message, &request.headers) {
             Box::pin(service.learn_of_shards(request, message.is_read(), deadline)).await?;
         }
         if let Some(tenant) = message.tenant_field() {
@@ -235,7 +237,9 @@ impl CallContext {
     fn check_moves(&self, freshness: Freshness, source: Option<&Source>) -> Result<(), Error> {
         let shards = self.node.shards();
         match (&self.routed, freshness, source) {
-            (Routed::Not, ..) if shards.has_moved_tenants() || shards.awaits_shards() => Err(just_learnt_of_shards()),
+            (Routed::Not, ..) if shards.has_moved_tenants() || shards.may_serve(CallScope::AnyTenant).is_err() => {
+                Err(just_learnt_of_shards())
+            }
             (Routed::ToTenant(tenant), Freshness::AtLeast(token), Some(_)) => {
                 Ok(shards.require_not_lost(tenant, token)?)
             }

@@ -48,7 +48,9 @@ pub use portcullis_consensus::Part;
 pub use portcullis_model::Contextual;
 pub use portcullis_storage::ROOT_GROUP;
 pub use portcullis_storage::pool::{Pool, PoolLimits};
-pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError, TupleChange};
+pub use portcullis_storage::state::{
+    AuditMark, Dump, Evidence, GrantSelection, LatestReader, ServeState, StoreError, TupleChange,
+};
 pub use portcullis_storage::state::{
     CompletedErasure, Erased, ErasureCount, ErasureSubscription, RequestsByAge, erased_digest,
 };
@@ -77,8 +79,8 @@ pub use read::suspended::Suspension;
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{
-    CopyStatus, Directory, Location, MoveStatus, Position, Residence, ShardError, ShardHealth, ShardIdentity,
-    Unconfirmed, Whereabouts,
+    CallScope, CopyStatus, Directory, Location, MoveStatus, Position, Residence, ShardError, ShardHealth,
+    ShardIdentity, Unconfirmed, Whereabouts,
 };
 pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;

@@ -90,8 +90,6 @@ pub struct Node {
     pub(crate) incarnation: std::sync::OnceLock<portcullis_model::Revision>,
     /// Whether the group has a later incarnation.
     pub(crate) is_superseded: AtomicBool,
-    /// Whether the replica is known to serve every call, which it then does until it stops.
-    pub(crate) is_serving: AtomicBool,
     /// The revision of the newest backup as far as this node has led, or the highest without a schedule.
     pub(crate) backed_up: std::sync::atomic::AtomicU64,
     /// The revision up to which the detection rules no longer need the history, or the highest without rules.

@@ -24,6 +24,7 @@ mod recovery;
 mod remote;
 mod replace;
 mod root_write;
+mod serving;
 
 pub(crate) use copy::{CopyState, keep_copying};
 pub use directory::Directory;
@@ -40,3 +41,4 @@ pub use moves::{MoveStatus, Position};
 pub use recovered::ShardIdentity;
 pub(crate) use recovery::run_recovery;
 pub use remote::{ShardError, Unconfirmed};
+pub use serving::CallScope;

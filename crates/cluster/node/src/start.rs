@@ -219,7 +219,6 @@ impl Node {
                 obstacles: Obstacles::default(),
                 incarnation: OnceLock::new(),
                 is_superseded: AtomicBool::new(false),
-                is_serving: AtomicBool::new(false),
                 backed_up: AtomicU64::new(u64::MAX),
                 judged: AtomicU64::new(u64::MAX),
                 is_stopping: AtomicBool::new(false),

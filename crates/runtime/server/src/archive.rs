@@ -15,7 +15,7 @@ use metrics::{counter, gauge};
 use portcullis_backup::Store;
 use portcullis_backup::archive::{Archive, Head};
 use portcullis_model::{ClusterId, Revision};
-use portcullis_node::{Node, ViewError};
+use portcullis_node::{CallScope, Node, ViewError};
 use portcullis_service::{BackupLocation, Backups, LocationFinding};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -130,7 +130,9 @@ impl Archiver {
             node.history().mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
             return Ok(false);
         };
-        let leads = node.group_status().leads && node.process().withheld().is_none() && node.shards().is_serving();
+        let leads = node.group_status().leads
+            && node.process().withheld().is_none()
+            && node.shards().may_serve(CallScope::Group).is_ok();
         let visible = node.visible();
         if leads || self.led {
             self.owed = visible;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use portcullis_backup::catalog::{self, Listed};
 use portcullis_backup::{Checksum, Depth, Receipt, StoreError, WriteError};
 use portcullis_model::Revision;
-use portcullis_node::{AuditMark, Node};
+use portcullis_node::{AuditMark, CallScope, Node};
 use portcullis_pki::tls::Credentials;
 use portcullis_service::{
     BackupJob, BackupLocation, BackupSchedule, Backups, LocationFinding, count_backup, in_background,
@@ -137,7 +137,7 @@ impl Scheduler {
     }
 
     fn is_responsible(&self, node: &Node) -> bool {
-        node.represents_cluster() && node.shards().is_serving() && !*self.stopping.borrow()
+        node.represents_cluster() && node.shards().may_serve(CallScope::Group).is_ok() && !*self.stopping.borrow()
     }
 
     /// Returns whether a move waits for a backup. An archive has the tenant sooner.

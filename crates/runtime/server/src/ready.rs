@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 use portcullis_machine::shard::Phase;
-use portcullis_node::{Node, ViewError, Withheld};
+use portcullis_node::{CallScope, Node, ViewError, Withheld};
 use portcullis_node::{ROOT_GROUP, ShardError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -86,7 +86,7 @@ fn check_process(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Un
 
 async fn check_replica(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
     check_process(node, stopping)?;
-    node.shards().require_serving(None).map_err(Unready::Shard)?;
+    node.shards().may_serve(CallScope::Group).map_err(Unready::Shard)?;
     // The proof waits for every pending write, which a dead lease holder stalls. Checks wait only for writes that affect them.
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
     match node.reach_fresh(Instant::now() + timeout).await {

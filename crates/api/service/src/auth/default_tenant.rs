@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue};
 use portcullis_call::ConnectionInfo;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_model::{KeyId, Label, TenantId, limit};
-use portcullis_node::{Freshness, Node, ROOT_GROUP, Source};
+use portcullis_node::{CallScope, Freshness, Node, ROOT_GROUP, Source};
 use tokio::time::Instant;
 
 use super::cache::AuthCache;
@@ -105,7 +105,7 @@ impl Service {
         deadline: Instant,
     ) -> Result<Option<Option<TenantId>>, Error> {
         let mut replicas = self.node.process().replicas();
-        replicas.retain(|replica| replica.shards().is_serving());
+        replicas.retain(|replica| replica.shards().may_serve(CallScope::Group).is_ok());
         let freshest = replicas.iter().min_by_key(|replica| !replica.holds_lease());
         let stale = replicas.iter().map(|replica| (replica, Freshness::MinimizeLatency));
         let reads: Vec<_> = stale.chain(freshest.map(|replica| (replica, Freshness::Linearizable))).collect();
@@ -123,7 +123,7 @@ impl Service {
             };
         }
         // An import is authorized at its first message. If a shard has brought the key back by then, it would write to `default`.
-        self.node.shards().require_all_shards()?;
+        self.node.shards().may_serve(CallScope::AnyTenant)?;
         read_default(&self.node, id, Freshness::MinimizeLatency, deadline).await
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use portcullis_call::{Guarded, ListGuard, Revalidation};
-use portcullis_node::{Admission, Node};
+use portcullis_node::{Admission, CallScope, Node};
 use tokio::time::Instant;
 
 use super::CallContext;
@@ -50,7 +50,7 @@ impl CallContext {
 
 impl<F: Fn(&Node, Range<usize>) -> bool + Send + Sync> Revalidation for CallGuard<F> {
     fn may_send(&self, positions: Range<usize>) -> bool {
-        (self.is_routed || !self.node.shards().awaits_shards())
+        (self.is_routed || self.node.shards().may_serve(CallScope::AnyTenant).is_ok())
             && self.node.auth().revalidate_admission(&self.admission, self.deadline)
             && (self.holds)(&self.node, positions)
     }

@@ -16,7 +16,7 @@ use http::HeaderMap;
 use portcullis_call::routing::{self, OwnershipGuard, Redirect, Undelivered};
 use portcullis_machine::shard::{ROOT_NAME, Refusal};
 use portcullis_model::{GroupId, Revision, TenantId, limit};
-use portcullis_node::{Location, ROOT_GROUP};
+use portcullis_node::{CallScope, Location, ROOT_GROUP};
 use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
@@ -180,7 +180,7 @@ impl Service {
             },
         };
         self.route_to(shard, is_read).await?;
-        self.node.shards().require_serving(None)?;
+        self.node.shards().may_serve(CallScope::Group)?;
         Ok(Routed::ToShard)
     }
 
@@ -205,7 +205,7 @@ impl Service {
                         && !absent.is_some_and(|earlier| shards.whereabouts(&guarded_tenant).has_moved_since(earlier))
                 });
                 routing::settle(Some(OwnershipGuard { is_unchanged, retry: to })).map_err(undelivered)?;
-                shards.require_serving(Some(&tenant))?;
+                shards.may_serve(CallScope::Tenant(&tenant))?;
                 return Ok(Routed::ToTenant(tenant));
             }
         }

@@ -1,13 +1,14 @@
 //! Calls that reach a node before it knows whether there are shards, because it has just started or joined.
 //!
-//! Such a call could go on unrouted, and read or change a restored root's outdated copy of a tenant. So it waits for the node's state,
-//! and fails if that does not arrive.
+//! A node without shards does not route calls. Suppose that it joins a restored root, and admits a check in `acme` while it is empty.
+//! Its state arrives, and the check reads a copy of `acme` from before that tenant moved to a shard. So a call about a tenant waits
+//! here until the node has its state, and is routed afterwards.
 
 use std::any::type_name;
 use std::time::Duration;
 
 use http::HeaderMap;
-use portcullis_node::WriteError;
+use portcullis_node::{ServeState, WriteError};
 use portcullis_wire::v1;
 use tokio::time::Instant;
 
@@ -19,29 +20,31 @@ use crate::{Error, Request, Service, error};
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 impl Service {
-    /// Returns whether a message must wait, because it may be about a tenant in another shard. Calls about the cluster must work
-    /// without a leader. A handler that routes its call also makes it wait.
+    /// Returns whether a message may be about a tenant in another shard. Other calls must work without a leader, so they do not wait.
     pub(crate) fn may_belong_to_shard(&self, message: &mut dyn RequiresPermissions, headers: &HeaderMap) -> bool {
-        // Without authentication, it reads nothing.
+        // Without authentication, `WhoAmI` reads nothing.
         if !self.callers.are_authenticated() && message.type_name() == type_name::<v1::WhoAmIRequest>() {
             return false;
         }
-        message.tenant_field().is_some()
-            || match message.home() {
-                Home::OfRights => message.over(headers) != SYSTEM,
-                Home::Tenant(_) => true,
-                Home::Named(_) | Home::Selected | Home::Shard(_) | Home::Nearest | Home::Later => false,
-            }
+        if message.tenant_field().is_some() {
+            return true;
+        }
+        match message.home() {
+            Home::OfRights => message.over(headers) != SYSTEM,
+            Home::Tenant(_) => true,
+            // A handler that routes its call later also makes it wait.
+            Home::Named(_) | Home::Selected | Home::Shard(_) | Home::Nearest | Home::Later => false,
+        }
     }
 
-    /// Makes the node find out whether there are shards. A caller without a credential is refused instead of waiting for the state.
+    /// Waits until the node knows whether there are shards. A caller without a credential is refused instead.
     pub(crate) async fn learn_of_shards<T>(
         &self,
         request: &Request<T>,
         is_read: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
-        if self.lacks_state() {
+        if self.awaits_state() {
             self.require_credential(&request.headers, request.connection.as_ref()).await?;
         }
         self.learn_of_shards_for_anybody(is_read, deadline).await
@@ -49,12 +52,27 @@ impl Service {
 
     /// Like [`Self::learn_of_shards`], for a call that needs no credential.
     pub(crate) async fn learn_of_shards_for_anybody(&self, is_read: bool, deadline: Instant) -> Result<(), Error> {
-        while self.lacks_state()
-            && let Err(stale) = self.node.prove_fresh(deadline).await
-            && !self.is_sharded()
-        {
-            // The errors are those of a node that has a state but no leader. There, authorizing a caller is a read, and a write waits
-            // for a leader until its deadline.
+        let shards = self.node.shards();
+        match shards.serve_state() {
+            ServeState::Empty => self.wait_for_state(is_read, deadline).await?,
+            ServeState::Forming | ServeState::AwaitsRunningShards(_) | ServeState::AwaitsLostShards(_) => {}
+            // Neither can answer from an outdated copy: the first has none, and the second answers nothing.
+            ServeState::Ready | ServeState::Superseded => return Ok(()),
+        }
+        if !self.is_sharded() {
+            shards.learn_of_shards(deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails with the error that the call would get from a node that has a state, but no leader.
+    async fn wait_for_state(&self, is_read: bool, deadline: Instant) -> Result<(), Error> {
+        while self.awaits_state() {
+            let Err(stale) = self.node.prove_fresh(deadline).await else { break };
+            if self.is_sharded() {
+                break;
+            }
+            // A read fails at once without a leader, and authorizing a caller is a read. Only a write keeps waiting.
             if is_read || self.callers.are_authenticated() {
                 return Err(with_leader_hint(&self.node, error::view(&stale)));
             }
@@ -65,15 +83,11 @@ impl Service {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        let shards = self.node.shards();
-        if !shards.has_learnt_of_shards() {
-            shards.learn_of_shards(deadline).await?;
-        }
         Ok(())
     }
 
-    fn lacks_state(&self) -> bool {
-        let shards = self.node.shards();
-        !shards.has_learnt_of_shards() && !shards.has_state()
+    /// A node outside the root stays empty, and routes by its directory instead.
+    fn awaits_state(&self) -> bool {
+        self.node.shards().serve_state() == ServeState::Empty && !self.is_sharded()
     }
 }

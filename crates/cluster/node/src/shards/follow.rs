@@ -17,7 +17,7 @@ use portcullis_storage::ROOT_GROUP;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Directory, Reply, Request, ShardError};
+use super::{CallScope, Directory, Reply, Request, ShardError};
 use crate::facets::Shards;
 use crate::node::Node;
 
@@ -74,7 +74,7 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
             tokio::spawn(async move { node.shards().ping_others(turn, ask_at).await });
         }
         // A recovered root still needs the directories that the other nodes have.
-        if node.process.is_sharded() && node.leader() == Some(node.id()) && shards.is_serving() {
+        if node.process.is_sharded() && node.leader() == Some(node.id()) && shards.may_serve(CallScope::Group).is_ok() {
             deliver(&node, &mut deliveries);
         } else {
             deliveries.clear();

@@ -11,6 +11,7 @@ use portcullis_consensus::{Peer, Transport};
 use portcullis_machine::shard::Shard;
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision};
 use portcullis_storage::ROOT_GROUP;
+use portcullis_storage::state::ServeState;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -178,7 +179,7 @@ impl Node {
     }
 
     pub(super) fn has_shard_state(&self) -> bool {
-        self.is_root() || self.is_serving.load(Ordering::Acquire) || self.shards().progress().is_some()
+        self.is_root() || self.reader.serve_state() == ServeState::Ready || self.shards().progress().is_some()
     }
 
     pub fn shard_name(&self) -> String {

@@ -3,17 +3,17 @@
 //! The directory, the local replicas and the node that redirected a call may each know more than the others. Each of them names the
 //! owner as of some revision of the root, and the latest wins.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use portcullis_machine::shard::moves::{Stage, Transit};
 use portcullis_model::{GroupId, Object, Revision, SubjectFilter, TenantId, Timestamp, Token, TupleFilter, Which};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::resident::Resident;
+use portcullis_storage::state::ServeState;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::ShardError;
+use super::{CallScope, ShardError};
 use crate::auth::right::Right;
 use crate::facets::Shards;
 use crate::node::Node;
@@ -173,13 +173,17 @@ impl Shards<'_> {
     /// that a recovered root must not serve yet.
     pub async fn learn_of_shards(self, deadline: Instant) -> Result<(), ShardError> {
         let node = self.node;
-        if !self.has_state() || (node.incarnation().is_none() && node.prove_fresh(deadline).await.is_err()) {
+        if self.serve_state() == ServeState::Empty {
+            return Ok(());
+        }
+        // Its state is not visible to reads yet. If it does not become so, the call's own read reports that.
+        if node.incarnation().is_none() && node.prove_fresh(deadline).await.is_err() {
             return Ok(());
         }
         if self.root_recovery()?.is_pending() || node.reader.shard_head().is_ok_and(|head| head.is_some()) {
             self.read_directory().await?;
         }
-        if node.process.is_sharded() { Ok(()) } else { self.require_all_shards() }
+        if node.process.is_sharded() { Ok(()) } else { self.may_serve(CallScope::AnyTenant) }
     }
 
     /// Makes a node that knows of no shard find out whether there is one, before it denies that a tenant or a shard exists. A
@@ -199,16 +203,6 @@ impl Shards<'_> {
             self.read_directory().await?;
         }
         Ok(self.node.process.is_sharded())
-    }
-
-    /// Returns whether this replica has applied the creation of the cluster.
-    pub fn has_state(self) -> bool {
-        self.node.reader.cluster().is_ok_and(|cluster| cluster.is_some())
-    }
-
-    /// Returns whether [`Self::learn_of_shards`] has nothing to do.
-    pub fn has_learnt_of_shards(self) -> bool {
-        self.node.is_serving.load(Ordering::Acquire) || self.node.process.is_sharded()
     }
 
     /// Fails if a token is from before a tenant came to this shard, where its history begins.

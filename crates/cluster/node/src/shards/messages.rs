@@ -16,7 +16,7 @@ use portcullis_storage::state::Supply;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Directory, Location, MoveReply, MoveRequest, ShardError, ShardHealth};
+use super::{CallScope, Directory, Location, MoveReply, MoveRequest, ShardError, ShardHealth};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::tasks::erasure::{Erasing, RenameStep};
@@ -204,7 +204,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
     if node.is_root()
         && !matches!(request, Request::Ping | Request::Claim { .. } | Request::Report(_) | Request::Health)
     {
-        shards.require_serving(None)?;
+        shards.may_serve(CallScope::Group)?;
     }
     match request {
         Request::Adopt(directory) => {
@@ -261,7 +261,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             return is_suspended.map(Reply::IsSuspended).map_err(|error| shards.unreachable(node.group_id, &error));
         }
         Request::Move(request) => {
-            shards.require_serving(None)?;
+            shards.may_serve(CallScope::Group)?;
             let (tenant_move, request) = *request;
             return shards.answer_move(tenant_move, request, deadline).await.map(|reply| Reply::Move(Box::new(reply)));
         }

@@ -9,11 +9,9 @@ mod directory;
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use portcullis_fault::Fault;
 use portcullis_machine::shard::moves::{MoveStep, Stage};
 use portcullis_machine::shard::recovery::{
     Evidence, Owners, Plan, ReclaimShard, Reconcile, Report, RootRecovery, Round,
@@ -57,66 +55,10 @@ pub(crate) async fn run_recovery(node: Weak<Node>) {
 }
 
 impl Shards<'_> {
-    /// Fails while this replica must not answer calls, or those for a tenant.
-    pub fn require_serving(self, tenant: Option<&TenantId>) -> Result<(), ShardError> {
-        if let Some(tenant) = tenant
-            && self.node.reader.view().resident.is_withheld(tenant)
-        {
-            return Err(self.unreachable(self.node.group_id, &Refusal::Disputed(tenant.clone())));
-        }
-        self.require_recovered(tenant.is_some_and(|tenant| !matches!(tenant.as_str(), "system" | "default")))
-    }
-
-    fn require_recovered(self, may_have_moved: bool) -> Result<(), ShardError> {
-        let node = self.node;
-        if node.is_superseded() {
-            return Err(self.unreachable(node.group_id, &"it was recovered without this node"));
-        }
-        if node.is_serving.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        // The state may arrive between the two reads.
-        let has_state = self.has_state();
-        if node.is_root() {
-            // The rows are written before checks can read them, so the published version may still have an outdated tenant.
-            let published = node.reader.view().pending_recovery.clone();
-            let recovery = published.map_or_else(|| self.root_recovery(), Ok)?;
-            // V2: a running shard may know of a revoked caller, and a lost one may have a newer copy of a tenant.
-            if !recovery.running.is_empty() || (recovery.is_pending() && may_have_moved) {
-                return Err(self.unreachable(ROOT_GROUP, &Refusal::AwaitsShards(recovery.awaited())));
-            }
-            // Only a shard that the operator had not named can make a recovery pending again, and then no rule is left to keep.
-            node.is_serving.store(has_state && !recovery.is_pending(), Ordering::Release);
-        } else if self.progress().is_some_and(|progress| progress.is_serving) {
-            node.is_serving.store(true, Ordering::Release);
-        } else if !(has_state && node.process.faults.has(Fault::ServesWhileForming)) {
-            // S5 and V1: the copy may lack a revocation that did not wait for this shard.
-            return Err(
-                self.unreachable(node.group_id, &"it has not copied `system` yet, or waits for another lost shard")
-            );
-        }
-        Ok(())
-    }
-
     /// Fails if a recovery of any shard may have lost the write of a token.
     pub fn require_not_lost(self, tenant: &TenantId, token: Token) -> Result<(), ViewError> {
         let gap = self.node.reader.view().resident.losing(tenant, token);
         gap.map_or(Ok(()), |gap| Err(ViewError::Lost { requested: token.revision, kept: gap.after }))
-    }
-
-    /// Fails while a shard that this replica has yet to hear from may have newer tenants or keys.
-    pub fn require_all_shards(self) -> Result<(), ShardError> {
-        self.require_recovered(true)
-    }
-
-    /// Returns whether [`Self::require_all_shards`] fails.
-    pub fn awaits_shards(self) -> bool {
-        self.require_all_shards().is_err()
-    }
-
-    /// Returns whether this replica may authorize callers.
-    pub fn is_serving(self) -> bool {
-        self.require_serving(None).is_ok()
     }
 
     pub fn root_recovery(self) -> Result<RootRecovery, ShardError> {

@@ -13,7 +13,7 @@ use portcullis_storage::{ROOT_GROUP, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Reply, Request};
+use super::{CallScope, Reply, Request};
 use crate::facets::Shards;
 use crate::internal::{Answer, Message};
 use crate::node::Node;
@@ -113,7 +113,9 @@ impl<'n> Shards<'n> {
 
     /// Returns the first of this node's shards that can probably authorize a caller by itself, or else the root.
     pub fn nearest(self) -> GroupId {
-        let serves = |shards: Shards<'_>| shards.is_ready() && shards.is_serving() && !shards.may_be_deleted();
+        let serves = |shards: Shards<'_>| {
+            shards.is_ready() && shards.may_serve(CallScope::Group).is_ok() && !shards.may_be_deleted()
+        };
         let found = self.node.process.replicas().into_iter().find(|replica| serves(replica.shards()));
         found.map_or(ROOT_GROUP, |replica| replica.group_id)
     }

@@ -16,6 +16,7 @@ use portcullis_model::{
 use portcullis_storage::resident::Webhooks;
 use portcullis_storage::state::{HistoryError, LatestReader, Page, StoreError};
 
+use crate::CallScope;
 use crate::facets::Events;
 use crate::read::list::{Listed, Source};
 use crate::read::past::blocking;
@@ -103,7 +104,8 @@ impl Events<'_> {
 
     /// Only a tenant's owner sends its events, and a recovering shard does not know yet which tenants it owns.
     fn serves(self, tenant: &TenantId) -> bool {
-        !self.node.reader.view().resident.is_held(tenant) && self.node.shards().require_serving(Some(tenant)).is_ok()
+        !self.node.reader.view().resident.is_held(tenant)
+            && self.node.shards().may_serve(CallScope::Tenant(tenant)).is_ok()
     }
 
     /// Returns a webhook's latest status; `None` if it does not exist.

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Faults, Points};
-use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_model::{GroupId, Revision};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, DB, DBCompressionType, DataBlockIndexType, Options as RocksOptions,
@@ -22,6 +21,7 @@ use super::loading::Loading;
 use super::reader::View;
 use super::reads::{Reads, StoreError};
 use super::reindex;
+use super::serve_state::ServeState;
 use super::source::Source;
 use super::store::{Shared, Store};
 use super::sum::Sum;
@@ -172,7 +172,7 @@ pub(super) struct Loaded {
     pub(super) applied: Option<LogId>,
     pub(super) membership: Option<Vec<u8>>,
     pub(super) sum: Sum,
-    pending_recovery: Option<RootRecovery>,
+    pub(super) serve_state: ServeState,
 }
 
 impl Loaded {
@@ -195,14 +195,14 @@ impl Loaded {
         let sum = reads.get(&STATE_HASH, Global, ())?.map(Sum::from_bytes).unwrap_or_default();
         reindex::rebuild_if_stale(&reads, applied)?;
         let resident = load::everything(&reads, options, progress)?;
-        let pending_recovery = reads.pending_recovery()?;
-        Ok(Self { reads, resident, applied, membership, sum, pending_recovery })
+        let serve_state = ServeState::of(&reads)?;
+        Ok(Self { reads, resident, applied, membership, sum, serve_state })
     }
 
     /// Returns the view as of the last applied entry.
     pub(super) fn view(&self) -> View {
         let view = View::published(self.resident.clone(), Revision(self.applied.map_or(0, |id| id.index)), &self.reads);
-        View { pending_recovery: self.pending_recovery.clone(), ..view }
+        View { serve_state: self.serve_state.clone(), ..view }
     }
 }
 

@@ -10,7 +10,6 @@ use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
 use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess, ReviewOf};
 use portcullis_machine::membership::Graph;
-use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
 use portcullis_model::{
     AccessRequest, Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision,
@@ -22,6 +21,7 @@ use super::compaction::{self, CompactionRange};
 use super::db_snapshot::DbSnapshot;
 use super::historical::{Frozen, Historical, HistoricalReader};
 use super::reads::{Reads, StoreError, decode};
+use super::serve_state::ServeState;
 use super::source::{Source, TableReader};
 use super::spilled::{Spilled, Stored};
 use super::store::Shared;
@@ -45,15 +45,15 @@ pub struct View {
     pub(super) snapshot: Option<Arc<DbSnapshot>>,
     /// For a version from the history, that snapshot as of `revision`, and the last revision that can be read from it.
     pub(super) past: Option<(Frozen, Revision)>,
-    /// The root's recovery, from the opening of the database until the first published version in which it has ended.
-    pub pending_recovery: Option<RootRecovery>,
+    /// Only the latest view has the replica's state. Views that are derived from it or from the history say [`ServeState::Empty`].
+    pub(super) serve_state: ServeState,
 }
 
 impl View {
     /// Creates a view without a database snapshot. It must be entirely in memory, or never be used to read a spilled
     /// tenant.
     pub fn in_memory(resident: Resident, revision: Revision) -> Self {
-        Self { resident, revision, snapshot: None, past: None, pending_recovery: None }
+        Self { resident, revision, snapshot: None, past: None, serve_state: ServeState::Empty }
     }
 
     /// Creates the latest view. Must be called right after its rows were written.

@@ -8,17 +8,11 @@ use portcullis_model::{GroupId, Revision, TenantId};
 
 use super::latest::LatestReader;
 use super::reader::Reader;
-use super::reads::{Reads, StoreError};
+use super::reads::StoreError;
 use super::source::Source;
 use super::table::Global;
 use super::tables::cluster::{LINEAGE, VERSION};
 use super::tables::shards::{PROGRESS, RECOVERY, unreadable};
-
-impl Reads {
-    pub(super) fn pending_recovery(&self) -> Result<Option<RootRecovery>, StoreError> {
-        Ok(self.get(&RECOVERY, Global, ())?.filter(RootRecovery::is_pending))
-    }
-}
 
 impl Reader {
     pub fn root_recovery(&self) -> Result<Option<RootRecovery>, StoreError> {

@@ -299,11 +299,9 @@ impl Store {
         self.flush()?;
         self.advance_load()?;
         self.shared.erasures.publish();
-        let mut view = View::published(self.resident().clone(), self.revision(), &self.reads);
-        if self.shared.view.load().pending_recovery.is_some() {
-            view.pending_recovery = self.reads.pending_recovery()?;
-        }
-        self.shared.view.store(Arc::new(view));
+        let view = View::published(self.resident().clone(), self.revision(), &self.reads);
+        let serve_state = self.shared.view.load().serve_state.next(&self.reads)?;
+        self.shared.view.store(Arc::new(View { serve_state, ..view }));
         self.show_progress();
         self.options.points.pass(Point::StateViewPublished);
         Ok(())
@@ -391,7 +389,14 @@ impl Store {
         self.folder.sync().map_err(io)?;
         self.options.points.pass(Point::SnapshotInstallRenamed);
         let mut progress = |rows: u64| tracing::info!(rows, "loading a snapshot");
-        let loaded = Loaded::open(&path, &self.options, &mut progress)?;
+        let mut loaded = Loaded::open(&path, &self.options, &mut progress)?;
+        loaded.serve_state = self
+            .shared
+            .view
+            .load()
+            .serve_state
+            .next(&loaded.reads)
+            .map_err(|source| OpenError::Store { path: path.clone(), source })?;
         self.options.points.pass(Point::SnapshotInstallLoaded);
         self.folder.choose(generation).map_err(io)?;
         self.options.points.pass(Point::SnapshotInstallSwitched);

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use portcullis_consensus::NodeRole;
 use portcullis_machine::shard::Phase;
-use portcullis_node::{Node, ROOT_GROUP};
+use portcullis_node::{CallScope, Node, ROOT_GROUP};
 use serde_json::json;
 
 const SHARD_READY: &str = "portcullis_shard_ready";
@@ -62,9 +62,9 @@ pub(crate) fn render_shards(node: &Node) -> String {
     let serving = directory.shards().filter(|shard| shard.state != Phase::Forming).map(|shard| shard.id);
     let series = std::iter::once(ROOT_GROUP).chain(serving).filter_map(|group| {
         let replica = process.replica(group);
-        let is_ready = replica
-            .as_ref()
-            .is_some_and(|it| process.withheld().is_none() && it.shards().is_ready() && it.shards().is_serving());
+        let is_ready = replica.as_ref().is_some_and(|it| {
+            process.withheld().is_none() && it.shards().is_ready() && it.shards().may_serve(CallScope::Group).is_ok()
+        });
         let labels = format!("group=\"{group}\",shard=\"{}\"", directory.name_of(group));
         let series = format!("{SHARD_READY}{{{labels}}} {}\n", u8::from(is_ready));
         (replica.is_some() || process.hosts_root()).then_some(series)

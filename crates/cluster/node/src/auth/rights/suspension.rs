@@ -11,6 +11,7 @@ use portcullis_model::{Actor, Contextual, KeyId, Object, Subject, TenantId, Time
 use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Party, Request, RightsError};
+use crate::CallScope;
 use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::check::CheckError;
@@ -244,7 +245,7 @@ impl<'n> Auth<'n> {
         deadline: Instant,
     ) -> Result<bool, RightsError> {
         // Asked before the owner, because a recovery that ends in between may give the tenant to another shard.
-        let serving = self.node.shards().require_serving(Some(tenant));
+        let serving = self.node.shards().may_serve(CallScope::Tenant(tenant));
         if self.node.is_root() && !(served.view.resident.owns(tenant) && self.node.reader.view().resident.owns(tenant))
         {
             let placed = self.node.shards().placement(tenant).map_err(DecideError::from)?;
@@ -359,7 +360,7 @@ impl<'n> Auth<'n> {
                 return self.ask_owner(Suspect { location, ..suspect.clone() }, deadline).await;
             }
             // During a recovery, the rows here may be missing or old.
-            if shards.require_serving(Some(tenant)).is_err() {
+            if shards.may_serve(CallScope::Tenant(tenant)).is_err() {
                 return Err(DecideError::from(crate::ViewError::Moving(tenant.clone())).into());
             }
             let residence = shards.residence(tenant);
