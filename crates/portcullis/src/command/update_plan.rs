@@ -12,8 +12,9 @@ use portcullis_machine::membership::LockReach;
 use portcullis_machine::{Command, Impact};
 use portcullis_model::{Relationship, Subject, TenantId, limit};
 use portcullis_schema::{Schema, is_container_link};
-use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, by_subject, lacks_room, wire_update, with_impact};
+use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, by_subject, lacks_room, wire_update};
 use portcullis_sync::remote::{self, Remote};
+use portcullis_sync::step::{Step, steps};
 use portcullis_wire::Message;
 
 use super::configuration::{self, sandbox::Sandbox};
@@ -108,17 +109,38 @@ pub(super) async fn write_removals(
     batch: Limit,
     mut send: impl AsyncFnMut(&[Update]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let Phases { takes, both, is_atomic, .. } = Phases::new(client, global, updates).await?;
-    for write in batch.split(&takes, 0..takes.len()) {
-        send(&select(&takes, &write)).await?;
-    }
-    // These include a store's bans, and the members of groups of which one is banned or locked.
-    if is_atomic {
-        match send(&both).await {
-            Err(error) if is_out_of_room(&error) => {}
-            result => return result,
+    for step in steps_apart(client, global, updates).await? {
+        match step {
+            Step::Takes(positions) => {
+                for write in batch.split(updates, positions) {
+                    send(&select(updates, &write)).await?;
+                }
+            }
+            // These include a store's bans, and the members of groups of which one is banned or locked.
+            Step::Middle(writes) => {
+                let both = select(updates, &writes.concat());
+                if writes.len() == 1 {
+                    match send(&both).await {
+                        Err(error) if is_out_of_room(&error) => {}
+                        result => return result,
+                    }
+                }
+                return write_separable(client, global, both, batch, send).await;
+            }
+            Step::All(_) | Step::Gives(_) => {}
         }
     }
+    Ok(())
+}
+
+/// Writes the deletions of a middle step that are safe without the rest of it.
+async fn write_separable(
+    client: &Client,
+    global: &Global,
+    both: Vec<Update>,
+    batch: Limit,
+    mut send: impl AsyncFnMut(&[Update]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let schemas = super::schema::all_stored(client, global).await?;
     let (unlocked, both) = split_by_locks(client, &schemas, both).await?;
     for write in batch.split(&unlocked, 0..unlocked.len()) {
@@ -166,27 +188,14 @@ pub(super) fn lifts_no_ban(schemas: &[Schema], update: &Update) -> bool {
     !schemas.iter().any(|schema| schema.takes_away(&link.resource.object_type, link.relation.as_str()))
 }
 
-fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {
+pub(super) fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {
     positions.iter().map(|at| updates[*at].clone()).collect()
 }
 
-/// Updates in their safe order, for a caller that writes through another API.
-pub(super) struct Phases {
-    pub(super) takes: Vec<Update>,
-    pub(super) both: Vec<Update>,
-    /// Whether there are some in `both`, and they fit in one write.
-    pub(super) is_atomic: bool,
-    pub(super) gives: Vec<Update>,
-}
-
-impl Phases {
-    pub(super) async fn new(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Self> {
-        let (impacts, updates_max) = classify(client, global, updates).await?;
-        let of = |impact| select(updates, &with_impact(updates, &impacts, impact));
-        let both = of(Impact::Both);
-        let is_atomic = Limit { updates: updates_max, ..BATCH }.split(&both, 0..both.len()).len() == 1;
-        Ok(Self { takes: of(Impact::Takes), both, is_atomic, gives: [of(Impact::Gives), of(Impact::None)].concat() })
-    }
+/// Returns the steps of the safe order, even if all updates would fit in one write.
+pub(super) async fn steps_apart(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Vec<Step>> {
+    let (impacts, updates_max) = classify(client, global, updates).await?;
+    Ok(steps(updates, &impacts, None, Limit { updates: updates_max, ..BATCH }))
 }
 
 /// Returns what each update may do to access.
@@ -215,25 +224,25 @@ async fn classify_on_copy(client: &Client, global: &Global, updates: &[Update]) 
 
 /// Returns the positions of the updates in each write. A write exceeds `batch` only to be atomic, because it delays others.
 fn order(updates: &[Update], impacts: &[Impact], max: Limit, batch: Limit) -> anyhow::Result<Vec<Vec<usize>>> {
-    let all = max.split(updates, 0..updates.len());
-    if all.len() <= 1 {
-        return Ok(all);
+    let mut writes = Vec::new();
+    for step in steps(updates, impacts, Some(max), max) {
+        match step {
+            Step::All(write) => writes.push(write),
+            Step::Takes(positions) | Step::Gives(positions) => writes.extend(batch.split(updates, positions)),
+            Step::Middle(whole) if whole.len() == 1 => writes.extend(whole),
+            Step::Middle(parts) => {
+                let count: usize = parts.iter().map(Vec::len).sum();
+                let fitting = parts[0].len();
+                let example = updates[parts[0][0]].relationship();
+                let upgrade = if fitting == max.updates { "activate cluster version 12, or " } else { "" };
+                bail!(
+                    "{count} changes, such as `{example}`, may both give and take access, and only {fitting} fit in one write: \
+                     {upgrade}make the change in several runs, each of which ends in a state that you accept"
+                );
+            }
+        }
     }
-    let of = |impact| with_impact(updates, impacts, impact);
-    let both = max.split(updates, of(Impact::Both));
-    if let [first, _, ..] = &both[..] {
-        let count: usize = both.iter().map(Vec::len).sum();
-        let example = updates[first[0]].relationship();
-        let upgrade = if first.len() == max.updates { "activate cluster version 12, or " } else { "" };
-        bail!(
-            "{count} changes, such as `{example}`, may both give and take access, and only {} fit in one write: {upgrade}make the \
-             change in several runs, each of which ends in a state that you accept",
-            first.len()
-        );
-    }
-    let takes = batch.split(updates, of(Impact::Takes));
-    let gives = batch.split(updates, [of(Impact::Gives), of(Impact::None)].concat());
-    Ok([takes, both, gives].concat())
+    Ok(writes)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use crate::links::{Entering, Narrowed};
 use crate::order::{BATCH, Limit, classify, lacks_room, wire_update};
 use crate::queue::{Batch, Entry, Retry, settle_sql};
 use crate::session::Session;
-use crate::step::{Change, Situation, Step, Unread, next_step, singly};
+use crate::step::{Change, Next, Situation, Step, Unread, next_step, singly};
 
 /// The entries that are read from a group of queues, in steps.
 const PAGE_STEPS: usize = 10;
@@ -215,9 +215,11 @@ impl Session<'_> {
         }
         loop {
             match next_step(&plan.changes, &situation) {
-                Step::All(write) => _ = self.write(plan, &write).await?,
-                Step::Each(positions) => self.write_each(plan, positions).await?,
-                Step::Middle(writes) => {
+                Next::Write(Step::All(write)) => _ = self.write(plan, &write).await?,
+                Next::Write(Step::Takes(positions) | Step::Gives(positions)) => {
+                    self.write_each(plan, positions).await?;
+                }
+                Next::Write(Step::Middle(writes)) => {
                     for write in writes {
                         if let Some(error) = self.write(plan, &write).await? {
                             plan.refuse(&write, &error);
@@ -225,8 +227,8 @@ impl Session<'_> {
                         }
                     }
                 }
-                Step::Hold(reason) => return Ok(Some(reason)),
-                Step::Done => return Ok(None),
+                Next::Hold(reason) => return Ok(Some(reason)),
+                Next::Done => return Ok(None),
             }
             situation.all_at_once = None;
         }

@@ -27,7 +27,7 @@ mod relations;
 pub mod remote;
 mod repair;
 mod session;
-mod step;
+pub mod step;
 
 use std::sync::Arc;
 

@@ -50,13 +50,6 @@ pub fn lacks_room(error: &portcullis_client::Error) -> bool {
     matches!(error.reason(), "QUOTA_EXCEEDED" | "DISK_RESERVE")
 }
 
-/// Returns the positions of the updates that have an impact. Deletions come first, because they make room under a quota.
-pub fn with_impact(updates: &[Update], impacts: &[Impact], impact: Impact) -> Vec<usize> {
-    let mut positions: Vec<usize> = (0..updates.len()).filter(|at| impacts[*at] == impact).collect();
-    positions.sort_by_key(|at| !matches!(updates[*at], Update::Delete(_)));
-    positions
-}
-
 /// Groups the positions of updates by their subjects.
 pub fn by_subject<'a>(updates: impl IntoIterator<Item = (usize, &'a Update)>) -> Vec<Vec<usize>> {
     let mut groups: BTreeMap<&Subject, Vec<usize>> = BTreeMap::new();

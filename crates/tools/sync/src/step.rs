@@ -1,4 +1,4 @@
-//! Decides what a batch writes next, or why it holds the rest. [`crate::order`] explains the order.
+//! Decides what a writer of relationships writes next, or why it holds the rest. [`crate::order`] explains the order.
 
 use portcullis_machine::Impact;
 use portcullis_machine::command::Update;
@@ -44,21 +44,51 @@ pub(crate) struct Situation {
     pub(crate) middle: Limit,
 }
 
-/// The numbers are positions of changes.
+/// A part of the safe order. The numbers are positions of changes.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// One write, whose refusal blames no change.
+pub enum Step {
+    /// One write of everything. Its refusal blames no change.
     All(Vec<usize>),
-    /// Changes whose order does not matter.
-    Each(Vec<usize>),
-    /// Writes that must each stay whole.
+    /// Changes that only take access, in any order.
+    Takes(Vec<usize>),
+    /// Writes that must each stay whole, because they may both give and take access.
     Middle(Vec<Vec<usize>>),
+    /// Changes that only give access, in any order.
+    Gives(Vec<usize>),
+}
+
+pub(crate) enum Next {
+    Write(Step),
     /// A change that may take access cannot be written, so whatever may give access waits.
     Hold(String),
     Done,
 }
 
-pub(crate) fn next_step(changes: &[Change], situation: &Situation) -> Step {
+/// Returns every step, for a writer that has all of its updates and stops at the first refusal. They are one write if they fit in
+/// `all_at_once`. A middle step with several writes is not safe, so the writer must refuse it or warn.
+pub fn steps(updates: &[Update], impacts: &[Impact], all_at_once: Option<Limit>, middle: Limit) -> Vec<Step> {
+    let change = |(update, impact): (&Update, &Impact)| Change {
+        key: String::new(),
+        update: Some(update.clone()),
+        // Such a writer also writes what affects no check.
+        impact: if *impact == Impact::None { Impact::Gives } else { *impact },
+        is_personal: false,
+        refusal: None,
+    };
+    let mut changes: Vec<Change> = updates.iter().zip(impacts).map(change).collect();
+    let mut situation = Situation { unread: None, needs_repair: false, may_split: true, all_at_once, middle };
+    let mut steps = Vec::new();
+    while let Next::Write(step) = next_step(&changes, &situation) {
+        for at in step.positions() {
+            changes[at].update = None;
+        }
+        steps.push(step);
+        situation.all_at_once = None;
+    }
+    steps
+}
+
+pub(crate) fn next_step(changes: &[Change], situation: &Situation) -> Next {
     let Situation { unread, needs_repair, may_split, all_at_once, middle } = *situation;
     let is_complete = Unread::is_complete(unread);
     let [takes, both, gives] = [Impact::Takes, Impact::Both, Impact::Gives].map(|impact| pending(changes, impact));
@@ -69,17 +99,17 @@ pub(crate) fn next_step(changes: &[Change], situation: &Situation) -> Step {
     if let Some(limit) = all_at_once.filter(|_| is_complete && !needs_repair && blocker.is_none()) {
         let all = [&takes[..], &both[..], &gives[..]].concat();
         if split(limit, singly(&all)).len() == 1 {
-            return Step::All(all);
+            return Next::Write(Step::All(all));
         }
     }
     if !takes.is_empty() {
-        return Step::Each(takes);
+        return Next::Write(Step::Takes(takes));
     }
     if needs_repair || unread == Some(Unread::Anything) {
-        return Step::Done;
+        return Next::Done;
     }
     if let Some(reason) = blocker {
-        return Step::Hold(reason);
+        return Next::Hold(reason);
     }
     let writes = split(middle, singly(&both));
     if !may_split && (writes.len() > 1 || !is_complete) {
@@ -88,12 +118,15 @@ pub(crate) fn next_step(changes: &[Change], situation: &Situation) -> Step {
         let is_divisible = is_complete
             && both.iter().all(|at| changes[*at].is_personal)
             && subjects.iter().all(|own| split(middle, singly(own)).len() == 1);
-        return if is_divisible { Step::Middle(split(middle, subjects)) } else { Step::Hold(TOO_LARGE.to_owned()) };
+        if !is_divisible {
+            return Next::Hold(TOO_LARGE.to_owned());
+        }
+        return Next::Write(Step::Middle(split(middle, subjects)));
     }
     if !writes.is_empty() {
-        return Step::Middle(writes);
+        return Next::Write(Step::Middle(writes));
     }
-    if is_complete && !gives.is_empty() { Step::Each(gives) } else { Step::Done }
+    if is_complete && !gives.is_empty() { Next::Write(Step::Gives(gives)) } else { Next::Done }
 }
 
 /// Deletions come first, because they make room under a quota.
@@ -106,6 +139,15 @@ fn pending(changes: &[Change], impact: Impact) -> Vec<usize> {
 
 pub(crate) fn singly(positions: &[usize]) -> Vec<Vec<usize>> {
     positions.iter().map(|at| vec![*at]).collect()
+}
+
+impl Step {
+    pub fn positions(&self) -> Vec<usize> {
+        match self {
+            Self::All(positions) | Self::Takes(positions) | Self::Gives(positions) => positions.clone(),
+            Self::Middle(writes) => writes.concat(),
+        }
+    }
 }
 
 impl Unread {
@@ -158,11 +200,11 @@ mod tests {
         let mut log = Vec::new();
         loop {
             let writes = match next_step(&changes, &situation) {
-                Step::All(write) | Step::Each(write) => vec![write],
-                Step::Middle(writes) => writes,
-                Step::Hold(why) if why == TOO_LARGE => return format!("{}too large", log.concat()),
-                Step::Hold(_) => return format!("{}held", log.concat()),
-                Step::Done => return format!("{}done", log.concat()),
+                Next::Write(Step::All(write) | Step::Takes(write) | Step::Gives(write)) => vec![write],
+                Next::Write(Step::Middle(writes)) => writes,
+                Next::Hold(why) if why == TOO_LARGE => return format!("{}too large", log.concat()),
+                Next::Hold(_) => return format!("{}held", log.concat()),
+                Next::Done => return format!("{}done", log.concat()),
             };
             situation.all_at_once = None;
             for write in writes {

@@ -14,11 +14,12 @@ use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, Ulid};
 use portcullis_openfga::{model, tuple};
 use portcullis_schema::Schema;
 use portcullis_sync::order::{BATCH, wire_update};
+use portcullis_sync::step::Step;
 use portcullis_wire::openfga::v1;
 use portcullis_wire::v1::WriteRelationshipsRequest;
 
 use super::source::{PAGE_SIZE, Source};
-use crate::command::update_plan::{Phases, is_out_of_room, write_removals};
+use crate::command::update_plan::{is_out_of_room, select, steps_apart, write_removals};
 
 /// How long before its newest tuple the changes of the source are replayed from. Its nodes' clocks may differ by this much.
 const OVERLAP_MS: i64 = 60_000;
@@ -312,18 +313,23 @@ impl<'a> Copy<'a> {
         if self.is_one_write(updates) {
             return self.send(updates).await;
         }
-        let Phases { takes, both, is_atomic, gives } = Phases::new(native, &self.global, updates).await?;
-        self.write(&takes).await?;
-        if self.is_one_write(&both) || (is_atomic && self.is_native(&both)) {
-            self.write_together(native, &both).await?;
-        } else {
-            portcullis_cli::output::warnings(&[format!(
-                "{} changes may both give and take access, and need several writes: send no checks to the copy until the import ends",
-                both.len()
-            )]);
-            self.write(&both).await?;
+        for step in steps_apart(native, &self.global, updates).await? {
+            let own = select(updates, &step.positions());
+            let Step::Middle(writes) = step else {
+                self.write(&own).await?;
+                continue;
+            };
+            if self.is_one_write(&own) || (writes.len() == 1 && self.is_native(&own)) {
+                self.write_together(native, &own).await?;
+            } else {
+                portcullis_cli::output::warnings(&[format!(
+                    "{} changes may both give and take access, and need several writes: send no checks to the copy until the import ends",
+                    own.len()
+                )]);
+                self.write(&own).await?;
+            }
         }
-        self.write(&gives).await
+        Ok(())
     }
 
     /// Only the native API replaces a tuple or takes more than 100, and only OpenFGA's writes under an older model.

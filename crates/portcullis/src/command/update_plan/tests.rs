@@ -57,7 +57,7 @@ fn what_fits_is_one_write_and_what_cannot_be_ordered_is_refused() {
         v1::WriteRelationshipsRequest { updates: updates.iter().map(wire_update).collect(), ..Default::default() };
     let size = request.encoded_len();
     let within = |bytes| order(&updates, &impacts, Limit { updates: usize::MAX, bytes }, SINGLE);
-    assert_eq!(within(size).unwrap(), [[0, 1, 2, 3]]);
+    assert_eq!(within(size).unwrap(), [[2, 1, 3, 0]]);
     assert_eq!(within(size - 1).unwrap(), [vec![2], vec![1, 3], vec![0]]);
     assert!(within(size / 2 - 1).unwrap_err().to_string().starts_with("2 changes, such as `group:g#member@user:b`"));
 }
@@ -85,7 +85,7 @@ fn first_violation(mutant: Option<Mutant>) -> Option<String> {
         let classifier = Classifier::of(&seen.state, &tenant).unwrap();
         let impacts: Vec<Impact> =
             updates.iter().map(|one| classifier.classify(&world.state, &tenant, one).unwrap()).collect();
-        let max = Limit { updates: with_impact(&updates, &impacts, Impact::Both).len().max(1), ..SINGLE };
+        let max = Limit { updates: impacts.iter().filter(|impact| **impact == Impact::Both).count().max(1), ..SINGLE };
         let mut writes = order(&updates, &impacts, max, SINGLE).unwrap();
         if mutant == Some(Mutant::SplitsBoth) {
             writes = SINGLE.split(&updates, writes.concat());
