@@ -13,8 +13,8 @@
 //! 8. Validity period, allowing for the clock's error bound.
 //! 9. The subject's not-before time, which invalidates tokens issued earlier.
 //!
-//! Only a [`JwksRefresher`] fetches keys, and only from the configured or discovered location. An unknown key triggers a refresh at most
-//! once every 30 seconds.
+//! Only a [`JwksRefresher`] fetches keys, and only from the configured or discovered location. After an unknown key,
+//! the caller may [demand](Keys::demand) a fetch.
 
 mod agent;
 mod algorithm;
@@ -45,7 +45,7 @@ pub use issuers_error::IssuersError;
 pub use json::JsonError;
 pub use jwks::{FETCHED_BYTES_MAX, KEYS_MAX, KeyName, KeySet, RSA_BITS_MAX, RSA_BITS_MIN, SET_BYTES_MAX, SetError};
 pub use key_source::{KeySource, ProxyUrl, Remote};
-pub use keys::{Keys, Refetch};
+pub use keys::Keys;
 pub use security_event::{EventVerifier, SecurityEvent, TransmitterError, TransmitterKeys};
 pub use sign_in::{Attempt, SignInClient, SignInError};
 pub use verifier::{CACHED_TOKENS, Trusted, Verifier};

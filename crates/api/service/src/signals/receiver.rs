@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use portcullis_identity::jwt::{self, EventVerifier, JwksRefresher, SecurityEvent, TransmitterKeys};
 use portcullis_machine::idp::{SUBJECT_ISSUERS, Transmitter};
@@ -24,6 +24,9 @@ const ENTRIES_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 512;
 /// The maximum size of given keys, in bytes. A list of a tenant's transmitters must fit in a message.
 const JWKS_BYTES_MAX: usize = 64 * 1_024;
+
+/// The time between two fetches that unknown keys cause.
+const FETCH_PAUSE: Duration = Duration::from_secs(30);
 
 /// The receivers that have been used. The map is emptied when it has [`KEPT_MAX`].
 #[derive(Clone, Default)]
@@ -146,7 +149,11 @@ impl Receiver {
     ) -> Result<SecurityEvent, Error> {
         let mut is_current = self.refresh(refresher, clock);
         let mut verified = self.verifier.verify(token, clock);
-        if !is_current && matches!(verified, Err(jwt::Error::UnknownKey { .. })) {
+        if !is_current
+            && let Err(jwt::Error::UnknownKey { .. }) = verified
+            && let Some(running) = refresher
+        {
+            running.demand_now(self.begun.elapsed());
             is_current = self.refresh(refresher, clock);
             verified = self.verifier.verify(token, clock);
         }
@@ -175,7 +182,10 @@ impl Receiver {
     fn refresh(&self, refresher: &mut Option<JwksRefresher>, clock: &Clock) -> bool {
         let Some(trusted) = self.verifier.to_fetch() else { return true };
         let mut step = || {
-            let mut running = refresher.take().map_or_else(|| JwksRefresher::new(trusted.clone()), Ok)?;
+            let mut running = match refresher.take() {
+                Some(running) => running,
+                None => JwksRefresher::new(trusted.clone())?.with_pause(FETCH_PAUSE),
+            };
             let fetched = running.step(self.begun.elapsed(), clock.reading);
             *refresher = Some(running);
             fetched.transpose()

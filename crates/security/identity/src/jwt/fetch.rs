@@ -56,6 +56,19 @@ impl JwksRefresher {
         Ok(Self { trusted, source, schedule: Schedule::default(), fetched_at: None, defects: Vec::new() })
     }
 
+    /// Leaves at least `pause` between fetches on demand. Anyone can invent a key ID, so a caller needs it unless it steps at a fixed rate.
+    pub fn with_pause(self, pause: Duration) -> Self {
+        Self { schedule: Schedule::with_pause(pause), ..self }
+    }
+
+    /// Demands a fetch, unless a step at `elapsed` would postpone it. A later step would then fetch for a token that needs no new keys,
+    /// and start another pause for the one that does.
+    pub fn demand_now(&self, elapsed: Duration) {
+        if self.schedule.is_due(elapsed, true) {
+            self.trusted.keys.demand();
+        }
+    }
+
     /// Treats the keys that the issuer already has as fetched at `elapsed` zero, so that they reach their maximum age.
     pub fn adopt_keys(&mut self) {
         self.fetched_at = Some(Duration::ZERO);
@@ -93,13 +106,13 @@ impl JwksRefresher {
             self.trusted.keys.clear();
         }
         let ticket = self.trusted.keys.last_ticket();
-        let requested = self.trusted.keys.take_refetch() || !self.trusted.keys.is_satisfied(ticket);
-        if !self.schedule.is_due(elapsed, requested) && !self.source.has_changed() {
+        let is_demanded = !self.trusted.keys.is_satisfied(ticket);
+        if !self.schedule.is_due(elapsed, is_demanded) && !self.source.has_changed() {
             return None;
         }
         let fetched = self.source.fetch(&self.trusted.issuer.issuer);
         match &fetched {
-            Ok(_) => self.schedule.succeeded(elapsed),
+            Ok(_) => self.schedule.succeeded(elapsed, is_demanded),
             Err(_) => self.schedule.failed(elapsed),
         }
         Some(fetched.map(|(set, defects)| {

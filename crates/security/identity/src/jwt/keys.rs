@@ -4,22 +4,19 @@
 //! older ones. Fetching the same set again does not.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use portcullis_model::Timestamp;
 
 use super::jwks::KeySet;
 
-/// The minimum interval between fetches triggered by unknown keys.
-const REFETCH_INTERVAL: Duration = Duration::from_secs(30);
-
 /// The keys of one issuer, shared between verifiers and the refresher.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Keys {
     current: ArcSwapOption<Snapshot>,
-    refetch: Mutex<Refetch>,
+    /// Held while the snapshot is replaced.
+    writer: Mutex<()>,
     /// The number of calls of [`Keys::demand`].
     demanded: AtomicU64,
     /// How many of those were made before the last successful fetch began.
@@ -37,26 +34,13 @@ pub(super) struct Snapshot {
     pub(super) is_cleared: bool,
 }
 
-/// Rate-limits fetches triggered by unknown keys to one per interval, because anyone can invent a key ID.
-#[derive(Clone, Copy, Debug)]
-pub struct Refetch {
-    interval: Duration,
-    last: Option<Timestamp>,
-    requested: bool,
-}
-
 impl Keys {
-    pub fn new() -> Self {
-        let refetch = Mutex::new(Refetch::new(REFETCH_INTERVAL));
-        Self { current: ArcSwapOption::empty(), refetch, demanded: AtomicU64::new(0), satisfied: AtomicU64::new(0) }
-    }
-
     /// Stores a fetched set, and returns whether it differs from the previous one.
     pub fn replace(&self, set: KeySet, now: Timestamp) -> bool {
         self.store(set, now, false)
     }
 
-    /// Asks the refresher to fetch at its next step, which bounds the rate of fetches. Returns a ticket for
+    /// Asks the refresher for a fetch, because a token names an unknown key. The refresher bounds the rate. Returns a ticket for
     /// [`Keys::is_satisfied`].
     pub fn demand(&self) -> u64 {
         self.demanded.fetch_add(1, Ordering::SeqCst) + 1
@@ -81,8 +65,7 @@ impl Keys {
     }
 
     fn store(&self, set: KeySet, now: Timestamp, is_cleared: bool) -> bool {
-        // The lock also serializes writers.
-        let _refetch = self.refetch();
+        let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let before = self.current.load_full();
         let (snapshot, changed) = match before {
             Some(before) if *before.set == set => (Snapshot { fetched: now, is_cleared, ..(*before).clone() }, false),
@@ -112,55 +95,12 @@ impl Keys {
         self.current.load().as_ref().map(|current| current.fetched)
     }
 
-    /// Returns and clears the pending request for an immediate fetch.
-    pub fn take_refetch(&self) -> bool {
-        self.refetch().take()
-    }
-
     pub(super) fn current(&self) -> Option<Arc<Snapshot>> {
         self.current.load_full()
     }
 
     pub(super) fn generation(&self) -> Option<u64> {
         self.current.load().as_ref().map(|current| current.generation)
-    }
-
-    /// Records a lookup of a key that is not in the set.
-    pub(super) fn missed(&self, now: Timestamp) {
-        self.refetch().ask(now);
-    }
-
-    fn refetch(&self) -> MutexGuard<'_, Refetch> {
-        // Poisoning is ignored because the state is always consistent.
-        self.refetch.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Default for Keys {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl Refetch {
-    pub fn new(interval: Duration) -> Self {
-        Self { interval, last: None, requested: false }
-    }
-
-    /// Requests a fetch, and returns whether the rate limit allows it.
-    pub fn ask(&mut self, now: Timestamp) -> bool {
-        let interval = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX);
-        // If the clock was set back, do not wait for it to catch up.
-        let granted = self.last.is_none_or(|last| now < last || now >= last.plus_ms(interval));
-        if granted {
-            *self = Self { last: Some(now), requested: true, ..*self };
-        }
-        granted
-    }
-
-    /// Returns and clears the pending request.
-    pub fn take(&mut self) -> bool {
-        std::mem::take(&mut self.requested)
     }
 }
 
@@ -176,32 +116,13 @@ mod tests {
 
     #[test]
     fn a_changed_set_starts_a_new_generation() {
-        let keys = Keys::new();
+        let keys = Keys::default();
         assert_eq!((keys.generation(), keys.fetched()), (None, None));
         for (id, time, changed, generation) in
             [("a", 1, true, 1), ("a", 2, false, 1), ("b", 3, true, 2), ("a", 4, true, 3)]
         {
             assert_eq!(keys.replace(set(id), Timestamp(time)), changed);
             assert_eq!((keys.generation(), keys.fetched()), (Some(generation), Some(Timestamp(time))));
-        }
-    }
-
-    #[test]
-    fn unknown_keys_trigger_at_most_one_fetch_per_interval() {
-        let mut refetch = Refetch::new(Duration::from_secs(30));
-        assert!(!refetch.take());
-        for (now, granted) in [
-            (100_000, true),
-            (100_000, false),
-            (129_999, false),
-            (130_000, true),
-            (159_999, false),
-            (5, true),
-            (6, false),
-        ] {
-            assert_eq!(refetch.ask(Timestamp(now)), granted, "at {now}");
-            assert_eq!(refetch.take(), granted);
-            assert!(!refetch.take());
         }
     }
 }

@@ -108,7 +108,7 @@ impl EventVerifier {
         if claimed != &*self.0.issuer.issuer {
             return Err(Error::Issuer { given: Sanitized::new(claimed) });
         }
-        self.0.verify_signature(&unverified, clock)?;
+        self.0.verify_signature(&unverified)?;
         let claims = Claims::new(&self.0.issuer, &unverified.claims);
         claims.check_audience_by(|ours, given| match ours.strip_suffix('*').filter(|stem| stem.ends_with('/')) {
             Some(stem) => given.starts_with(stem),

@@ -99,7 +99,7 @@ impl Verifier {
         let find = |name: &str| self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *name);
         let found = find(claimed).or_else(|| find(alias(claimed)?));
         let (position, trusted) = found.ok_or_else(|| Error::Issuer { given: Sanitized::new(claimed) })?;
-        let generation = trusted.verify_signature(&unverified, clock)?;
+        let generation = trusted.verify_signature(&unverified)?;
         let claims = Claims::new(&trusted.issuer, &unverified.claims);
         claims.check_audience()?;
         let lifetime = claims.lifetime()?;
@@ -111,7 +111,7 @@ impl Verifier {
 
 impl Trusted {
     /// Verifies the signature with one of this issuer's keys, and returns the key set's generation.
-    pub(super) fn verify_signature(&self, unverified: &Unverified<'_>, clock: &Clock) -> Result<u64, Error> {
+    pub(super) fn verify_signature(&self, unverified: &Unverified<'_>) -> Result<u64, Error> {
         let issuer = || Arc::clone(&self.issuer.issuer);
         let algorithm = unverified.algorithm;
         if !self.issuer.algorithms.contains(&algorithm) {
@@ -119,7 +119,7 @@ impl Trusted {
         }
         let keys = self.keys.current().filter(|keys| !keys.is_cleared);
         let keys = keys.ok_or_else(|| Error::NoKeys { issuer: issuer() })?;
-        let key = self.key(unverified, &keys, clock)?;
+        let key = self.key(unverified, &keys)?;
         if key.verify(algorithm, unverified.signed, &unverified.signature) {
             Ok(keys.generation)
         } else {
@@ -127,14 +127,13 @@ impl Trusted {
         }
     }
 
-    fn key<'k>(&self, unverified: &Unverified<'_>, keys: &'k Snapshot, clock: &Clock) -> Result<&'k Key, Error> {
+    fn key<'k>(&self, unverified: &Unverified<'_>, keys: &'k Snapshot) -> Result<&'k Key, Error> {
         let issuer = || Arc::clone(&self.issuer.issuer);
         let algorithm = unverified.algorithm;
         let Some(id) = &unverified.key_id else {
             return keys.set.only(algorithm).ok_or_else(|| Error::NoKeyId { issuer: issuer(), algorithm });
         };
         let Some(key) = keys.set.with_id(id) else {
-            self.keys.missed(clock.reading);
             return Err(Error::UnknownKey { issuer: issuer(), given: Sanitized::new(id) });
         };
         if key.fits(algorithm) {

@@ -1,6 +1,4 @@
-//! The token cache, and refreshes triggered by unknown keys.
-
-use portcullis_model::{Clock, Timestamp};
+//! The token cache.
 
 use crate::fixture::{NOW, TokenBuilder, give, verified, verifier};
 use crate::keys::{self, ED25519, RSA};
@@ -43,18 +41,4 @@ fn memory_is_bounded() {
         assert!(verified(&verifier, &token, &NOW).is_ok());
         assert!(verifier.cached_tokens() <= 112, "{} after {number}", verifier.cached_tokens());
     }
-}
-
-#[test]
-fn an_unknown_key_triggers_at_most_one_fetch_per_interval() {
-    let verifier = verifier();
-    let [one, two] = verifier.trusted() else { panic!("two issuers") };
-    let unknown = TokenBuilder::good().header("kid", r#""new""#).token();
-    for (now, expected) in [(1_500_000, true), (1_501_000, false), (1_529_999, false), (1_530_000, true)] {
-        let refused = verified(&verifier, &unknown, &Clock { reading: Timestamp(now), error_ms: 250 }).unwrap_err();
-        assert!(refused.starts_with("the token is signed with the key `new`"), "{refused}");
-        assert_eq!((one.keys.take_refetch(), two.keys.take_refetch()), (expected, false), "at {now}");
-    }
-    verified(&verifier, &TokenBuilder::good().token(), &NOW).unwrap();
-    assert!(!one.keys.take_refetch());
 }

@@ -77,6 +77,25 @@ fn listener() -> (TcpListener, u16) {
 }
 
 #[test]
+fn a_token_with_an_unknown_key_gets_the_fetch_after_a_pause() {
+    let good = answer("200 OK", "", &keys::set(&[("ed", &ED25519[0])]));
+    let (listener, port) = listener();
+    let server = serve(listener, None, vec![good; 3]);
+    let verifier = verifier(&format!("jwks-url = \"http://127.0.0.1:{port}/keys\""));
+    let mut refresher = refresher(&verifier).with_pause(Duration::from_secs(30));
+    // At 35 s, a valid token must not use up the fetch that was refused at 20 s.
+    for (seconds, is_unknown, expected) in
+        [(0, false, "other"), (1, true, "same"), (20, true, "nothing"), (35, false, "nothing"), (40, true, "same")]
+    {
+        if is_unknown {
+            refresher.demand_now(Duration::from_secs(seconds));
+        }
+        assert_eq!(step(&mut refresher, seconds), expected, "at {seconds}");
+    }
+    server.join().unwrap();
+}
+
+#[test]
 fn the_last_good_keys_stay_while_none_can_be_fetched() {
     let good = keys::set(&[("ed", &ED25519[0])]);
     let (listener, port) = listener();
@@ -142,7 +161,7 @@ fn a_large_set_is_used_and_one_that_is_too_large_withdraws_the_keys() {
 }
 
 #[test]
-fn an_unknown_key_triggers_an_early_fetch() {
+fn a_demand_for_an_unknown_key_triggers_an_early_fetch() {
     let (listener, port) = listener();
     let sets = [keys::set(&[("old", &ED25519[0])]), keys::set(&[("ed", &ED25519[0])])];
     let server = serve(listener, None, sets.iter().map(|set| answer("200 OK", "", set)).collect());
@@ -151,6 +170,7 @@ fn an_unknown_key_triggers_an_early_fetch() {
     assert_eq!(step(&mut refresher, 0), "other");
     assert_eq!(step(&mut refresher, 1), "nothing");
     assert!(verified(&verifier, &token, &NOW).is_err());
+    verifier.trusted()[0].keys.demand();
     assert_eq!(step(&mut refresher, 2), "other");
     assert!(verified(&verifier, &token, &NOW).is_ok());
     server.join().unwrap();
