@@ -115,7 +115,7 @@ fn explain_every_path<'a, S: Snapshot>(
             let permission =
                 Permission { object_type: query.resource.object_type.clone(), name: query.permission.clone() };
             let subjects = joined.path_to(&scratch, winner.row.subject);
-            let path = path_over(snapshot, &permission, &subjects, &scratch.scopes, &winner.row);
+            let path = path_over(snapshot, &permission, subjects, &scratch.scopes, &winner.row);
             let steps = allow_steps(&path, describe(snapshot, &winner.row));
             (Some(path), flat(steps), false)
         }
@@ -172,7 +172,7 @@ fn add_other_grants<S: Snapshot>(
         }
         if value.is_yes() && steps.len() < STEPS_MAX {
             let subjects = joined.path_to(scratch, evaluated.row.subject);
-            let path = path_over(snapshot, &permission, &subjects, &scratch.scopes, &evaluated.row);
+            let path = path_over(snapshot, &permission, subjects, &scratch.scopes, &evaluated.row);
             steps.extend(flat(allow_steps(&path, grant)));
         } else {
             truncated |= value.is_yes();
@@ -221,7 +221,7 @@ fn lock_reasons<S: Snapshot>(
         // A lock on an object covers the object and its usersets directly, so there is no path.
         let is_group = row.target.relation != RelationKey::NONE;
         let way = if is_group { joined.path_to(&scratch, row.target) } else { Vec::new() };
-        let way = membership_steps(snapshot, &way).into_iter();
+        let way = membership_steps(&way).into_iter();
         reasons.push((row, covers.clone(), way.chain([describe_lock(snapshot, &row, &covers)]).collect::<Vec<_>>()));
     }
     joined.resource_locks(&mut scratch, Order::ByName, |row, covers| {

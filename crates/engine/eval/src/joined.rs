@@ -6,6 +6,8 @@
 mod locked;
 mod membership;
 
+use std::sync::Arc;
+
 use portcullis_model::{Object, PermissionName, Subject, TypeName};
 
 use crate::budget::{Budget, Error, Meter};
@@ -16,6 +18,7 @@ use crate::lookup::Hint;
 use crate::members::{Members, Memory};
 use crate::order::Order;
 use crate::outcome::Outcome;
+use crate::path::names;
 use crate::program::ItemKey;
 use crate::scratch::Scratch;
 use crate::snapshot::{GrantHandle, GrantRow, NodeKey, ObjectKey, Snapshot, UNKNOWN};
@@ -360,18 +363,19 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
 
     /// Returns the membership chain from the subject, or the wildcard of its type, to the subject of a connecting
     /// grant.
-    pub(crate) fn path_to(&self, scratch: &Scratch, node: NodeKey) -> Vec<NodeKey> {
-        match &self.side {
+    pub(crate) fn path_to(&self, scratch: &Scratch, node: NodeKey) -> Vec<Arc<str>> {
+        let chain = match &self.side {
             Side::Plain(..) => scratch.subjects.path_to(node),
-            Side::BySchema(members) => match members.path_to(node) {
-                // Membership through a permission is explained separately. The subject of `members` may be a placeholder
-                // without a name.
-                way if way.is_empty() => {
-                    self.checked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
-                }
-                way => way,
-            },
+            Side::BySchema(members) => members.path_to(node),
+        };
+        if !chain.is_empty() {
+            return names(self.snapshot, &chain);
         }
+        // Only plain groups have a chain, so any other membership is one step. The subject's name comes from the query, because
+        // a subject that is in no relationship has no node.
+        let mut chain = vec![self.subject.to_string().into(), self.snapshot.name(node)];
+        chain.dedup();
+        chain
     }
 
     /// Returns the decision, or the error that it depends on.

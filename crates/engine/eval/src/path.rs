@@ -24,19 +24,22 @@ pub struct Path {
 pub(crate) fn path_over<S: Snapshot>(
     snapshot: &S,
     permission: &Permission,
-    subjects: &[NodeKey],
+    subjects: Vec<Arc<str>>,
     scopes: &Reached,
     row: &GrantRow,
 ) -> Path {
-    let names = |nodes: &[NodeKey]| -> Vec<Arc<str>> { nodes.iter().map(|node| snapshot.name(*node)).collect() };
-    let mut scopes = names(&scopes.path_to(NodeKey::object(row.scope)));
+    let mut scopes = names(snapshot, &scopes.path_to(NodeKey::object(row.scope)));
     scopes.reverse();
     Path {
-        subjects: names(subjects),
+        subjects,
         grant: snapshot.grant_id(row.handle),
         roles: inheritance(snapshot, permission, snapshot.role_id(row.role)),
         scopes,
     }
+}
+
+pub(crate) fn names<S: Snapshot>(snapshot: &S, nodes: &[NodeKey]) -> Vec<Arc<str>> {
+    nodes.iter().map(|node| snapshot.name(*node)).collect()
 }
 
 /// Returns the shortest inheritance chain from `role` to a role that lists the permission directly. It is empty if only a pending
@@ -75,16 +78,15 @@ fn inheritance<S: Snapshot>(snapshot: &S, permission: &Permission, role: RoleId)
 
 pub(crate) fn allow_steps(path: &Path, grant: ExplainedGrant) -> Vec<Statement> {
     let Path { subjects, roles, scopes, .. } = path;
-    let groups = subjects.windows(2).map(|pair| Statement::In { member: pair[0].clone(), group: pair[1].clone() });
+    let groups = membership_steps(subjects).into_iter();
     let roles = roles.windows(2).map(|pair| Statement::Inherits { role: pair[0].clone(), inherited: pair[1].clone() });
     let scopes = scopes.windows(2).map(|pair| Statement::Parent { parent: pair[0].clone(), child: pair[1].clone() });
     groups.chain([Statement::Grant { grant, flaw: None }]).chain(roles).chain(scopes).collect()
 }
 
 /// Returns the steps for a chain of groups.
-pub(crate) fn membership_steps<S: Snapshot>(snapshot: &S, chain: &[NodeKey]) -> Vec<Statement> {
-    let link = |pair: &[NodeKey]| Statement::In { member: snapshot.name(pair[0]), group: snapshot.name(pair[1]) };
-    chain.windows(2).map(link).collect()
+pub(crate) fn membership_steps(chain: &[Arc<str>]) -> Vec<Statement> {
+    chain.windows(2).map(|pair| Statement::In { member: pair[0].clone(), group: pair[1].clone() }).collect()
 }
 
 pub(crate) fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> ExplainedGrant {

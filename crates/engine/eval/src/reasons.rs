@@ -14,7 +14,7 @@ use crate::budget::Error;
 use crate::key::RelationKey;
 use crate::members::{List, Members};
 use crate::order::Order;
-use crate::path::{allow_steps, describe, membership_steps, path_over};
+use crate::path::{allow_steps, describe, membership_steps, names, path_over};
 use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::statement::{ExplainedStep, Flaw, Statement, Truth};
@@ -149,8 +149,8 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             {
                 self.item(row.subject.object, &snapshot.name(row.subject), item, depth + 1)?;
             }
-            for step in allow_steps(&path_over(snapshot, permission, &groups, &scopes, &row), describe(snapshot, &row))
-            {
+            let path = path_over(snapshot, permission, names(snapshot, &groups), &scopes, &row);
+            for step in allow_steps(&path, describe(snapshot, &row)) {
                 self.say(depth + 1, step);
             }
         }
@@ -201,7 +201,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 continue;
             }
             let way = self.members.path_to(edge.node);
-            for step in membership_steps(snapshot, &way) {
+            for step in membership_steps(&names(snapshot, &way)) {
                 self.say(depth + 1, step);
             }
             let item = self.members.program.item_of(snapshot.type_of(edge.node.object), edge.node.relation);

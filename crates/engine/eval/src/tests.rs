@@ -194,5 +194,5 @@ fn a_lock_is_explained_for_an_unknown_subject_that_is_its_own_resource() {
     let explained = explain(&memory, query, Some(CLOCK), &Budget::new(&in_time)).unwrap();
     assert_eq!(explained.outcome.bounds, Bounds::NO);
     let steps: Vec<String> = explained.steps.iter().map(ToString::to_string).collect();
-    assert_eq!(steps, ["lock guests on org:acme#guest until it is removed"]);
+    assert_eq!(steps, ["user:new is in org:acme#guest", "lock guests on org:acme#guest until it is removed"]);
 }
