@@ -128,7 +128,7 @@ fn stage(root: &Path, binary: &Path, folder: &Path) -> Result<PathBuf> {
 fn check_size(binary: &Path) -> Result<()> {
     let bytes = std::fs::metadata(binary)?.len();
     eprintln!("xtask: the stripped binary has {bytes} bytes");
-    if toolchain::output(Command::new(binary).arg("version"))?.contains("planted faults") {
+    if toolchain::output(Command::new(binary).arg("version"))?.contains("test build") {
         eprintln!("xtask: warning: this is a test build with fault hooks; do not publish these packages");
         return Ok(());
     }

@@ -221,7 +221,7 @@ impl Run<'_> {
     fn without_hooks(&self) -> Result<()> {
         let binary = self.release()?;
         let version = toolchain::output(Command::new(binary).arg("version"))?;
-        ensure!(!version.contains("planted faults"), "the release binary has fault hooks: {version}");
+        ensure!(!version.contains("test build"), "the release binary has fault hooks: {version}");
         let mut tests = self.built.black_box(&["--skip", SLOW])?;
         tests.env(executables::BINARY_VARIABLE, binary);
         subprocess::finish(tests)

@@ -35,5 +35,5 @@ fn named(name: &str) -> anyhow::Result<Faults> {
 
 #[cfg(not(feature = "planted-faults"))]
 fn named(name: &str) -> anyhow::Result<Faults> {
-    anyhow::bail!("{VARIABLE}: `{name}` cannot be broken by this build: it has no planted faults")
+    anyhow::bail!("{VARIABLE}: `{name}` cannot be broken by this build: it is not a test build")
 }

@@ -31,7 +31,7 @@ pub(crate) fn print(format: Output) -> anyhow::Result<()> {
         Output::Json => output::line(serde_json::to_string(&CURRENT)?),
         Output::Table | Output::Csv => {
             // The fault-injection harness looks for these words.
-            let hooks = if CURRENT.planted_faults { " with planted faults" } else { "" };
+            let hooks = if CURRENT.planted_faults { " (test build)" } else { "" };
             output::line(format_args!("portcullis {}{hooks}", CURRENT.version));
             output::line(format_args!("commit: {}", CURRENT.commit));
             output::line(format_args!("cluster versions: {CLUSTER_VERSION_MIN} to {VERSION_SUPPORTED}"));

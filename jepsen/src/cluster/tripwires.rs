@@ -70,7 +70,7 @@ impl Tripwires {
 pub(super) fn try_tripwires(binary: Option<&Path>) -> anyhow::Result<()> {
     let binary = binary.context("there is no binary")?.display().to_string();
     ensure!(
-        shell::run_words(&[&binary, "version"])?.contains("planted faults"),
+        shell::run_words(&[&binary, "version"])?.contains("test build"),
         "tripwires require a build with the feature `planted-faults`, which `cargo xtask jepsen` makes for \
          runs that need it"
     );

@@ -48,7 +48,7 @@ async fn a_panic_in_a_core_task_ends_the_process() -> anyhow::Result<()> {
     })?;
     assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
     // A binary without fault hooks cannot be made to panic, and rejects the failpoint.
-    let has_hooks = run_in(&[], &["version"]).await?.done().contains("planted faults");
+    let has_hooks = run_in(&[], &["version"]).await?.done().contains("test build");
     let expected: &[&str] = if has_hooks { &["asks for a panic", "a task panicked"] } else { &["has no failpoints"] };
     let log = cluster.node(1).log();
     assert!(expected.iter().all(|part| log.contains(part)), "{log}");

@@ -62,7 +62,7 @@ enum Layout {
 impl Fixture {
     /// Returns `None` for a binary without failpoints.
     async fn start(layout: Layout, tenant: &'static str) -> Result<Option<Self>> {
-        if !run_in(&[], &["version"]).await?.done().contains("planted faults") {
+        if !run_in(&[], &["version"]).await?.done().contains("test build") {
             return Ok(None);
         }
         let folder = tempfile::tempdir()?;

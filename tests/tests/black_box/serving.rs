@@ -64,7 +64,7 @@ async fn invalid_settings_are_refused() -> anyhow::Result<()> {
         serve(args).await.assert_refused(says);
     }
     // `cargo test` and `cargo xtask test --full` run this against a binary without fault hooks, which refuses every rule.
-    let (rule, says) = if run_in(&[], &["version"]).await?.done().contains("planted faults") {
+    let (rule, says) = if run_in(&[], &["version"]).await?.done().contains("test build") {
         ("NoSuchRule", "no rule is called `NoSuchRule`")
     } else {
         ("NoFence", "`NoFence` cannot be broken by this build")

@@ -37,7 +37,7 @@ async fn an_entry_that_stops_every_replica_is_shown_skipped_and_audited() -> any
         cluster.terminate(node).await?;
     }
     skip_entry(&cluster, 1, &[], &["--revision", "5"]).await?.assert_refused(&["nothing to skip"]);
-    if !run_in(&[], &["version"]).await?.done().contains("planted faults") {
+    if !run_in(&[], &["version"]).await?.done().contains("test build") {
         // No entry is known to stop a binary without fault hooks.
         return cluster.finish();
     }

@@ -178,7 +178,7 @@ async fn a_partitioned_node_gives_stale_answers_with_minimize_latency() -> anyho
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secured_node_that_ignores_the_expiry_of_its_lease_is_caught() -> anyhow::Result<()> {
     const CUTS_MAX: usize = 5;
-    let has_mutants = run_in(&[], &["version"]).await?.done().contains("planted faults");
+    let has_mutants = run_in(&[], &["version"]).await?.done().contains("test build");
     // If the cut leaves the revocations in flight pending at the node, it blocks their checks and gives no stale answer.
     for _ in 0..CUTS_MAX {
         let (status, result) = cut_off_a_learner(has_mutants).await?;

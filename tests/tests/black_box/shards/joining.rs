@@ -25,7 +25,7 @@ use crate::shell::run_in;
 
 /// Returns a change to a node's command that slows it down at a failpoint, if the binary has failpoints.
 pub(super) async fn delay(point: &'static str) -> anyhow::Result<impl FnOnce(&mut Command)> {
-    let has_hooks = run_in(&[], &["version"]).await?.done().contains("planted faults");
+    let has_hooks = run_in(&[], &["version"]).await?.done().contains("test build");
     Ok(move |command: &mut Command| {
         if has_hooks {
             command.env("PORTCULLIS_FAILPOINTS", format!("{point}=sleep:200ms"));
