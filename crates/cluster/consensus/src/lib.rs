@@ -57,7 +57,7 @@ pub use delay::{Part, Reached};
 pub use error::{AnswerError, CallError, ReadError};
 pub use group::{Application, Group, Options, Parts, StartError};
 pub use leases::{Awaited, LeaseCounts, LeaseStatus, ReadWatermark, Ticket, Unsettled, View};
-pub use lookahead::{Lookahead, Premise};
+pub use lookahead::{Lookahead, ProposalBasis};
 pub use members::decode_members;
 pub use membership::MembershipError;
 pub use propose::ProposeError;

@@ -53,7 +53,7 @@ pub struct Lookahead {
 }
 
 /// What a proposal was decided on.
-pub struct Premise<'a> {
+pub struct ProposalBasis<'a> {
     pub lookahead: &'a mut Lookahead,
     /// Whether the decision may depend on an item, which is also told whether it may be removed rather than added.
     pub matters: &'a (dyn Fn(&Touch, bool) -> bool + Sync),
@@ -76,10 +76,10 @@ impl Announcements {
         lock(&self.0).add(proposing);
     }
 
-    /// Calls `send` unless a proposal that may revoke the premise comes first. Returns its result, or `None` if nothing was sent.
+    /// Calls `send` unless a proposal that may revoke the basis comes first. Returns its result, or `None` if nothing was sent.
     pub(crate) fn send_on<T>(
         &self,
-        Premise { lookahead, matters, is_recent }: Premise<'_>,
+        ProposalBasis { lookahead, matters, is_recent }: ProposalBasis<'_>,
         proposing: &Arc<Proposing>,
         send: impl FnOnce(u64) -> Option<T>,
     ) -> Option<T> {

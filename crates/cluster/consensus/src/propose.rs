@@ -24,7 +24,7 @@ use crate::convert::wire_vote;
 use crate::group::Group;
 use crate::leases::{Awaited, Listing, Ticket};
 use crate::log_store::{leased, stored_id};
-use crate::lookahead::{Premise, Proposing};
+use crate::lookahead::{ProposalBasis, Proposing};
 use crate::peer::WireVote;
 use crate::snapshot::spawn_blocking;
 use crate::types::{Ack, Acked, LogId, Peer, Proposal, Proposed, Reply, Types};
@@ -55,7 +55,7 @@ pub enum ProposeError {
     #[error("the node is stopping")]
     Stopped,
     /// Nothing was proposed.
-    #[error("the proposal's premise may no longer hold")]
+    #[error("the proposal's basis may no longer hold")]
     Outdated,
 }
 
@@ -72,13 +72,13 @@ impl Group {
     }
 
     /// Like [`Self::propose`]. Calls `when_delayed` with the entry's index if it is [delayed](crate::Reached::Delayed) before its answer.
-    /// With a `premise`, the entry is appended only while that holds.
+    /// With a `basis`, the entry is appended only while that holds.
     pub fn propose_watched<'a, 'b: 'a>(
         &'a self,
         envelope: &'a Envelope,
         ack: Ack,
         forwarder: Option<(NodeId, Ticket)>,
-        premise: Option<Premise<'b>>,
+        basis: Option<ProposalBasis<'b>>,
         when_delayed: &'a (dyn Fn(u64) + Sync),
     ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
         async move {
@@ -104,7 +104,7 @@ impl Group {
             } else {
                 None
             };
-            self.send(&proposing, progress, premise).await?;
+            self.send(&proposing, progress, basis).await?;
             self.leases.points.wait(Point::WriteProposed).await;
             let at_commit = async {
                 let listed = forwarder.map(|forwarder| (forwarder, sessions.clone()));
@@ -164,10 +164,10 @@ impl Group {
         &self,
         proposing: &Arc<Proposing>,
         progress: WriteResponderOf<Types>,
-        premise: Option<Premise<'_>>,
+        basis: Option<ProposalBasis<'_>>,
     ) -> Result<(), ProposeError> {
         let proposal = Proposal { command: proposing.command.clone(), proposing: Some(Arc::clone(proposing)) };
-        let sent = if let Some(premise) = premise {
+        let sent = if let Some(basis) = basis {
             let send = |term| {
                 let write = self.raft.write(proposal).responder(progress);
                 let write =
@@ -175,7 +175,7 @@ impl Group {
                 // This waits only if Raft's queue is full.
                 tokio::task::unconstrained(write.into_future()).now_or_never()
             };
-            self.announcements.send_on(premise, proposing, send).ok_or(ProposeError::Outdated)?
+            self.announcements.send_on(basis, proposing, send).ok_or(ProposeError::Outdated)?
         } else {
             self.announcements.announce(proposing);
             self.raft.client_write_ff(proposal, Some(progress)).await

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use portcullis_consensus::{Ack, Lookahead, Premise, ProposeError, Proposed, ReadError, Ticket};
+use portcullis_consensus::{Ack, Lookahead, ProposalBasis, ProposeError, Proposed, ReadError, Ticket};
 use portcullis_eval::{Budget, DependencySet};
 use portcullis_fault::{Fault, Point};
 use portcullis_machine::{Envelope, FailedGuard, GuardResult, GuardVerdict, Guards, Precondition, Touch};
@@ -24,7 +24,7 @@ use crate::read::check::{CheckError, CheckQuery, Decision, SHORT_VISITED_MAX, ev
 use crate::read::decide::ReadContext;
 use crate::read::lookup::guard::affects;
 use crate::read::over::over;
-use crate::write::permits::Proposing;
+use crate::write::permits::HeldPermits;
 
 /// How long the leader waits for pending entries before it hands an undecided write back.
 pub(super) const UNDECIDED_WAIT: Duration = Duration::from_millis(250);
@@ -72,13 +72,13 @@ impl Writes<'_> {
         mut envelope: Envelope,
         ack: Ack,
         taken_by: Option<(NodeId, Ticket)>,
-        proposing: &Proposing<'_>,
+        held: &HeldPermits<'_>,
     ) -> Result<Proposed, ProposeError> {
         let faults = self.node.process.faults;
         let guards = Guards::among(&envelope.preconditions).into_iter().flat_map(|guards| &guards.checks);
         let checks: Arc<[CheckQuery]> = guards.map(CheckQuery::from).collect();
         let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
-        let when_delayed = |index| proposing.hold_until_visible(index);
+        let when_delayed = |index| held.hold_until_visible(index);
         let (mut validity, mut overtaken, mut waits_until) = (VALIDITY, 0, None);
         while overtaken < ROUNDS_MAX {
             let valid_until = Instant::now() + validity;
@@ -92,15 +92,15 @@ impl Writes<'_> {
                 deadline,
                 uses_upper_bound: faults.has(Fault::GuardByUpperBound),
             };
-            let mut evaluated = self.evaluate(&evaluation, proposing).await;
+            let mut evaluated = self.evaluate(&evaluation, held).await;
             if evaluated.is_none() && waits_until.is_some() {
                 // The state now has all that preceded the call. A busy tenant always has pending writes, which hide every error.
-                let applied = self.evaluate(&Evaluation { overlay: None, ..evaluation.clone() }, proposing).await;
+                let applied = self.evaluate(&Evaluation { overlay: None, ..evaluation.clone() }, held).await;
                 evaluated = applied.filter(|applied| applied.verdict != GuardVerdict::Allowed);
             }
             let Some(Evaluated { verdict, ends }) = evaluated else {
                 // Other writes must not wait behind this one.
-                drop(proposing.take());
+                drop(held.take());
                 let until = *waits_until.get_or_insert(Instant::now() + UNDECIDED_WAIT);
                 let last = lookahead.last_registered().max(evaluation.state.revision.0 + 1);
                 match self.node.group.wait_published(last, until).await {
@@ -114,7 +114,7 @@ impl Writes<'_> {
                 envelope.idempotency = None;
             }
             let dependencies = if allows && overtaken >= PLAIN_ROUNDS {
-                drop(proposing.take());
+                drop(held.take());
                 self.dependencies(evaluation).await
             } else {
                 None
@@ -131,8 +131,8 @@ impl Writes<'_> {
                 allows && dependencies.as_ref().is_none_or(|sets| sets.iter().any(is_affected))
             };
             let is_recent = || !ends || Instant::now() < valid_until || faults.has(Fault::GuardByOldClock);
-            let premise = Premise { lookahead: &mut lookahead, matters: &matters, is_recent: &is_recent };
-            match self.replicate(&envelope, ack, taken_by, Some(premise), &when_delayed).await {
+            let basis = ProposalBasis { lookahead: &mut lookahead, matters: &matters, is_recent: &is_recent };
+            match self.replicate(&envelope, ack, taken_by, Some(basis), &when_delayed).await {
                 Err(ProposeError::Outdated) if is_recent() => {}
                 Err(ProposeError::Outdated) => validity *= 2,
                 proposed => return proposed,
@@ -151,10 +151,10 @@ impl Writes<'_> {
     }
 
     /// Returns `None` if the guards are undecided. A long evaluation first returns the write's permits.
-    async fn evaluate(self, evaluation: &Evaluation, proposing: &Proposing<'_>) -> Option<Evaluated> {
+    async fn evaluate(self, evaluation: &Evaluation, held: &HeldPermits<'_>) -> Option<Evaluated> {
         match evaluation.verdict(SHORT_VISITED_MAX) {
             Err(CheckError::VisitedExceeded { .. }) => {
-                drop(proposing.take());
+                drop(held.take());
                 let whole = evaluation.clone();
                 let whole = async move { whole.verdict(limit::VISITED_MAX) };
                 self.node.process.pool.run(&evaluation.tenant, evaluation.deadline, whole).await.ok()?.ok()

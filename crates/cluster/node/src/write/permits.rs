@@ -41,7 +41,7 @@ pub(super) struct Permits {
 }
 
 /// The permits of a proposal in progress.
-pub(super) struct Proposing<'a> {
+pub(super) struct HeldPermits<'a> {
     node: &'a Node,
     term: u64,
     permits: Mutex<Option<Permits>>,
@@ -78,7 +78,7 @@ fn flow(tenant: &TenantId, bytes: usize) -> Flow {
     (tenant.clone(), bytes > SMALL_WRITE_BYTES_MAX)
 }
 
-impl<'a> Proposing<'a> {
+impl<'a> HeldPermits<'a> {
     pub(super) fn new(node: &'a Node, permits: Permits) -> Self {
         Self { node, term: node.group.term(), permits: Mutex::new(Some(permits)) }
     }
@@ -124,7 +124,7 @@ impl<'a> Proposing<'a> {
 }
 
 /// If the caller stops waiting, the entry still occupies the links, and its retries must not pile up behind it.
-impl Drop for Proposing<'_> {
+impl Drop for HeldPermits<'_> {
     fn drop(&mut self) {
         let is_held = self.permits.get_mut().is_ok_and(|permits| permits.is_some());
         if is_held && tokio::runtime::Handle::try_current().is_ok() {

@@ -25,7 +25,7 @@ use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{Cost, Overloaded, Priority, SlotLimits};
 use crate::write::guards::UNDECIDED_WAIT;
-use crate::write::permits::{Permits, Proposing};
+use crate::write::permits::{HeldPermits, Permits};
 use crate::write::write_budget::SMALL_WRITE_BYTES_MAX;
 use crate::write::write_request::WriteRequest;
 
@@ -454,18 +454,18 @@ impl<'n> Writes<'n> {
         let envelope =
             write_request.stamp(version, clock, self.node.process.entropy.bytes(), self.node.process.entropy.bytes());
         self.node.process.points.wait(Point::WriteBeforePropose).await;
-        let proposing = Proposing::new(self.node, permits);
+        let held = HeldPermits::new(self.node, permits);
         let proposed = if Guards::among(&envelope.preconditions).is_some() {
             // Boxed so that it does not enlarge the future of every write.
-            Box::pin(self.replicate_guarded(envelope, ack, taken_by, &proposing)).await
+            Box::pin(self.replicate_guarded(envelope, ack, taken_by, &held)).await
         } else {
-            self.replicate(&envelope, ack, taken_by, None, &|index| proposing.hold_until_visible(index)).await
+            self.replicate(&envelope, ack, taken_by, None, &|index| held.hold_until_visible(index)).await
         };
         // The write delays later ones until it is visible, even though it is acknowledged earlier.
         if let Ok(Proposed { reply, acked: Acked::Quorum }) = &proposed {
-            proposing.hold_until_visible(reply.revision.0);
+            held.hold_until_visible(reply.revision.0);
         }
-        let permits = proposing.take();
+        let permits = held.take();
         self.node.process.points.wait(Point::WriteBeforeAnswer).await;
         match proposed {
             Ok(proposed) => {

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use portcullis_consensus::{Ack, Acked, Premise, ProposeError, Proposed, Ticket};
+use portcullis_consensus::{Ack, Acked, ProposalBasis, ProposeError, Proposed, Ticket};
 use portcullis_machine::{Envelope, since};
 use portcullis_model::NodeId;
 
@@ -43,11 +43,11 @@ impl Writes<'_> {
         envelope: &Envelope,
         ack: Ack,
         taken_by: Option<(NodeId, Ticket)>,
-        premise: Option<Premise<'_>>,
+        basis: Option<ProposalBasis<'_>>,
         when_delayed: &(dyn Fn(u64) + Sync),
     ) -> Result<Proposed, ProposeError> {
         let mut span = Span::child("write.replicate", Kind::Internal);
-        let proposed = self.node.group.propose_watched(envelope, ack, taken_by, premise, when_delayed).await;
+        let proposed = self.node.group.propose_watched(envelope, ack, taken_by, basis, when_delayed).await;
         match &proposed {
             Ok(Proposed { reply, acked }) => {
                 span.set("portcullis.revision", Value::Number(reply.revision.0));
