@@ -184,7 +184,7 @@ impl Details {
     pub(super) async fn of(client: &Client) -> Self {
         let (replication, loading) = tokio::join!(
             client.get_replication_status(v1::GetReplicationStatusRequest {}),
-            client.get_load_progress(v1::GetLoadProgressRequest {})
+            client.get_load_progress(v1::GetLoadProgressRequest::default())
         );
         Self { replication: replication.unwrap_or_default(), loading: loading.unwrap_or_default() }
     }
@@ -233,7 +233,7 @@ pub(super) fn describe(status: &v1::StatusResponse, Details { replication, loadi
     }
     let alarms = status.nodes.iter().flat_map(|node| node.alarms.iter().map(move |alarm| (node.id, alarm)));
     let alarms: Vec<String> = alarms.map(|(id, alarm)| format!("\nALARM at node {id}: {alarm}")).collect();
-    let loads = loading.nodes.iter().map(|v1::LoadingNode { id, tenants, relationships }| {
+    let loads = loading.nodes.iter().map(|v1::LoadingNode { id, tenants, relationships, .. }| {
         format!("\nnode {id} answers from disk while it loads (tenants left: {tenants}, relationships left: {relationships})")
     });
     format!(

@@ -74,20 +74,19 @@ impl Service {
 fn messages(
     ComparedPage { comparison, coverage, has_older_models, .. }: ComparedPage,
 ) -> Vec<v1::ListAccessChangesResponse> {
-    let empty = v1::ListAccessChangesResponse {
-        compared_resources: coverage.0 as u64,
-        resources: coverage.1 as u64,
-        has_older_models,
-        ..Default::default()
-    };
-    let with = |changes: &[Change]| v1::ListAccessChangesResponse {
-        changes: changes.iter().map(to_message).collect(),
-        ..empty.clone()
+    let with = |changes: &[Change]| {
+        wire::message!(v1::ListAccessChangesResponse {
+            changes: changes.iter().map(to_message).collect(),
+            compared_resources: coverage.0 as u64,
+            resources: coverage.1 as u64,
+            has_older_models,
+        })
     };
     let mut messages: Vec<_> = comparison.changes.chunks(CHANGES_PER_MESSAGE).map(with).collect();
-    let last = messages.pop().unwrap_or(empty);
-    let incomplete = comparison.incomplete.unwrap_or_default();
-    messages.push(v1::ListAccessChangesResponse { conditional: comparison.conditional as u64, incomplete, ..last });
+    let mut last = messages.pop().unwrap_or_else(|| with(&[]));
+    last.conditional = comparison.conditional as u64;
+    last.incomplete = comparison.incomplete.unwrap_or_default();
+    messages.push(last);
     messages
 }
 
@@ -98,11 +97,11 @@ fn to_message(Change { subject, permission, resource, before, after }: &Change) 
         Access::Conditional => v1::Decision::Conditional.into(),
         Access::Allow => v1::Decision::Allow.into(),
     });
-    v1::AccessChange {
+    wire::message!(v1::AccessChange {
         subject: subject.clone(),
         permission: permission.clone(),
         resource: resource.clone(),
         before,
         after,
-    }
+    })
 }

@@ -59,14 +59,14 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     } else {
         (format!("request {request}"), format!("--request {request}"), card::url(cx, &request))
     };
-    let message = v1::ListDecisionsRequest { request, grant, access_review: review, ..Default::default() };
+    let message = wire::message!(v1::ListDecisionsRequest { request, grant, access_review: review });
     let body = ui::card("", &read(cx, message, TIMEOUT).await?.render(cx, &flags));
     Ok(Page::new(format!("Recorded use of {title}"), body).back("Back", back).into())
 }
 
 /// A failure is part of the card, because it must not keep the reviewer from deciding.
 pub(super) async fn of_request(cx: &Context, id: &str) -> Markup {
-    let message = v1::ListDecisionsRequest { request: id.to_owned(), ..Default::default() };
+    let message = wire::message!(v1::ListDecisionsRequest { request: id.to_owned() });
     let body = match read(cx, message, CARD_TIMEOUT).await {
         Ok(usage) => html! {
             (usage.render(cx, &format!("--request {id}")))
@@ -77,9 +77,9 @@ pub(super) async fn of_request(cx: &Context, id: &str) -> Markup {
     html! { div #used { (ui::card("Recorded use", &body)) } }
 }
 
-async fn read(cx: &Context, message: v1::ListDecisionsRequest, timeout: Duration) -> Result<Usage, Error> {
+async fn read(cx: &Context, mut message: v1::ListDecisionsRequest, timeout: Duration) -> Result<Usage, Error> {
     let deadline = Instant::now() + timeout;
-    let message = v1::ListDecisionsRequest { tenant: cx.tenant.clone(), ..message };
+    message.tenant.clone_from(&cx.tenant);
     let mut messages = Box::pin(cx.service.list_decisions(cx.request(message))).await?;
     let mut usage = Usage::default();
     loop {
