@@ -1,7 +1,10 @@
 //! Decides which reasons of audit leaves an erasure deletes: those of every record that names the subject.
 //!
-//! A leaf shows only some of its record's names, so the record decides: a leaf loses its reason if its record does, or has
-//! lost it. That also completes the erasures of earlier cluster versions. A pruned record leaves digests of its names behind.
+//! A leaf shows only some of its record's names. For example, a revocation by filter ends Alice's grant with the reason "fraud", and
+//! its leaf shows only the filter. Erasing Alice must delete that reason too, so the change record decides. If the record has been
+//! pruned, the digests of its names decide.
+//!
+//! A leaf also loses its reason if its record lost it before, which completes the erasures of earlier cluster versions.
 
 use memchr::memmem;
 use portcullis_audit::{Leaf, Salt, commit};
@@ -52,6 +55,20 @@ fn digest(salt: &Salt, name: &Object) -> [u8; 8] {
     *commit(salt, &format!("pruned {name}")).first_chunk().expect("INVARIANT: a commitment has 20 bytes")
 }
 
+/// What says that a leaf is about the erased subject.
+enum Named {
+    No,
+    ByLeafOrRecord,
+    /// The key of the digests, which the erasure deletes too.
+    ByPrunedNames(Key),
+}
+
+impl Named {
+    fn from_match(is_match: bool) -> Self {
+        if is_match { Self::ByLeafOrRecord } else { Self::No }
+    }
+}
+
 impl Reads {
     /// Returns the rows that an erasure deletes because of a leaf, in order, and the cost of finding them.
     pub(super) fn reason_rows(
@@ -60,75 +77,100 @@ impl Reads {
         key: &[u8],
         value: &[u8],
     ) -> Result<(Vec<Key>, usize), StoreError> {
-        if memmem::find(value, REASON).is_none() {
+        if !contains(value, REASON) {
             return Ok((Vec::new(), 0));
         }
-        let mut rows = Vec::new();
         let leaf = decode::<Vec<u8>>(key, value)?;
-        let reason = LEAF_REASON.prefix(self.keys, Global).bytes(suffix(key));
         let mut cost_bytes = READ_COST_BYTES;
-        let (is_named, pruned) = self.names_in_leaf(erasure, key, &leaf, &mut cost_bytes)?;
-        if is_named && self.raw(&reason)?.is_some() {
+        let pruned_names = match self.named(erasure, key, &leaf, &mut cost_bytes)? {
+            Named::No => return Ok((Vec::new(), cost_bytes)),
+            Named::ByLeafOrRecord => None,
+            Named::ByPrunedNames(key) => Some(key),
+        };
+        let mut rows = Vec::new();
+        let reason = LEAF_REASON.prefix(self.keys, Global).bytes(suffix(key));
+        if self.raw(&reason)?.is_some() {
             rows.push(reason);
         }
-        rows.extend(pruned);
+        rows.extend(pruned_names);
         Ok((rows, cost_bytes))
     }
 
-    /// Returns whether a leaf or its record named the subject, and the key of its pruned names if the subject is among them.
-    /// Adds the size of what it reads to `cost_bytes`: a record can be far larger than its leaf.
-    fn names_in_leaf(
-        &self,
-        erasure: &Erasure,
-        key: &[u8],
-        leaf: &[u8],
-        cost_bytes: &mut usize,
-    ) -> Result<(bool, Option<Key>), StoreError> {
-        let is_shown = memmem::find(leaf, erasure.stand_in().to_string().as_bytes()).is_some();
+    /// Adds the size of what it reads to `cost_bytes`, because a record can be far larger than its leaf.
+    fn named(&self, erasure: &Erasure, key: &[u8], leaf: &[u8], cost_bytes: &mut usize) -> Result<Named, StoreError> {
+        let is_in_leaf = contains(leaf, erasure.stand_in().to_string().as_bytes());
         if erasure.version() < since::DECLARED_ERASURE {
-            return Ok((is_shown, None));
+            return Ok(Named::from_match(is_in_leaf));
         }
         let revision = Revision(Leaf::from_bytes(leaf).map_err(|_| StoreError::malformed(key))?.revision);
-        let record = CHANGE.key(self.keys, Global, revision);
-        let Some(stored) = self.raw(&record)? else {
-            let pruned = self.get(&PRUNED_NAMES, Global, revision)?;
-            *cost_bytes += pruned.as_ref().map_or(0, |names| size_of_val(names.digests.as_slice()));
-            let pruned = pruned.filter(|names| names.has(erasure.subject()));
-            return Ok((is_shown || pruned.is_some(), pruned.map(|_| PRUNED_NAMES.key(self.keys, Global, revision))));
-        };
-        let name = erasure.subject().key.as_str().as_bytes();
-        let replaced = PREVIOUS.key(self.keys, Global, revision);
-        let previous = self.raw(&replaced)?;
-        *cost_bytes += stored.len() + previous.as_ref().map_or(0, |previous| previous.len());
-        if let Some(previous) = previous.filter(|previous| memmem::find(previous, name).is_some())
-            && erasure.of(&decode::<Previous>(replaced.as_bytes(), &previous)?).is_some()
-        {
-            return Ok((true, None));
+        let record_key = CHANGE.key(self.keys, Global, revision);
+        if let Some(record) = self.raw(&record_key)? {
+            *cost_bytes += record.len();
+            // The cost decides where a step of the erasure ends, so this read counts even if the leaf has the name.
+            let is_in_previous = self.is_in_previous(erasure, revision, cost_bytes)?;
+            let is_named = is_in_leaf || is_in_previous || self.loses_reason(erasure, leaf, &record_key, &record)?;
+            return Ok(Named::from_match(is_named));
         }
-        // Few records have the name or a cleared salt, and the others need not be decoded.
-        let has = |bytes: &[u8]| memmem::find(&stored, bytes).is_some();
-        if is_shown || !(has(&Salt::default()) || has(name) || may_have_decisions(leaf)) {
-            return Ok((is_shown, None));
+        if let Some(names) = self.get(&PRUNED_NAMES, Global, revision)? {
+            *cost_bytes += size_of_val(names.digests.as_slice());
+            if names.has(erasure.subject()) {
+                return Ok(Named::ByPrunedNames(PRUNED_NAMES.key(self.keys, Global, revision)));
+            }
         }
-        let change: Change = decode(record.as_bytes(), &stored)?;
+        Ok(Named::from_match(is_in_leaf))
+    }
+
+    /// Returns whether the value that a change replaced names the subject.
+    fn is_in_previous(
+        &self,
+        erasure: &Erasure,
+        revision: Revision,
+        cost_bytes: &mut usize,
+    ) -> Result<bool, StoreError> {
+        let key = PREVIOUS.key(self.keys, Global, revision);
+        let Some(previous) = self.raw(&key)? else { return Ok(false) };
+        *cost_bytes += previous.len();
+        if !contains(&previous, erasure.subject().key.as_str().as_bytes()) {
+            return Ok(false);
+        }
+        Ok(erasure.of(&decode::<Previous>(key.as_bytes(), &previous)?).is_some())
+    }
+
+    /// Returns whether a change record has no reason after this erasure.
+    fn loses_reason(&self, erasure: &Erasure, leaf: &[u8], key: &Key, record: &[u8]) -> Result<bool, StoreError> {
+        // Decoding is slow, and these tests rule out most records. An earlier erasure has cleared the salt.
+        let may_be_erased = contains(record, &Salt::default());
+        let may_name_subject = contains(record, erasure.subject().key.as_str().as_bytes()) || may_have_decisions(leaf);
+        if !may_be_erased && !may_name_subject {
+            return Ok(false);
+        }
+        let change: Change = decode(key.as_bytes(), record)?;
         let change = self.erased_change(erasure, &change)?.unwrap_or(change);
         // The record of an erasure never has its reason, which its leaf keeps.
-        Ok((change.reason.is_none() && !matches!(change.command, Command::EraseSubject(_)), None))
+        Ok(change.reason.is_none() && !matches!(change.command, Command::EraseSubject(_)))
     }
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    memmem::find(bytes, part).is_some()
 }
 
 /// Deletes a reason if it contains the name, or belongs to a record that named the subject.
 pub(super) fn erase_reason(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    let Row { reads, erasure, .. } = row;
     let (_, reason): (Salt, String) = decode(row.key, row.value)?;
-    let key = LEAF.prefix(row.reads.keys, Global).bytes(suffix(row.key));
-    let is_declared = row.erasure.version() >= since::DECLARED_ERASURE;
-    let goes = row.erasure.in_text(&reason).is_some()
-        || (is_declared && row.erasure.is_mentioned(&reason))
-        || match row.reads.read::<Vec<u8>>(&key)? {
-            Some(leaf) => row.reads.names_in_leaf(row.erasure, key.as_bytes(), &leaf, &mut 0)?.0,
-            None => false,
-        };
-    Ok(if goes { ErasureAction::Goes } else { ErasureAction::Stays })
+    if erasure.in_text(&reason).is_some() {
+        return Ok(ErasureAction::Goes);
+    }
+    if erasure.version() >= since::DECLARED_ERASURE && erasure.is_mentioned(&reason) {
+        return Ok(ErasureAction::Goes);
+    }
+    let key = LEAF.prefix(reads.keys, Global).bytes(suffix(row.key));
+    let Some(leaf) = reads.read::<Vec<u8>>(&key)? else { return Ok(ErasureAction::Stays) };
+    Ok(match reads.named(erasure, key.as_bytes(), &leaf, &mut 0)? {
+        Named::No => ErasureAction::Stays,
+        Named::ByLeafOrRecord | Named::ByPrunedNames(_) => ErasureAction::Goes,
+    })
 }
 
 pub(super) fn erase_pruned_names(row: &Row<'_>) -> Result<ErasureAction, StoreError> {

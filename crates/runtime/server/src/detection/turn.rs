@@ -1,4 +1,7 @@
 //! Runs `self-expansion` over the next changes of one tenant, on a blocking thread.
+//!
+//! Judging one change can take long, and would delay every other tenant's alerts. So tenants take turns, and a turn ends after
+//! [`LENGTH`]. A change that cannot be judged is counted, so that its loss is reported.
 
 use std::time::Duration;
 
@@ -19,17 +22,41 @@ pub(super) struct Turn {
     pub(super) reached: Revision,
     /// The changes that expanded their authors' access.
     pub(super) found: Vec<(Revision, Vec<Gain>)>,
+    /// Whether the turn ran out of time.
     pub(super) was_slow: bool,
+    /// The changes that could not be judged, because an erasure has altered their records.
     pub(super) erased: u64,
+    /// Those whose history is gone: it has expired, or stayed in another shard.
     pub(super) expired: u64,
+    /// Those that could not be read or evaluated.
     pub(super) unreadable: u64,
     started: Instant,
 }
 
-/// Returns whether a tenant has left this shard or moved to it. Changes from before that cannot be judged here, and count as lost.
-/// Those of a tenant that was only deleted need no alerts.
+/// Returns whether a tenant has left this shard or moved to it.
 pub(super) fn has_moved(node: &Node, tenant: &TenantId) -> bool {
     node.shards().has_left(tenant) || node.shards().arrived_at(tenant).is_some()
+}
+
+/// The revisions up to which a tenant's changes are not judged.
+struct Limits {
+    /// These changes need no alerts, because their tenant was deleted.
+    skipped_upto: Revision,
+    /// These need alerts, but this replica no longer has the state before them.
+    lost_upto: Revision,
+}
+
+impl Limits {
+    fn of(node: &Node, tenant: &TenantId) -> Self {
+        // A name can be used again, and the changes before the present tenant's creation belong to an earlier one.
+        let earlier_upto = match node.reads().tenant_created(tenant) {
+            Some(created) => Revision(created.0.saturating_sub(1)),
+            None => Revision(u64::MAX),
+        };
+        // A tenant that has moved looks deleted here, but it lives on, so its changes count as lost.
+        let skipped_upto = if has_moved(node, tenant) { Revision(0) } else { earlier_upto };
+        Self { skipped_upto, lost_upto: earlier_upto.max(node.history_floor()) }
+    }
 }
 
 impl Turn {
@@ -44,31 +71,28 @@ impl Turn {
             unreadable: 0,
             started: Instant::now(),
         };
-        // The last revision before the present tenant of this name. If there is none, that is every revision.
-        let before_tenant = match node.reads().tenant_created(&turn.key.tenant) {
-            Some(created) => Revision(created.0.saturating_sub(1)),
-            None => Revision(u64::MAX),
-        };
-        let needs_no_alerts = if has_moved(node, &turn.key.tenant) { Revision(0) } else { before_tenant };
-        let cannot_be_judged = before_tenant.max(node.history_floor());
+        let limits = Limits::of(node, &turn.key.tenant);
         for span in spans {
             // A span has three parts, any of which may be empty: it is skipped, then lost, then judged.
-            let skipped_upto = needs_no_alerts.clamp(span.after, span.upto);
-            let lost_upto = cannot_be_judged.clamp(skipped_upto, span.upto);
+            let skipped_upto = limits.skipped_upto.clamp(span.after, span.upto);
+            let lost_upto = limits.lost_upto.clamp(skipped_upto, span.upto);
             turn.expired += lost_upto.0 - skipped_upto.0;
             turn.reached = lost_upto;
-            while turn.reached < span.upto && !turn.was_slow {
-                if let Some(change) = span.cached.upgrade() {
-                    turn.judge(node, &change);
-                } else {
-                    turn.judge_stored(node, span.upto);
-                }
-            }
+            turn.judge_rest(node, span);
             if turn.was_slow {
                 break;
             }
         }
         turn
+    }
+
+    fn judge_rest(&mut self, node: &Node, span: &Span) {
+        while self.reached < span.upto && !self.was_slow {
+            match span.cached.upgrade() {
+                Some(change) => self.judge(node, &change),
+                None => self.judge_stored(node, span.upto),
+            }
+        }
     }
 
     fn judge_stored(&mut self, node: &Node, upto: Revision) {
