@@ -1,6 +1,7 @@
 //! An in-memory [`State`](crate::State) built on ordered maps. Tests and simulations run on it, and it is the reference
 //! for other implementations.
 
+mod due;
 mod idp;
 mod reads;
 mod shards;

@@ -42,50 +42,48 @@ fn index(resident: &Resident) -> &TenantIndex {
     resident.tenant(&tenant()).unwrap()
 }
 
-impl TestRng {
-    fn subject(&mut self) -> String {
-        match self.below(8) {
-            0..3 => format!("user:u{}", self.below(3)),
-            3..7 => format!("group:g{}#member", self.below(4)),
-            _ => "user:*".to_owned(),
-        }
+fn random_subject(rng: &mut TestRng) -> String {
+    match rng.below(8) {
+        0..3 => format!("user:u{}", rng.below(3)),
+        3..7 => format!("group:g{}#member", rng.below(4)),
+        _ => "user:*".to_owned(),
     }
+}
 
-    fn relationship(&mut self) -> Relationship {
-        let text = match self.below(4) {
-            0 => format!("document:d{}#parent@folder:f{}", self.below(3), self.below(3)),
-            1 => format!("folder:f{}#parent@folder:f{}", self.below(3), self.below(3)),
-            _ => format!("group:g{}#member@{}", self.below(4), self.subject()),
-        };
-        text.parse().unwrap()
-    }
+fn random_relationship(rng: &mut TestRng) -> Relationship {
+    let text = match rng.below(4) {
+        0 => format!("document:d{}#parent@folder:f{}", rng.below(3), rng.below(3)),
+        1 => format!("folder:f{}#parent@folder:f{}", rng.below(3), rng.below(3)),
+        _ => format!("group:g{}#member@{}", rng.below(4), random_subject(rng)),
+    };
+    text.parse().unwrap()
+}
 
-    fn grant(&mut self) -> Grant {
-        let scope = [format!("document:d{}", self.below(3)), format!("folder:f{}", self.below(3))];
-        let end = [None, None, Some(NOW.plus_ms(10_000)), Some(NOW.plus_ms(100))][self.below(4)];
-        let states = [GrantState::Active, GrantState::Active, GrantState::Scheduled, GrantState::Ended { at: NOW }];
-        let words = [
-            format!("grant{}", self.below(12)),
-            self.subject(),
-            format!("r{}", self.below(5)),
-            scope[self.below(2)].clone(),
-        ];
-        script::grant(words.each_ref().map(String::as_str), end, states[self.below(4)].clone()).unwrap()
-    }
+fn random_grant(rng: &mut TestRng) -> Grant {
+    let scope = [format!("document:d{}", rng.below(3)), format!("folder:f{}", rng.below(3))];
+    let end = [None, None, Some(NOW.plus_ms(10_000)), Some(NOW.plus_ms(100))][rng.below(4)];
+    let states = [GrantState::Active, GrantState::Active, GrantState::Scheduled, GrantState::Ended { at: NOW }];
+    let words = [
+        format!("grant{}", rng.below(12)),
+        random_subject(rng),
+        format!("r{}", rng.below(5)),
+        scope[rng.below(2)].clone(),
+    ];
+    script::grant(words.each_ref().map(String::as_str), end, states[rng.below(4)].clone()).unwrap()
+}
 
-    /// Returns a role that inherits only existing roles with smaller numbers, so that there is no cycle.
-    fn role(&mut self, known: &BTreeMap<RoleId, Role>) -> Role {
-        let number = self.below(5);
-        let patterns = ["document#view", "document#edit", "folder#view", "folder#*", "document#*"];
-        let mut words: Vec<String> = (0..self.below(3)).map(|_| patterns[self.below(5)].to_owned()).collect();
-        words.push("inherits".to_owned());
-        words.extend((0..number).map(|lower| format!("r{lower}")).filter(|lower| {
-            let exists = known.contains_key(&lower.parse::<RoleId>().unwrap());
-            exists && self.below(2) == 0
-        }));
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        script::role(&format!("r{number}"), &words).unwrap()
-    }
+/// Returns a role that inherits only existing roles with smaller numbers, so that there is no cycle.
+fn random_role(rng: &mut TestRng, known: &BTreeMap<RoleId, Role>) -> Role {
+    let number = rng.below(5);
+    let patterns = ["document#view", "document#edit", "folder#view", "folder#*", "document#*"];
+    let mut words: Vec<String> = (0..rng.below(3)).map(|_| patterns[rng.below(5)].to_owned()).collect();
+    words.push("inherits".to_owned());
+    words.extend((0..number).map(|lower| format!("r{lower}")).filter(|lower| {
+        let exists = known.contains_key(&lower.parse::<RoleId>().unwrap());
+        exists && rng.below(2) == 0
+    }));
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    script::role(&format!("r{number}"), &words).unwrap()
 }
 
 /// The reference model.
@@ -119,22 +117,22 @@ fn mutate(resident: &mut Resident, facts: &mut Facts, rng: &mut TestRng) {
     let tenant = tenant();
     match rng.below(10) {
         0..3 => {
-            let relationship = rng.relationship();
+            let relationship = random_relationship(rng);
             resident.put_tuple(&tenant, &relationship.clone().into());
             facts.relationships.insert(relationship);
         }
         3..5 => {
-            let relationship = rng.relationship();
+            let relationship = random_relationship(rng);
             resident.delete_relationship(&tenant, &relationship);
             facts.relationships.remove(&relationship);
         }
         5..8 => {
-            let grant = rng.grant();
+            let grant = random_grant(rng);
             resident.put_grant(&tenant, &grant);
             facts.grants.insert(grant.id.clone(), grant);
         }
         8 => {
-            let role = rng.role(&facts.roles);
+            let role = random_role(rng, &facts.roles);
             resident.put_role(&tenant, &role);
             facts.roles.insert(role.id.clone(), role);
         }

@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::Guard;
 use portcullis_lease::Configuration;
-use portcullis_machine::command::{DueEnd, DueLock, DueRelationship, DueStart};
-use portcullis_machine::elevation::access_review::CompleteReview;
-use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess, ReviewOf};
+use portcullis_machine::command::{DueEnd, DueStart};
+use portcullis_machine::elevation::{self, Memberships, Preview, RequestAccess, ReviewOf};
 use portcullis_machine::membership::Graph;
-use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
+use portcullis_machine::{
+    Change, Due, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED,
+};
 use portcullis_model::{
     AccessRequest, Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision,
     Subject, TenantId, Timestamp, Trust,
@@ -120,22 +121,6 @@ impl View {
         let snapshot = self.snapshot.as_ref().expect("INVARIANT: a view with a spilled tenant has a database snapshot");
         Some(Stored::Spilled(Spilled { tenant, index, snapshot, past: self.past.as_ref().map(|(past, _)| past) }))
     }
-}
-
-/// The scheduled starts and expirations that are due.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Due {
-    /// Grants that may start.
-    pub starts: Vec<DueStart>,
-    /// Grants that must end.
-    pub ends: Vec<DueEnd>,
-    /// Relationships that must expire.
-    pub relationships: Vec<DueRelationship>,
-    /// Access requests that have expired.
-    pub requests: Vec<DueRequest>,
-    pub access_reviews: Vec<CompleteReview>,
-    /// Locks that may end.
-    pub locks: Vec<DueLock>,
 }
 
 #[derive(Clone)]

@@ -6,7 +6,6 @@ mod audit_pruning;
 mod audit_records;
 mod batches;
 mod changes;
-mod commands;
 mod costs;
 mod differential;
 mod erasures;
@@ -40,7 +39,8 @@ use std::path::Path;
 
 use portcullis_eval::{self as eval, Bounds, Budget, Outcome, Query, check};
 use portcullis_machine::command::{CreateTenant, DeleteTenant, Initialise, Update, WriteRelationships};
-use portcullis_machine::{Applied, Command, Envelope, Stamp};
+use portcullis_machine::generator::{ERROR_MS, NOW};
+use portcullis_machine::{Applied, Command, Envelope, Stamp, generator as commands};
 use portcullis_model::{
     Actor, Clock, ClusterId, GrantId, GroupId, NodeId, Object, PermissionName, Revision, RoleId, Subject, TenantId,
     Timestamp, Verified,
@@ -56,8 +56,6 @@ use super::{Key, Options, Store, Stored, Sum, View};
 use crate::log::LogId;
 use crate::resident::{IndexedSnapshot, TenantOverlay};
 
-const NOW: Timestamp = Timestamp(1_800_000_000_000);
-const ERROR_MS: u64 = 250;
 const KEYS: Keys = Keys { group: GroupId::FIRST };
 
 /// Creates a temporary store directory, in memory if possible.

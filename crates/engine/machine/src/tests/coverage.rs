@@ -13,7 +13,7 @@ pub(super) struct Coverage {
 
 impl Coverage {
     /// How many kinds of commands there are.
-    const KINDS: usize = 47;
+    const KINDS: usize = 52;
     /// The minimum share of both acceptances and refusals for each kind of command, in percent.
     const SHARE_MIN: u32 = 5;
 

@@ -10,13 +10,14 @@ use portcullis_schema::Schema;
 use proptest::prelude::*;
 
 use super::coverage::Coverage;
-use super::histories::{SCOPES, TENANTS, history, runner, walk};
+use super::histories::{history, runner, walk};
 use crate::command::check_tuple;
+use crate::generator::{SCOPES, TENANTS};
 use crate::memory::Memory;
 use crate::{Effect, State, since};
 
 const CASES: u32 = 200;
-const WHO: [&str; 3] = ["user:u0", "user:u1", "user:u2"];
+const WHO: [&str; 3] = ["user:a", "user:ab", "user:other"];
 
 /// Subject, object and permission triples.
 type Held = BTreeSet<(Subject, Object, PermissionPattern)>;
@@ -25,7 +26,7 @@ type Held = BTreeSet<(Subject, Object, PermissionPattern)>;
 fn every_loss_of_access_is_recorded() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
-        walk(&history, |moment| {
+        walk(history, |moment| {
             if moment.envelope.version < since::HOLDINGS {
                 return Ok(());
             }

@@ -6,8 +6,9 @@ use portcullis_model::{Grant, GrantFilter, GrantId, GrantState, Relationship, Re
 use proptest::prelude::*;
 
 use super::coverage::Coverage;
-use super::histories::{GRANTS, Moment, ROLES, TENANTS, history, runner, walk};
+use super::histories::{Moment, history, runner, walk};
 use crate::envelope::Head;
+use crate::generator::{GRANTS, ROLES, TENANTS};
 use crate::memory::Memory;
 use crate::script::Machine;
 use crate::{Command, Effect, Outcome, Refusal, State, WebhookEffect};
@@ -19,7 +20,7 @@ fn two_machines_agree() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         let (mut other, mut revision) = (Memory::default(), Revision(0));
-        let state = walk(&history, |moment| {
+        let state = walk(history, |moment| {
             revision = Revision(revision.0 + 1);
             let again = Machine::apply(&mut other, revision, moment.envelope.clone()).unwrap();
             prop_assert_eq!(&again, moment.applied);
@@ -39,7 +40,7 @@ fn change_records_contain_all_effects() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         let mut copy = Memory::default();
-        let state = walk(&history, |moment| {
+        let state = walk(history, |moment| {
             let Moment { before, envelope, applied, after } = moment;
             let change = &applied.change;
             prop_assert!(before.last_stamp().unwrap() <= change.at);
@@ -170,7 +171,7 @@ fn grants_that_ended_never_come_back() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         let mut over: BTreeMap<(TenantId, GrantId), Grant> = BTreeMap::new();
-        walk(&history, |moment| {
+        walk(history, |moment| {
             for effect in &moment.applied.change.effects {
                 match effect {
                     // A grant with the same id in a recreated tenant is a different grant.
@@ -247,7 +248,7 @@ fn names_grants<'a>(moment: &Moment<'a>) -> BTreeSet<(&'a TenantId, &'a GrantId)
 fn revocation_by_filter_leaves_no_live_grant_that_matches() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
-        walk(&history, |moment| {
+        walk(history, |moment| {
             let Command::RevokeByFilter(command) = &moment.envelope.command else { return Ok(()) };
             let (Ok(Outcome::Grants(revoked)), None) = (&moment.applied.result, moment.applied.change.repeats) else {
                 return Ok(());
@@ -285,7 +286,7 @@ fn calls_with_a_key_are_applied_once() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         let mut calls = BTreeMap::new();
-        walk(&history, |moment| {
+        walk(history, |moment| {
             let Moment { envelope, applied, after, .. } = moment;
             let change = &applied.change;
             if let Some(idempotency) = &envelope.idempotency {
@@ -331,7 +332,7 @@ fn calls_with_a_key_are_applied_once() {
 fn states_have_referential_integrity() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
-        walk(&history, |moment| {
+        walk(history, |moment| {
             coverage.count_verdict(moment);
             let tenants: BTreeSet<TenantId> = TENANTS.iter().map(|tenant| tenant.parse().unwrap()).collect();
             for tenant in &tenants {

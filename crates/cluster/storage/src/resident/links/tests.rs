@@ -20,12 +20,10 @@ struct Plain {
     rows: BTreeMap<(bool, NodeKey), BTreeMap<NodeKey, bool>>,
 }
 
-impl TestRng {
-    fn node(&mut self, objects: usize) -> NodeKey {
-        let object = self.below(objects);
-        let relation = RelationKey(RELATIONS_OF_NODES[self.below(8).saturating_sub(3)]);
-        NodeKey { relation, object: ObjectKey(u32::try_from(object).unwrap()) }
-    }
+fn random_node(rng: &mut TestRng, objects: usize) -> NodeKey {
+    let object = rng.below(objects);
+    let relation = RelationKey(RELATIONS_OF_NODES[rng.below(8).saturating_sub(3)]);
+    NodeKey { relation, object: ObjectKey(u32::try_from(object).unwrap()) }
 }
 
 fn random_step(links: &mut Links, plain: &mut Plain, rng: &mut TestRng) {
@@ -37,7 +35,7 @@ fn random_step(links: &mut Links, plain: &mut Plain, rng: &mut TestRng) {
     let side = [Side::Up, Side::Down][rng.below(2)];
     // Half of all rows belong to the same two objects, so that some lists are long.
     let objects = if rng.below(2) == 0 { 2 } else { plain.types.len() };
-    let (node, other) = (rng.node(objects), rng.node(OBJECTS_MAX));
+    let (node, other) = (random_node(rng, objects), random_node(rng, OBJECTS_MAX));
     let key = (side == Side::Up, node);
     let rows = plain.rows.entry(key).or_default();
     // Lists grow, and from time to time one is emptied.

@@ -1,12 +1,12 @@
 //! Differential test that applies the same commands to the store and to the in-memory reference state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use portcullis_eval::memory::{Fact, Memory as Plain};
 use portcullis_machine::command::check_tuple;
 use portcullis_machine::memory::Memory;
 use portcullis_machine::{State, apply};
-use portcullis_model::{GrantFilter, GrantState, LockId, Relationship, TupleFilter};
+use portcullis_model::{GrantFilter, Relationship, TupleFilter};
 
 use super::commands::*;
 use super::*;
@@ -169,38 +169,17 @@ fn compare_view(view: &View, state: &Memory) {
     }
 }
 
-/// Computes the due items by scanning every grant and lock.
-fn due(
-    state: &Memory,
-    start_by: Timestamp,
-    end_by: Timestamp,
-) -> (BTreeSet<GrantKey>, BTreeSet<GrantKey>, BTreeSet<(TenantId, LockId)>) {
-    let (mut starts, mut ends, mut unlocks) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for tenant in TENANTS.map(tenant) {
-        let locks = state.locks(&tenant).unwrap();
-        let ended = locks.iter().filter(|lock| lock.end.is_some_and(|end| end <= start_by));
-        unlocks.extend(ended.map(|lock| (tenant.clone(), lock.id.clone())));
-        for grant in state.live_grants(&tenant, &GrantFilter::default(), ALL).unwrap() {
-            let key = (tenant.clone(), grant.id.clone());
-            if grant.state == GrantState::Scheduled && grant.window.start.is_some_and(|start| start <= start_by) {
-                starts.insert(key.clone());
-            }
-            if grant.window.end.is_some_and(|end| end <= end_by) {
-                ends.insert(key);
-            }
-        }
-    }
-    (starts, ends, unlocks)
-}
-
-type GrantKey = (TenantId, GrantId);
-
+/// The orders differ, so it compares sorted lists.
 fn compare_due(found: &Due, state: &Memory, start_by: Timestamp, end_by: Timestamp) {
-    let starts: BTreeSet<GrantKey> = found.starts.iter().map(|due| (due.tenant.clone(), due.id.clone())).collect();
-    let ends: BTreeSet<GrantKey> = found.ends.iter().map(|due| (due.tenant.clone(), due.id.clone())).collect();
-    let unlocks: BTreeSet<_> = found.locks.iter().map(|due| (due.tenant.clone(), due.id.clone())).collect();
-    assert_eq!((starts.len(), ends.len()), (found.starts.len(), found.ends.len()), "each once");
-    assert_eq!((starts, ends, unlocks), due(state, start_by, end_by));
+    let sorted = |due: &Due| {
+        let mut items: Vec<String> = due.starts.iter().map(|one| format!("{one:?}")).collect();
+        items.extend(due.ends.iter().map(|one| format!("{one:?}")));
+        items.extend(due.locks.iter().map(|one| format!("{one:?}")));
+        items.extend(due.relationships.iter().map(|one| format!("{one:?}")));
+        items.sort();
+        items
+    };
+    assert_eq!(sorted(found), sorted(&state.due(start_by, end_by)));
 }
 
 /// The expected state of the store at a revision, however it got there.
@@ -278,7 +257,7 @@ fn lose_power(path: &Path, rng: &mut TestRng) {
 /// Set `STATE_SEED` to run other sequences.
 #[test]
 fn store_matches_the_in_memory_state() {
-    let mut drawn = [0; KINDS];
+    let mut drawn = [0; KINDS.len()];
     for seed in rng::seeds("STATE_SEED", SEEDS) {
         println!("replay with STATE_SEED={seed}");
         let one = sequence(seed);
@@ -287,7 +266,7 @@ fn store_matches_the_in_memory_state() {
     assert!(drawn.iter().all(|drawn| *drawn > 10), "some commands were hardly drawn: {drawn:?}");
 }
 
-fn sequence(seed: u64) -> [u32; KINDS] {
+fn sequence(seed: u64) -> [u32; KINDS.len()] {
     let mut commands = Commands::new(seed);
     let mut rng = TestRng(seed ^ 0xffff);
     let (mut memory, mut bench) = (Memory::default(), Bench::empty());

@@ -46,8 +46,8 @@ impl Moving {
         for _ in 0..count {
             let due = self.source.store.reader().due(self.commands.now, self.commands.now, 10).unwrap();
             let next = self.commands.next(&due);
-            // The leader does not compact history during a move.
-            if !matches!(next.command, Command::CompactHistory(_)) {
+            // The leader does not compact history during a move. Webhooks are not copied: the node puts them in `TakeOver`.
+            if !matches!(next.command, Command::CompactHistory(_) | Command::CreateWebhook(_)) {
                 self.source.apply(Envelope { version: VERSION_SUPPORTED, ..next });
             }
         }

@@ -9,7 +9,7 @@ use crate::rng;
 use crate::state::Due;
 
 /// The number of command sequences, each with its own seed.
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 12;
 const ROUNDS: usize = 120;
 /// The maximum number of commands pending at a time.
 const PENDING_MAX: usize = 8;

@@ -1,15 +1,15 @@
 //! Turns the commands for one tenant into those of an OpenFGA store.
 
-use portcullis_machine::command::{CreateStore, CreateTenant, WriteAssertions, WriteModel, WriteSchema, WriteTuples};
-use portcullis_machine::{Command, Envelope, VERSION_SUPPORTED};
 use portcullis_model::Ulid;
 
-use super::SCHEMAS;
-use crate::rng::TestRng;
+use super::{SCHEMAS, TestRng};
+use crate::command::{CreateStore, CreateTenant, WriteAssertions, WriteModel, WriteSchema, WriteTuples};
+use crate::{Command, Envelope, VERSION_SUPPORTED};
 
 const STORE: &str = "t";
 /// The number of IDs that models can have.
 const MODELS: usize = 6;
+const INVALID: &str = "definition group { relation member: nobody }";
 /// A model that computes `member` too, and ignores many relationships that the others allow.
 const NARROW: &str = "caveat c(k int) { k == 1 } definition user {}
     definition group { relation member__direct: user | user with c relation lead: user permission member = member__direct + lead }
@@ -17,9 +17,10 @@ const NARROW: &str = "caveat c(k int) { k == 1 } definition user {}
     definition document { relation parent: folder permission view = parent->view permission edit = nil permission burn = nil }";
 
 /// Has its own random numbers, so that a seed draws the same commands with and without a store.
-pub(in crate::state::tests) struct Stores(pub(super) TestRng);
+pub struct Stores(pub(super) TestRng);
 
 impl Stores {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a store takes every other command as it is")]
     pub(super) fn convert(&mut self, envelope: Envelope) -> Envelope {
         let command = match envelope.command {
             Command::CreateTenant(tenant) if tenant.id.as_str() == STORE => create(tenant),
@@ -41,7 +42,8 @@ impl Stores {
     }
 
     fn write_model(&mut self) -> Command {
-        let text = format!("use openfga {}", self.0.one_of(&[SCHEMAS[0], SCHEMAS[1], NARROW]));
+        let text = if self.0.below(10) == 0 { INVALID } else { self.0.one_of(&[SCHEMAS[0], SCHEMAS[1], NARROW]) };
+        let text = format!("use openfga {text}");
         Command::WriteModel(WriteModel { id: self.id(), schema: WriteSchema { text }, definition: "{}".to_owned() })
     }
 
@@ -50,14 +52,14 @@ impl Stores {
     }
 }
 
-pub(in crate::state::tests) fn create(tenant: CreateTenant) -> Command {
+pub fn create(tenant: CreateTenant) -> Command {
     Command::CreateStore(CreateStore { tenant, name: "n".to_owned() })
 }
 
-pub(in crate::state::tests) fn model_id(number: usize) -> Ulid {
+pub fn model_id(number: usize) -> Ulid {
     format!("{number:026}").parse().unwrap()
 }
 
-pub(in crate::state::tests) fn model_ids() -> impl Iterator<Item = Ulid> {
+pub fn model_ids() -> impl Iterator<Item = Ulid> {
     (0..MODELS).map(model_id)
 }
