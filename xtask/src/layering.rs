@@ -1,7 +1,8 @@
 //! `layering`: checks the dependencies between crates.
 
 mod graph;
-mod sources;
+
+use std::path::Path;
 
 use anyhow::Result;
 use cargo_metadata::{DependencyKind, Metadata};
@@ -49,27 +50,12 @@ const PURE: &[&str] = &[
     "portcullis-scim",
 ];
 
-/// Crates that are pure except for the listed files. Their dependencies are not checked, because cryptography and TLS
-/// libraries pull in impure crates.
-const PARTLY_PURE: &[(&str, &[&str])] = &[
-    ("portcullis-identity", &["src/jwt/fetch.rs", "src/jwt/agent.rs", "src/jwt/sign_in.rs"]),
-    ("portcullis-webhook", &["src/send.rs"]),
-    ("portcullis-audit", &[]),
-    (
-        "portcullis-decisions",
-        &[
-            "src/folder.rs",
-            "src/segment.rs",
-            "src/log.rs",
-            "src/writer.rs",
-            "src/queue.rs",
-            "src/erasures.rs",
-            "src/summary.rs",
-            "src/query/outline.rs",
-            "src/query/scan.rs",
-        ],
-    ),
-];
+/// Crates that are pure except for the files that expect Clippy's findings. Their dependencies are not checked, because cryptography
+/// and TLS libraries pull in impure crates.
+const PARTLY_PURE: &[&str] = &["portcullis-identity", "portcullis-webhook", "portcullis-audit", "portcullis-decisions"];
+
+/// The settings with which Clippy refuses clocks, files, sockets, threads and the environment.
+const PURE_SETTINGS: &str = "crates/engine/clippy.toml";
 
 /// Crates that a pure crate must not depend on, even transitively: runtimes, storage engines, randomness, clocks and
 /// operating system interfaces. A trailing `*` matches any suffix.
@@ -137,17 +123,31 @@ const OWNERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Checks the dependency graph and the sources of the pure crates.
+/// Checks the dependency graph, and that Clippy checks the sources of the pure crates.
 pub(crate) fn check(metadata: &Metadata, tree: &Tree) -> Result<Vec<Finding>> {
     let graph = Graph::of(metadata)?;
     let mut findings = edges(&graph);
     findings.extend(denied(&graph, DENIED));
     findings.extend(owners(&graph, OWNERS));
     findings.extend(purity(&graph, PURE, IMPURE));
-    findings.extend(sources::check(tree, PURE, PARTLY_PURE));
+    findings.extend(unlinted(tree, &[PURE, PARTLY_PURE].concat()));
     findings.sort();
     findings.dedup();
     Ok(findings)
+}
+
+/// Finds the pure crates whose nearest `clippy.toml` differs from [`PURE_SETTINGS`].
+fn unlinted(tree: &Tree, pure: &[&str]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (folder, manifest) in tree.packages() {
+        let is_pure = pure.iter().any(|name| manifest.contains(&format!("name = \"{name}\"")));
+        let nearest = Path::new(folder).ancestors().find_map(|above| tree.text(above.join("clippy.toml").to_str()?));
+        if is_pure && nearest != tree.text(PURE_SETTINGS) {
+            let remedy = format!("a pure crate needs this file as a symbolic link to `{PURE_SETTINGS}`");
+            findings.push(Finding::file(&format!("{folder}/clippy.toml"), remedy));
+        }
+    }
+    findings
 }
 
 /// Checks dependencies between workspace crates. Dev-dependencies are exempt, because they affect only tests.
@@ -302,11 +302,11 @@ mod tests {
     #[test]
     fn the_tables_name_existing_crates() {
         let graph = Graph::of(&crate::workspace::metadata(&crate::workspace::root()).unwrap()).unwrap();
-        let tables = [OUTSIDERS, DENIED, PARTLY_PURE].concat();
-        for name in tables.iter().map(|(name, _)| name).chain(PURE) {
+        let tables = [OUTSIDERS, DENIED].concat();
+        for name in tables.iter().map(|(name, _)| name).chain(PURE).chain(PARTLY_PURE) {
             assert!(graph.members().any(|package| package.name == *name), "{name}");
         }
-        assert!(PARTLY_PURE.iter().all(|(name, _)| !PURE.contains(name)));
+        assert!(PARTLY_PURE.iter().all(|name| !PURE.contains(name)));
     }
 
     #[test]
@@ -338,5 +338,20 @@ mod tests {
             ("portcullis-storage", NORMAL, "rocksdb"),
         ];
         assert!(purity(&graph(&ways), PURE, IMPURE).is_empty());
+    }
+
+    #[test]
+    fn a_pure_crate_needs_the_pure_settings_of_clippy() {
+        let tree = Tree::of(&[
+            ("clippy.toml", "usual"),
+            (PURE_SETTINGS, "pure"),
+            ("crates/engine/eval/Cargo.toml", "[package]\nname = \"eval\"\n"),
+            ("crates/base/lease/Cargo.toml", "[package]\nname = \"lease\"\n"),
+            ("crates/base/lease/clippy.toml", "pure"),
+            ("crates/model/Cargo.toml", "[package]\nname = \"model\"\n"),
+            ("crates/client/Cargo.toml", "[package]\nname = \"client\"\n"),
+        ]);
+        let paths: Vec<String> = unlinted(&tree, &["eval", "lease", "model"]).into_iter().map(|it| it.path).collect();
+        assert_eq!(paths, ["crates/model/clippy.toml"]);
     }
 }

@@ -42,15 +42,6 @@ pub(crate) fn test_parts(bare: &str) -> Vec<Range<usize>> {
     parts
 }
 
-/// Blanks the parts of [`bare`] code that are compiled only for tests.
-pub(crate) fn without_tests(bare: &str) -> String {
-    let mut text = bare.to_owned();
-    for part in test_parts(bare) {
-        text.replace_range(part.clone(), &blank(&bare[part]));
-    }
-    text
-}
-
 /// Returns the offset of each whole-word occurrence of an identifier or path.
 pub(crate) fn find_words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.match_indices(word).map(|(at, _)| at).filter(move |at| {
@@ -207,8 +198,12 @@ mod tests {
     }
 
     #[test]
-    fn test_code_is_cut_out() {
-        let check = |source: &str| without_tests(&bare(source)).split_whitespace().collect::<Vec<_>>().join(" ");
+    fn test_code_is_found() {
+        let check = |source: &str| {
+            let parts = test_parts(source);
+            let outside = source.char_indices().filter(|(at, _)| !parts.iter().any(|part| part.contains(at)));
+            outside.map(|(_, letter)| letter).collect::<String>().split_whitespace().collect::<Vec<_>>().join(" ")
+        };
         assert_eq!(check("a\n#[cfg(test)]\nmod tests { fn f() { x } }\nb"), "a b");
         assert_eq!(check("a\n#[cfg(test)]\nmod tests;\nb"), "a b");
         assert_eq!(check("#[cfg(test)] mod t { #[cfg(test)] fn g() {} } b"), "b");

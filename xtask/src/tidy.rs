@@ -11,8 +11,6 @@ mod words;
 
 use crate::tree::{Finding, Tree};
 
-pub(crate) use modules::test_files;
-
 const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
     size::check,
     words::check,

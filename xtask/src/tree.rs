@@ -22,8 +22,8 @@ impl Tree {
         let mut tree = Self { files: BTreeMap::new(), others: Vec::new() };
         for path in &paths(root)? {
             let absolute = root.join(path);
-            // Git still lists files deleted since the last commit, and a symbolic link has no text of its own.
-            if !absolute.is_file() || absolute.is_symlink() {
+            // Git still lists files deleted since the last commit.
+            if !absolute.is_file() {
                 if absolute.exists() {
                     tree.others.push(path.clone());
                 }

@@ -10,7 +10,12 @@ pub use spicedb_grpc_tonic::v1;
 pub use to_model::*;
 
 /// The generated server traits and services.
-#[expect(clippy::pedantic, reason = "generated; the comments are in the published interface")]
+#[expect(
+    clippy::pedantic,
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    reason = "generated; the comments are in the published interface"
+)]
 pub mod server {
     include!(concat!(env!("OUT_DIR"), "/authzed.api.v1.PermissionsService.rs"));
     include!(concat!(env!("OUT_DIR"), "/authzed.api.v1.SchemaService.rs"));

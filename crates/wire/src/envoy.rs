@@ -7,7 +7,7 @@ use prost::bytes::Bytes;
 
 pub use generated::{authorization_client, authorization_server};
 
-#[expect(clippy::pedantic, reason = "generated")]
+#[expect(clippy::pedantic, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]
 mod generated {
     include!(concat!(env!("OUT_DIR"), "/envoy.service.auth.v3.Authorization.rs"));
 }

@@ -59,7 +59,7 @@ pub const FORWARDED_HEADER: &str = "portcullis-forwarded";
 pub const ANY_CLUSTER: &str = "any";
 
 /// The public API.
-#[expect(clippy::pedantic, reason = "generated")]
+#[expect(clippy::pedantic, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]
 pub mod v1 {
     tonic::include_proto!("portcullis.v1");
 }
@@ -83,7 +83,7 @@ macro_rules! message {
 }
 
 /// The internal protocol between nodes.
-#[expect(clippy::pedantic, reason = "generated")]
+#[expect(clippy::pedantic, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]
 pub mod peer {
     tonic::include_proto!("portcullis.peer.v1");
 }

@@ -9,7 +9,13 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor};
 
 /// The generated messages, server and client.
-#[expect(clippy::pedantic, missing_docs, reason = "generated; OpenFGA documents its API")]
+#[expect(
+    clippy::pedantic,
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    missing_docs,
+    reason = "generated; OpenFGA documents its API"
+)]
 pub mod v1 {
     tonic::include_proto!("openfga.v1");
 }

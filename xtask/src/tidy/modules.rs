@@ -37,7 +37,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 /// The files that are compiled for tests only.
-pub(crate) fn test_files(tree: &Tree) -> BTreeSet<String> {
+pub(super) fn test_files(tree: &Tree) -> BTreeSet<String> {
     let mut tests = BTreeSet::new();
     for (folder, manifest) in tree.packages() {
         let is_test = |root: &&str| ["/tests/", "/benches/"].iter().any(|part| root[folder.len()..].starts_with(part));

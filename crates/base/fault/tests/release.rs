@@ -1,5 +1,7 @@
 //! Checks that cargo refuses to compile a release build with mutants.
 
+#![expect(clippy::disallowed_types, reason = "tests need not be pure")]
+
 use std::process::{Command, Output};
 
 /// Compiles this crate in release mode with extra flags, in a separate target directory.

@@ -1,5 +1,7 @@
 //! Cases that the scripts and the random fixtures do not cover.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests need not be pure")]
+
 mod basis;
 mod depth;
 mod fixtures;

@@ -1,5 +1,7 @@
 //! Cases that scripts and random histories do not reach.
 
+#![expect(clippy::disallowed_methods, reason = "tests need not be pure")]
+
 mod callers;
 mod configuration;
 mod coverage;

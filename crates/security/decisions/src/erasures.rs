@@ -3,6 +3,8 @@
 //! Rewriting a segment would break its hash chain, so a query masks these names instead. The state keeps no trace of them, and this
 //! list keeps only digests, for no longer than the segments keep the names.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};

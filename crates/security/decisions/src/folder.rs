@@ -4,6 +4,8 @@
 //! sealed, the compressed file is renamed to the same name plus `.gz` and the plain file is removed. A segment
 //! therefore never has to be compressed all at once, and a reader always finds one of the two files.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};

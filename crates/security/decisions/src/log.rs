@@ -1,5 +1,7 @@
 //! The handle through which checks record decisions, and the queue to the writer thread.
 
+#![expect(clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::fmt;
 use std::io;
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
 //! The queue between checks and the writer thread, and the state that they share.
 
+#![expect(clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;

@@ -2,6 +2,8 @@
 //!
 //! A summary is only a cache, in a file beside its segment. It is outside the hash chain, and is computed again if it is missing.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};

@@ -2,6 +2,8 @@
 //!
 //! It polls the queue instead of blocking on it, because waking a blocked thread costs more than the rest of a check.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

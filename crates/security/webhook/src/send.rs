@@ -4,6 +4,8 @@
 //! rebinding. A configured proxy only tunnels to that address. Redirects are not followed, and only the response
 //! status and `Retry-After` are read. One timeout covers the whole exchange.
 
+#![expect(clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};

@@ -1,3 +1,4 @@
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests need not be pure")]
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};

@@ -1,5 +1,7 @@
 //! Describes one node's log from the summaries of its segments.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

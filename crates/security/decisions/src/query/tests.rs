@@ -1,3 +1,4 @@
+#![expect(clippy::disallowed_methods, reason = "tests need not be pure")]
 use std::collections::BTreeMap;
 use std::path::Path;
 

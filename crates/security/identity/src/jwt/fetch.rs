@@ -7,6 +7,8 @@
 //!
 //! Calls block, so they must run on a thread that is allowed to block.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -210,6 +212,7 @@ impl Version {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests need not be pure")]
 mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;

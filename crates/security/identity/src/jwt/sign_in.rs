@@ -3,6 +3,8 @@
 //! The result is an ID token that answers one [`Attempt`]. Its signature, times and subject are verified like those of any
 //! other token, on every request. Calls block, so they must run on a thread that is allowed to block.
 
+#![expect(clippy::disallowed_types, reason = "this file does the crate's input and output")]
+
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,5 +1,7 @@
 //! Fetching keys from a URL or a file.
 
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests need not be pure")]
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
