@@ -5,6 +5,7 @@ mod rehearsal;
 mod removals;
 mod reverted_root;
 mod sequences;
+mod serve_states;
 mod waiting_root;
 mod whole_cluster;
 

@@ -11,11 +11,11 @@ use crate::credentials::write;
 use crate::shards::joining::{delay, with_key};
 use crate::shards::{HOST, views};
 
-const WAITS: &str = "has yet to hear from these shards: eu";
+pub(super) const WAITS: &str = "has yet to hear from these shards: eu";
 
 impl Drill {
     /// Loses `eu` and the root, and restores the root. `shards` is the restore's flag for `eu`.
-    async fn wait_for_eu(&mut self, shards: &str) -> anyhow::Result<()> {
+    pub(super) async fn wait_for_eu(&mut self, shards: &str) -> anyhow::Result<()> {
         self.must("backup create DIR/eu.pcb --shard eu").await?;
         self.lose("eu")?;
         self.lose("root")?;
