@@ -95,6 +95,7 @@ async fn serve(
     let serving = Serving {
         authzed_key: settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned()),
         http_api_hosts: settings.http_api_host.value.clone(),
+        has_console: !settings.no_console.value,
         backups: backups::start(&settings, &config.data_dir)?,
         webhooks: webhooks.linking_to(console_url::get(&settings, &config, credentials.is_some()).as_deref()),
         credentials,

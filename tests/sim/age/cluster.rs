@@ -235,6 +235,7 @@ impl Cluster {
         let store = portcullis_backup::Store::open(&self.folder.path().join("backups").to_string_lossy())?;
         let schedule = BackupSchedule { store, every: DAY, keep: 2.try_into()?, archives: true };
         Ok(Serving {
+            has_console: true,
             authzed_key: None,
             credentials: None,
             callers: Callers::authenticated(&portcullis_sim::generator::trusted(&data_dir.with_extension("jwks"))?)?,

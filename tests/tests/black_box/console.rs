@@ -192,3 +192,18 @@ async fn a_session_has_the_rights_of_its_key_and_ends_with_them() -> anyhow::Res
     }
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_console_keeps_its_other_routes() -> anyhow::Result<()> {
+    for (flags, status) in [(&[][..], 200), (&["--no-console"][..], 404)] {
+        let cluster = Cluster::start_with(1, flags).await?;
+        let node = cluster.node(1);
+        let get = async |path: &str| crate::curl::send(&format!("http://{}{path}", node.http_address), &[], None).await;
+        assert_eq!(get("/ui/sign-in").await?.status, status, "{flags:?}");
+        for path in ["/status", "/metrics", "/.well-known/authzen-configuration"] {
+            assert_eq!(get(path).await?.status, 200, "{path} with {flags:?}");
+        }
+        cluster.finish()?;
+    }
+    Ok(())
+}

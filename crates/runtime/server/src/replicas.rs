@@ -144,9 +144,11 @@ impl Hosted {
         serving.signals.run_scanner(node, serving.credentials.clone());
         let service = service.with_router(self.this.clone());
         let key = serving.authzed_key.as_deref();
-        let console = crate::console::router(&service, watched.clone(), hosts.clone());
         let apis = require_own_cluster(node, portcullis_api_grpc::apis(&service, key));
-        let others = http::router(watched.clone()).merge(console);
+        let mut others = http::router(watched.clone());
+        if serving.has_console {
+            others = others.merge(crate::console::router(&service, watched.clone(), hosts.clone()));
+        }
         let handlers = Handlers {
             grpc: portcullis_api_grpc::add_to(health.clone(), &service, key).prepare(),
             inline: portcullis_api_grpc::inline_methods(&service, key),

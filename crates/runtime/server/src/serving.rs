@@ -25,6 +25,7 @@ pub struct Serving {
     pub source_connections: NonZeroUsize,
     /// The host names under which the HTTP listener serves the APIs.
     pub http_api_hosts: Vec<String>,
+    pub has_console: bool,
     pub backups: Backups,
     /// How long change records are kept once they are archived; `None` keeps them for ever.
     pub change_retention: Option<std::time::Duration>,

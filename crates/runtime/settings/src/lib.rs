@@ -93,6 +93,8 @@ settings! {
     /// Host name under which the HTTP APIs are served, besides `localhost` and IP addresses. Repeatable. By default, a node that
     /// authenticates callers accepts any name, and any other node serves these APIs only if it listens on loopback.
     http_api_host(value_name = "NAME"): Vec<String> => Vec<String> = host_names;
+    /// Serve no web console. The HTTP APIs, health checks and metrics stay.
+    no_console(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
     /// Address at which users open the console, such as `https://portcullis.example.com`, for the links in webhook events. It
     /// may have the path under which a proxy serves the console. By default, the leader's own HTTP listener.
     console_url(value_name = "URL"): String => Option<String> = console_url;
@@ -322,6 +324,9 @@ fn read_file(path: &Path) -> anyhow::Result<Flags> {
 
 /// A value that can be read from an environment variable.
 trait FromVariable: Sized {
+    /// Ends the error about an invalid value.
+    const REMEDY: &str = "";
+
     fn from_variable(text: &str) -> Option<Self>;
 }
 
@@ -335,7 +340,15 @@ macro_rules! from_variable_by_parsing {
     )+};
 }
 
-from_variable_by_parsing!(bool, f64, u32, u64, usize, NonZeroUsize, String, PathBuf, ClockSync, Secret);
+impl FromVariable for bool {
+    const REMEDY: &str = ": give `true` or `false`";
+
+    fn from_variable(text: &str) -> Option<Self> {
+        text.parse().ok()
+    }
+}
+
+from_variable_by_parsing!(f64, u32, u64, usize, NonZeroUsize, String, PathBuf, ClockSync, Secret);
 
 impl FromVariable for Vec<String> {
     fn from_variable(text: &str) -> Option<Self> {
@@ -354,7 +367,8 @@ fn resolve<G: FromVariable, V>(
     let (given, source) = match (flag, std::env::var(&variable), file) {
         (Some(flag), _, _) => (Some(flag), "flag"),
         (None, Ok(text), _) => {
-            let value = G::from_variable(&text).ok_or_else(|| anyhow!("{variable}: `{text}` is not a valid {name}"))?;
+            let value = G::from_variable(&text)
+                .ok_or_else(|| anyhow!("{variable}: `{text}` is not a valid {name}{}", G::REMEDY))?;
             (Some(value), "environment")
         }
         (None, Err(_), Some(file)) => (Some(file), "file"),
