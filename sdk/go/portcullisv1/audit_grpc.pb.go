@@ -41,7 +41,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Provides the tamper-evident audit log. Every command appends a leaf to an RFC 9162 Merkle tree. A client that keeps
-// one signed tree head can later verify that a leaf is in the tree and that the log is append-only.
+// one signed tree head can later verify that a leaf is in the tree and that no earlier leaf has changed. Only
+// `PruneAuditLog` deletes leaves.
 type AuditClient interface {
 	// Returns the signed size and root hash of the tree. Any node can serve it, and all nodes sign the same head.
 	GetTreeHead(ctx context.Context, in *GetTreeHeadRequest, opts ...grpc.CallOption) (*GetTreeHeadResponse, error)
@@ -280,7 +281,8 @@ func (c *auditClient) ListWitnessedHeads(ctx context.Context, in *ListWitnessedH
 // for forward compatibility.
 //
 // Provides the tamper-evident audit log. Every command appends a leaf to an RFC 9162 Merkle tree. A client that keeps
-// one signed tree head can later verify that a leaf is in the tree and that the log is append-only.
+// one signed tree head can later verify that a leaf is in the tree and that no earlier leaf has changed. Only
+// `PruneAuditLog` deletes leaves.
 type AuditServer interface {
 	// Returns the signed size and root hash of the tree. Any node can serve it, and all nodes sign the same head.
 	GetTreeHead(context.Context, *GetTreeHeadRequest) (*GetTreeHeadResponse, error)

@@ -45,7 +45,7 @@ type TenantsClient interface {
 	GetTenant(ctx context.Context, in *GetTenantRequest, opts ...grpc.CallOption) (*GetTenantResponse, error)
 	// Updates a tenant's quotas.
 	ConfigureTenant(ctx context.Context, in *ConfigureTenantRequest, opts ...grpc.CallOption) (*ConfigureTenantResponse, error)
-	// Deletes a tenant and all of its data except its change records.
+	// Deletes a tenant and all of its data. Its audit leaves, change records and recorded decisions stay.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
 	// Streams all of a tenant's data at one revision.
 	ExportTenant(ctx context.Context, in *ExportTenantRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportTenantResponse], error)
@@ -202,7 +202,7 @@ type TenantsServer interface {
 	GetTenant(context.Context, *GetTenantRequest) (*GetTenantResponse, error)
 	// Updates a tenant's quotas.
 	ConfigureTenant(context.Context, *ConfigureTenantRequest) (*ConfigureTenantResponse, error)
-	// Deletes a tenant and all of its data except its change records.
+	// Deletes a tenant and all of its data. Its audit leaves, change records and recorded decisions stay.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
 	// Streams all of a tenant's data at one revision.
 	ExportTenant(*ExportTenantRequest, grpc.ServerStreamingServer[ExportTenantResponse]) error

@@ -49,7 +49,7 @@ pub(crate) enum Command {
     },
     /// Change a tenant's quotas. Omitted quotas are unchanged, and `none` removes a limit.
     Quota(Box<Quota>),
-    /// Delete a tenant and all its data except its change records.
+    /// Delete a tenant and all its data. Its audit leaves, change records and recorded decisions stay.
     Delete {
         /// Tenant id.
         id: TenantId,
