@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use portcullis_fault::{Fault, Faults};
+use portcullis_sim::time::pass;
 
 use cluster::Cluster;
 use counts::{Counts, Unit};
@@ -23,6 +24,7 @@ use workload::Workload;
 
 const MONTHS: u32 = 12;
 const MONTH: Duration = Duration::from_hours(730);
+const DAY_OFFSET: Duration = Duration::from_millis(37);
 
 /// Ages a cluster by a simulated year, and checks that nothing grows by more than half after the second month.
 #[derive(Parser)]
@@ -78,8 +80,8 @@ async fn age(flags: &Flags, cluster: &Cluster) -> Result<(Counts, Counts)> {
     workload.run("once", &mut counts).await?;
     for month in 1..=MONTHS {
         counts = Counts::default();
-        for _ in 0..flags.days {
-            let day = Box::pin(run_day(flags, cluster, month, &mut workload, &mut counts));
+        for day in 0..flags.days {
+            let day = Box::pin(run_day(flags, cluster, (month, day), &mut workload, &mut counts));
             day.await.with_context(|| format!("in month {month}"))?;
         }
         cluster.count_restart(&mut counts)?;
@@ -102,12 +104,14 @@ async fn age(flags: &Flags, cluster: &Cluster) -> Result<(Counts, Counts)> {
 async fn run_day(
     flags: &Flags,
     cluster: &Cluster,
-    month: u32,
+    (month, day): (u32, u32),
     workload: &mut Workload<'_>,
     counts: &mut Counts,
 ) -> Result<()> {
     cluster.jump(MONTH / flags.days).await?;
     cluster.count_idle(counts).await?;
+    // A jump restarts the workers' timers. Without an offset, a call that meets one would meet it on every day of the month.
+    pass(DAY_OFFSET * day).await;
     workload.begin_day();
     if month == 2 || month == MONTHS {
         workload.evict(counts).await?;

@@ -18,6 +18,7 @@ pub(crate) const EVICTING_CALL: &str = r#"RiskScores/SetRiskScore {"subject":"us
 /// Evictions read ahead, so only one write in this many is sure to scan.
 const EVICTING_CALLS: usize = 16;
 const POLL_EVERY: Duration = Duration::from_millis(200);
+const WAIT: Duration = Duration::from_secs(8);
 
 pub(crate) struct Workload<'a> {
     cluster: &'a Cluster,
@@ -61,6 +62,10 @@ impl<'a> Workload<'a> {
         self.variables.insert("n", format!("{:07}", self.calls));
         self.read_clock();
         for line in section(name) {
+            if line == "WAIT" {
+                settle(WAIT).await;
+                continue;
+            }
             self.run_line(line, counts).await.with_context(|| format!("`{line}` failed"))?;
         }
         Ok(())
