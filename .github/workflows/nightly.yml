@@ -24,11 +24,6 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/prepare
       - if: matrix.command == 'interop'
-        uses: actions/setup-java@v4
-        with:
-          distribution: temurin
-          java-version: 25
-      - if: matrix.command == 'interop'
         run: sudo apt-get update && sudo apt-get install -y buildah pgbouncer postgresql
       # Network namespaces, mounts and control groups need root.
       - run: sudo --preserve-env env PATH="$PATH" HOME="$HOME" cargo --locked xtask ${{ matrix.command }}

@@ -25,9 +25,9 @@ fn grant_filters(input: &[u8]) {
     let Some(given) = decoded::<v1::GrantFilter>(input) else { return };
     let Some(meaning) = meant("filter.", grant_filter(Some(&given))) else { return };
     let text = v1::GrantFilter {
-        subject: meaning.subject.as_ref().map(ToString::to_string).unwrap_or_default(),
-        role: meaning.role.as_ref().map(ToString::to_string).unwrap_or_default(),
-        scope: meaning.scope.as_ref().map(ToString::to_string).unwrap_or_default(),
+        subject: meaning.subject.as_ref().map_or_default(ToString::to_string),
+        role: meaning.role.as_ref().map_or_default(ToString::to_string),
+        scope: meaning.scope.as_ref().map_or_default(ToString::to_string),
         // Labels are matched separately, against a grant's constraints.
         session: given.session.clone(),
         tag: given.tag.clone(),

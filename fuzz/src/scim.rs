@@ -14,7 +14,7 @@ pub(crate) fn run(input: &[u8]) {
             indexes_find_every_match(&filter, &sample);
         }
         let mut query = Query::default();
-        let projection = query.set_from_body(input).map(|()| query.projection).unwrap_or_default();
+        let projection = query.set_from_body(input).map_or_default(|()| query.projection);
         let patched = Patch::parse(input).and_then(|patch| patch.apply(sample.clone()));
         for result in [Document::parse(kind, input), patched] {
             match result {

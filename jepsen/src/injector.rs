@@ -132,7 +132,7 @@ impl<'a> Injector<'a> {
         let began = Instant::now();
         while !self.lasting.is_empty() {
             self.end_until(Instant::now() + LOOK_EVERY).await?;
-            let what = self.lasting.first().map(|lasting| lasting.blow.what.clone()).unwrap_or_default();
+            let what = self.lasting.first().map_or_default(|lasting| lasting.blow.what.clone());
             anyhow::ensure!(began.elapsed() < FINISH_PATIENCE, "a fault did not end after {FINISH_PATIENCE:?}: {what}");
         }
         while let Some((node, ended)) = self.later.next().await {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::{build, cargo, files, subprocess, toolchain, tools, workspace};
@@ -191,7 +192,7 @@ fn checksum_lines<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Result<St
     let mut lines = String::new();
     for path in paths {
         let name = path.file_name().context("a package has no file name")?;
-        writeln!(lines, "{:x}  {}", Sha256::digest(files::read(path)?), name.display())?;
+        writeln!(lines, "{}  {}", HEXLOWER.encode(&Sha256::digest(files::read(path)?)), name.display())?;
     }
     Ok(lines)
 }

@@ -39,28 +39,28 @@ struct Suite {
 const SUITES: &[Suite] = &[
     Suite { name: "authzed-python", needs: "", run: authzed_python },
     Suite { name: "spicedb", needs: "npm", run: spicedb },
-    Suite { name: "authzed-node", needs: "Node.js 20", run: authzed_node::run },
-    Suite { name: "zed", needs: "Go 1.26", run: zed::run },
-    Suite { name: "http", needs: "Node.js 20", run: http::run },
-    Suite { name: "spicedb-gateway", needs: "Go 1.26", run: spicedb_gateway::run },
-    Suite { name: "openfga", needs: "Go 1.26, Node.js 20", run: openfga::run },
+    Suite { name: "authzed-node", needs: "Node.js 26", run: authzed_node::run },
+    Suite { name: "zed", needs: "Go 1.27", run: zed::run },
+    Suite { name: "http", needs: "Node.js 26", run: http::run },
+    Suite { name: "spicedb-gateway", needs: "Go 1.27", run: spicedb_gateway::run },
+    Suite { name: "openfga", needs: "Go 1.27, Node.js 26", run: openfga::run },
     Suite { name: "kubernetes", needs: "micromamba, openssl", run: kubernetes::run },
-    Suite { name: "sdk", needs: "Go 1.26, Node.js 20, Java 17, Maven", run: sdk::scenarios },
+    Suite { name: "sdk", needs: "Go 1.27, Node.js 26, Java 25, Maven", run: sdk::scenarios },
     Suite { name: "application", needs: "a PostgreSQL server", run: sdk::application },
-    Suite { name: "spring", needs: "a PostgreSQL server, Java 17, Maven", run: |cargo| sdk::SPRING.test(cargo) },
-    Suite { name: "java-clients", needs: "Java 17, Maven", run: |cargo| sdk::JAVA_CLIENTS.test(cargo) },
-    Suite { name: "lists", needs: "a PostgreSQL server, Go 1.26, Node.js 20", run: sdk::lists },
-    Suite { name: "services", needs: "Go 1.26, Node.js 20", run: services::run },
+    Suite { name: "spring", needs: "a PostgreSQL server, Java 25, Maven", run: |cargo| sdk::SPRING.test(cargo) },
+    Suite { name: "java-clients", needs: "Java 25, Maven", run: |cargo| sdk::JAVA_CLIENTS.test(cargo) },
+    Suite { name: "lists", needs: "a PostgreSQL server, Go 1.27, Node.js 26", run: sdk::lists },
+    Suite { name: "services", needs: "Go 1.27, Node.js 26", run: services::run },
     Suite { name: "proxies", needs: "micromamba, apt-get, OpenSSL 3", run: proxies::run },
     Suite { name: "agents", needs: "", run: sdk::agents },
-    Suite { name: "oidc-provider", needs: "Node.js 20, openssl", run: oidc::oidc_provider },
-    Suite { name: "keycloak", needs: "Node.js, Maven, Java 25 in JAVA_HOME", run: oidc::keycloak },
-    Suite { name: "shared-signals", needs: "Node.js, Maven, Java 25 in JAVA_HOME", run: oidc::shared_signals },
+    Suite { name: "oidc-provider", needs: "Node.js 26, openssl", run: oidc::oidc_provider },
+    Suite { name: "keycloak", needs: "Node.js 26, Java 25, Maven", run: oidc::keycloak },
+    Suite { name: "shared-signals", needs: "Node.js 26, Java 25, Maven", run: oidc::shared_signals },
     Suite { name: "scim", needs: "", run: scim::run },
-    Suite { name: "console", needs: "Node.js 20, chromium, openssl", run: console::run },
+    Suite { name: "console", needs: "Node.js 26, chromium, openssl", run: console::run },
     Suite { name: "openssl", needs: "OpenSSL 3", run: openssl },
     Suite { name: "prometheus", needs: "apt-get", run: prometheus::run },
-    Suite { name: "stock-clients", needs: "Go 1.26", run: stock_clients::run },
+    Suite { name: "stock-clients", needs: "Go 1.27", run: stock_clients::run },
     Suite { name: "backup", needs: "micromamba, openssl, root or user namespaces", run: backup::run },
     Suite { name: "broker", needs: "a PostgreSQL server, pgbouncer, micromamba, openssl, jq", run: broker::run },
     Suite { name: "sync", needs: "a PostgreSQL server, pgbouncer, micromamba, openssl", run: sync::run },
@@ -93,7 +93,7 @@ pub(crate) fn run(root: &Path, name: Option<&str>) -> Result<()> {
 /// Lists the suites and what each needs.
 pub(crate) fn list() -> String {
     let lines: Vec<String> = SUITES.iter().map(|suite| format!("  {:<16} {}", suite.name, suite.needs)).collect();
-    format!("`interop` runs these suites, which need Python 3.11 or later with `venv`, and:\n{}", lines.join("\n"))
+    format!("`interop` runs these suites, which need Python 3.15 with `venv`, and:\n{}", lines.join("\n"))
 }
 
 fn select(name: Option<&str>) -> Result<Vec<&'static Suite>> {
@@ -110,9 +110,7 @@ fn authzed_python(cargo: &Cargo) -> Result<()> {
     let requirements = cargo.root().join("tests/interop/authzed-python.txt");
     let folder =
         installed("authzed-python", &files::read(&requirements)?, |folder| install_python(folder, &requirements))
-            .context(
-                "cannot install the Python client; it needs Python 3.11 or later with `venv`, and access to PyPI",
-            )?;
+            .context("cannot install the Python client; it needs Python 3.15 with `venv`, and access to PyPI")?;
     let mut tests = test::black_box(cargo, &["secured_walkthrough::", "quickstart"])?;
     tests.env("PORTCULLIS_INTEROP_PYTHON", python(&folder));
     subprocess::finish(tests)

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::steps::Outcome;
@@ -50,7 +51,7 @@ fn digest(root: &Path, mut paths: Vec<String>, context: &str) -> Result<String> 
         hash.update(format!("\0{path}\0{}\0", contents.len()));
         hash.update(contents);
     }
-    Ok(format!("{:x}", hash.finalize()))
+    Ok(HEXLOWER.encode(&hash.finalize()))
 }
 
 #[cfg(test)]

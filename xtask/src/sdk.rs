@@ -48,7 +48,7 @@ const JAVA: Package = Package {
     folder: "sdk/java",
     inputs: &["proto/", "examples/service-config.json", "tests/interop/sdk/"],
     probe: &["mvn", "--batch-mode", "--version"],
-    needs: "Java 17 with Maven",
+    needs: "Java 25 with Maven 3.10",
 };
 const APPLICATION: Package =
     Package { name: "example", folder: "examples/documents", inputs: &["proto/", "sdk/python/"], ..PYTHON };

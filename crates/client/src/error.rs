@@ -141,7 +141,7 @@ impl Error {
         // A stream learns of such a refusal only with its first message.
         let refusal = too_large::refusal_in(status);
         let status = refusal.as_ref().unwrap_or(status);
-        let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+        let reason = status.get_details_error_info().map_or_default(|info| info.reason);
         let kind = match status.code() {
             _ if is_transport_error(status) => Kind::Unavailable,
             Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => Kind::Invalid,

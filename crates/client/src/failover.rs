@@ -77,12 +77,12 @@ pub(crate) struct HedgeBudget {
 impl HedgeBudget {
     fn earn(&self) {
         // The update fails if the budget is full.
-        let _ = self.debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |debt| debt.checked_sub(1));
+        let _ = self.debt.try_update(Ordering::Relaxed, Ordering::Relaxed, |debt| debt.checked_sub(1));
     }
 
     fn spend(&self) -> bool {
         let add = |debt: u32| Some(debt + HEDGE_COST).filter(|debt| *debt <= HEDGE_COST * HEDGE_BURST);
-        self.debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.debt.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 }
 

@@ -199,6 +199,7 @@ impl ServerCertVerifier for Pinned {
 }
 
 /// Returns the cryptography provider used for all connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but it is the one library of cryptography")]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     // This suite is as strong as the handshake's curves, and CPUs accelerate SHA-256 but not SHA-384.

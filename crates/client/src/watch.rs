@@ -97,7 +97,7 @@ impl Watch {
                 match stream.next(silence_max(&self.request)).await {
                     Ok(message) => {
                         let position = message.position.as_ref();
-                        self.request.since = position.map(|position| position.token.clone()).unwrap_or_default();
+                        self.request.since = position.map_or_default(|position| position.token.clone());
                         return Ok(message);
                     }
                     Err(status) => {

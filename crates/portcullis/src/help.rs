@@ -85,8 +85,7 @@ fn grouped(cli: &Command) -> String {
     for (heading, names) in GROUPS {
         let _ = writeln!(text, "{heading}:");
         for name in *names {
-            let about =
-                cli.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string).unwrap_or_default();
+            let about = cli.find_subcommand(name).and_then(Command::get_about).map_or_default(ToString::to_string);
             let _ = writeln!(text, "  {name:<15} {}", about.split([':', ';', '.']).next().unwrap_or_default());
         }
         text.push('\n');

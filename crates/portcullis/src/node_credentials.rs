@@ -114,7 +114,7 @@ async fn join(settings: &Settings, config: &Config, endpoints: &[String]) -> any
         id: config.id.0,
         peer: config.peer.clone(),
         client: config.client.clone(),
-        region: config.region.as_ref().map(ToString::to_string).unwrap_or_default(),
+        region: config.region.as_ref().map_or_default(ToString::to_string),
         command_version: VERSION_SUPPORTED,
         // Stable across restarts: a repeated request with the same token and private key comes from the same node.
         idempotency_key: format!("join-{}-{}", secret.id(), config.id),

@@ -389,7 +389,7 @@ async fn join(
         id: config.id.0,
         peer: config.peer.clone(),
         client: config.client.clone(),
-        region: config.region.as_ref().map(ToString::to_string).unwrap_or_default(),
+        region: config.region.as_ref().map_or_default(ToString::to_string),
         command_version: node.command_version(),
         idempotency_key: join_key::load_or_create(node, &config.data_dir)?,
         ..v1::JoinRequest::default()

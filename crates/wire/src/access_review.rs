@@ -34,7 +34,7 @@ fn wire_fate(fate: Fate) -> v1::Fate {
 }
 
 fn wire_reason(reason: Option<&Reason>) -> String {
-    reason.map(ToString::to_string).unwrap_or_default()
+    reason.map_or_default(ToString::to_string)
 }
 
 /// Converts an access review to its message.
@@ -49,9 +49,9 @@ pub fn wire_access_review(review: &AccessReview) -> v1::AccessReview {
     v1::AccessReview {
         id: review.id.to_string(),
         filter: Some(v1::GrantFilter {
-            subject: subject.as_ref().map(ToString::to_string).unwrap_or_default(),
-            role: role.as_ref().map(ToString::to_string).unwrap_or_default(),
-            scope: scope.as_ref().map(ToString::to_string).unwrap_or_default(),
+            subject: subject.as_ref().map_or_default(ToString::to_string),
+            role: role.as_ref().map_or_default(ToString::to_string),
+            scope: scope.as_ref().map_or_default(ToString::to_string),
             ..v1::GrantFilter::default()
         }),
         reviewers: review.reviewers.iter().map(ToString::to_string).collect(),

@@ -8,7 +8,7 @@ use crate::{v1, wire_actor, wire_timestamp};
 pub fn wire_deactivation(deactivation: &Deactivation) -> v1::Deactivation {
     v1::Deactivation {
         subject: deactivation.subject.to_string(),
-        reason: deactivation.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+        reason: deactivation.reason.as_ref().map_or_default(ToString::to_string),
         deactivated_by: Some(wire_actor(&deactivation.deactivated_by)),
         deactivated_at: Some(wire_timestamp(deactivation.deactivated_at)),
         created_revision: deactivation.created.0,

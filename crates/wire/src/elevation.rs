@@ -144,7 +144,7 @@ pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
         cool_down: Some(policy.cool_down_ms).filter(|ms| *ms > 0).map(wire_duration),
         max_uses: policy.uses_max.unwrap_or(0),
         keep_alive: policy.keep_alive_ms.map(wire_duration),
-        schedule: policy.schedule.as_ref().map(ToString::to_string).unwrap_or_default(),
+        schedule: policy.schedule.as_ref().map_or_default(ToString::to_string),
         on_narrow: match policy.narrowed {
             Narrowed::Keep => v1::entitlement::Narrowed::Keep,
             Narrowed::Clamp => v1::entitlement::Narrowed::Clamp,
@@ -215,7 +215,7 @@ fn wire_review(review: &Review) -> v1::Review {
             Verdict::Deny => v1::Verdict::Deny,
         }
         .into(),
-        reason: review.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+        reason: review.reason.as_ref().map_or_default(ToString::to_string),
         step: review.step.saturating_add(1),
     }
 }
@@ -225,9 +225,9 @@ pub fn wire_grant_under(grant: &Grant, terms: Option<&Terms>) -> v1::Grant {
     let wired = wire_grant(grant);
     let Some(terms) = terms else { return wired };
     v1::Grant {
-        session: terms.session.as_ref().map(ToString::to_string).unwrap_or_default(),
+        session: terms.session.as_ref().map_or_default(ToString::to_string),
         tags: terms.tags.iter().map(ToString::to_string).collect(),
-        entitlement: terms.entitlement.as_ref().map(ToString::to_string).unwrap_or_default(),
+        entitlement: terms.entitlement.as_ref().map_or_default(ToString::to_string),
         renewable_until: terms.renewal.map(|renewal| wire_timestamp(renewal.latest)),
         agreed_end: terms.agreed_end.map(wire_timestamp),
         uses_left: terms.uses_left,
@@ -281,7 +281,7 @@ pub fn wire_external(external: &External) -> v1::ExternalSubject {
         subject: external.subject.to_string(),
         sponsor: external.sponsor.to_string(),
         until: Some(wire_timestamp(external.until)),
-        reason: external.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+        reason: external.reason.as_ref().map_or_default(ToString::to_string),
         registered_by: Some(wire_actor(&external.registered_by)),
         registered_at: Some(wire_timestamp(external.registered_at)),
         created_revision: external.created.0,

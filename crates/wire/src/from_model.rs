@@ -56,10 +56,10 @@ pub fn wire_quotas(quotas: &Quotas) -> v1::Quotas {
 pub fn wire_tuple_filter(filter: &TupleFilter) -> v1::RelationshipFilter {
     let TupleFilter { resource_type, resource_key, resource_prefix, relation, subject } = filter;
     v1::RelationshipFilter {
-        resource_type: resource_type.as_ref().map(ToString::to_string).unwrap_or_default(),
-        resource_id: resource_key.as_ref().map(ToString::to_string).unwrap_or_default(),
-        resource_id_prefix: resource_prefix.as_ref().map(|prefix| prefix.as_str().to_owned()).unwrap_or_default(),
-        relation: relation.as_ref().map(ToString::to_string).unwrap_or_default(),
+        resource_type: resource_type.as_ref().map_or_default(ToString::to_string),
+        resource_id: resource_key.as_ref().map_or_default(ToString::to_string),
+        resource_id_prefix: resource_prefix.as_ref().map_or_default(|prefix| prefix.as_str().to_owned()),
+        relation: relation.as_ref().map_or_default(ToString::to_string),
         subject: String::new(),
         subject_filter: subject.as_ref().map(|subject| v1::SubjectFilter {
             subject_type: subject.object_type.to_string(),
@@ -68,10 +68,7 @@ pub fn wire_tuple_filter(filter: &TupleFilter) -> v1::RelationshipFilter {
                 Some(Which::Wildcard) => "*".to_owned(),
                 Some(Which::One(key)) => key.to_string(),
             },
-            relation: subject
-                .relation
-                .as_ref()
-                .map(|relation| relation.as_ref().map(ToString::to_string).unwrap_or_default()),
+            relation: subject.relation.as_ref().map(|relation| relation.as_ref().map_or_default(ToString::to_string)),
         }),
     }
 }
@@ -99,7 +96,7 @@ pub fn wire_grant(grant: &Grant) -> v1::Grant {
         | GrantState::Consumed { at } => (Some(*at), None, None),
         GrantState::Revoked { at, by, reason } => (Some(*at), Some(wire_actor(by)), reason.as_ref()),
     };
-    let text = |reason: Option<&Reason>| reason.map(ToString::to_string).unwrap_or_default();
+    let text = |reason: Option<&Reason>| reason.map_or_default(ToString::to_string);
     v1::Grant {
         id: grant.id.to_string(),
         subject: grant.subject.to_string(),
@@ -148,7 +145,7 @@ pub fn wire_lock(lock: &Lock) -> v1::Lock {
         id: lock.id.to_string(),
         target: lock.target.to_string(),
         end: lock.end.map(wire_timestamp),
-        reason: lock.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+        reason: lock.reason.as_ref().map_or_default(ToString::to_string),
         locked_by: Some(wire_actor(&lock.locked_by)),
         locked_at: Some(wire_timestamp(lock.locked_at)),
         created_revision: lock.created.0,
@@ -161,7 +158,7 @@ pub fn wire_alert(alert: &Alert) -> v1::Alert {
     v1::Alert {
         rule: rule.to_string(),
         subject: subject.to_string(),
-        with: with.as_ref().map(ToString::to_string).unwrap_or_default(),
+        with: with.as_ref().map_or_default(ToString::to_string),
         times: *times,
     }
 }
@@ -198,7 +195,7 @@ pub fn wire_dead_letter(letter: &DeadLetter, event_id: String) -> v1::DeadLetter
 pub fn wire_actor(actor: &Actor) -> v1::Actor {
     v1::Actor {
         caller: actor.caller.to_string(),
-        on_behalf_of: actor.on_behalf_of.as_ref().map(ToString::to_string).unwrap_or_default(),
+        on_behalf_of: actor.on_behalf_of.as_ref().map_or_default(ToString::to_string),
         verified: actor.verified.to_string(),
     }
 }

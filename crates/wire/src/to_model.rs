@@ -17,7 +17,7 @@ use crate::v1;
 /// Parses a field.
 pub fn field<T: FromStr<Err: Error>>(name: &str, text: &str) -> Result<T, FieldError> {
     text.parse().map_err(|error: T::Err| {
-        let source = error.source().map(|source| format!(": {source}")).unwrap_or_default();
+        let source = error.source().map_or_default(|source| format!(": {source}"));
         FieldError::new(name, format!("{error}{source}"))
     })
 }

@@ -61,7 +61,7 @@ pub fn check(history: &History) -> Agreed {
             agreed.violations.push(wrong(Rule::Agreement, format!("of the first {size} leaves {text}")));
         }
     }
-    let last = by_revision.last_key_value().map(|(_, hashes)| hashes.as_slice()).unwrap_or_default();
+    let last = by_revision.last_key_value().map_or_default(|(_, hashes)| hashes.as_slice());
     agreed.silent = history.remaining().filter(|node| last.iter().all(|hash| hash.node != *node)).collect();
     let alarms = history.alarms.iter().map(|alarm| wrong(Rule::Health, format!("node {}: {}", alarm.node, alarm.what)));
     agreed.violations.extend(alarms);

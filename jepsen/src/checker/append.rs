@@ -162,7 +162,7 @@ fn graph(txns: &[Txn<'_>], written: &Written) -> Graph {
     }
     for (number, txn) in txns.iter().enumerate() {
         for (list, read) in &txn.reads {
-            let of_list = writers.get(list).map(Vec::as_slice).unwrap_or_default();
+            let of_list = writers.get(list).map_or_default(Vec::as_slice);
             let is_read =
                 |writer: usize| txns[writer].appends.iter().any(|(to, what)| to == list && read.contains(what));
             // The other edges follow transitively from the last observed writer and the first unobserved one.

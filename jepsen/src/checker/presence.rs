@@ -48,7 +48,7 @@ impl<'a, K: Ord + Clone + Debug> Presence<'a, K> {
 pub(super) fn check<K: Ord + Clone + Debug>(presence: &Presence<'_, K>) -> Findings {
     let mut findings = Findings::default();
     for (what, seen) in &presence.seen {
-        let writes = presence.writes.get(what).map(Vec::as_slice).unwrap_or_default();
+        let writes = presence.writes.get(what).map_or_default(Vec::as_slice);
         let done = writes.iter().find(|write| write.is_ok());
         let refused = writes.iter().all(|write| matches!(write.came, EventOutcome::Fail { .. }));
         let wrong = match done {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
 /// The largest IP packet that a size-limited link carries.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use portcullis_client::{Client, v1};
 use portcullis_tests::wait;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

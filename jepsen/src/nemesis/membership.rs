@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use portcullis_client::{Client, v1};
 use portcullis_tests::wait;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use portcullis_client::{Client, v1};
 use portcullis_tests::wait;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};
 use crate::cluster::RETRY_PAUSE;
@@ -32,7 +32,7 @@ struct Moves {
 
 #[derive(Clone)]
 struct Moving {
-    rng: StdRng,
+    seed: u16,
     /// Whether a move has completed.
     done: Arc<AtomicBool>,
     /// Whether the fault has ended.
@@ -63,8 +63,7 @@ impl Kind for Mover {
 
 impl Fault for Moves {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let rng = StdRng::seed_from_u64(self.seed.into());
-        let act = Box::new(Moving { rng, done: Arc::default(), ended: Arc::default() });
+        let act = Box::new(Moving { seed: self.seed, done: Arc::default(), ended: Arc::default() });
         ResolvedFault { victims: chooser.all(), what: "move the tenant repeatedly".to_owned(), act }
     }
 }
@@ -83,17 +82,18 @@ impl Injection for Moving {
 }
 
 impl Moving {
-    async fn repeat(mut self, client: Client) -> anyhow::Result<()> {
+    async fn repeat(self, client: Client) -> anyhow::Result<()> {
+        let mut rng = StdRng::seed_from_u64(self.seed.into());
         while !self.ended.load(Ordering::SeqCst) {
-            let shard = DESTINATIONS[self.rng.random_range(0..DESTINATIONS.len())].to_owned();
+            let shard = DESTINATIONS[rng.random_range(0..DESTINATIONS.len())].to_owned();
             let request = v1::MoveTenantRequest { id: PLACED.to_owned(), shard, ..<_>::default() };
             // The tenant may be in that shard or still on its way to another, or the root may be down.
             let Ok(v1::MoveTenantResponse { r#move: Some(started) }) = client.move_tenant(request).await else {
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             };
-            if self.rng.random_ratio(1, CANCELLED_SHARE) {
-                tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..=CANCEL_AFTER_MS_MAX))).await;
+            if rng.random_ratio(1, CANCELLED_SHARE) {
+                tokio::time::sleep(Duration::from_millis(rng.random_range(0..=CANCEL_AFTER_MS_MAX))).await;
                 let request = v1::CancelTenantMoveRequest { id: PLACED.to_owned(), ..<_>::default() };
                 // The move must end whether or not the request arrives.
                 let _ = client.cancel_tenant_move(request).await;

@@ -1,6 +1,6 @@
 //! Kinds of temporary outage, shared by the nemeses that vary the target or the timing.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{between, ways};

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Error, v1};
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use v1::consistency::Mode;
 

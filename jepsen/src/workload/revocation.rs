@@ -22,7 +22,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use portcullis_client::Client;
 use rand::Rng;
-use rand::RngCore;
+use rand::RngExt;
 
 pub use access::{Access, INNERMOST, MINUTES, READER, SHELF, Way};
 use key_pool::KeyPool;

@@ -158,7 +158,7 @@ fn model() -> Result<fga::WriteAuthorizationModelRequest> {
 
 pub(crate) fn tuple(relationship: &authzed::Relationship) -> fga::TupleKey {
     let name = |object: Option<authzed::ObjectReference>| {
-        object.map(|object| format!("{}:{}", object.object_type, object.object_id)).unwrap_or_default()
+        object.map_or_default(|object| format!("{}:{}", object.object_type, object.object_id))
     };
     let authzed::Relationship { resource, relation, subject, .. } = relationship.clone();
     let authzed::SubjectReference { object, optional_relation } = subject.unwrap_or_default();

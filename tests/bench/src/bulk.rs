@@ -7,7 +7,7 @@ use anyhow::Result;
 use portcullis_client::v1;
 use portcullis_client::v1::relationship_update::Operation::Touch;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::Args;
 use crate::against::OTHER;

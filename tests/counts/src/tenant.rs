@@ -15,7 +15,7 @@ use portcullis_storage::log::LogId;
 use portcullis_storage::resident::TenantIndex;
 use portcullis_storage::state::{Options, Store};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 pub(crate) const CLOCK: Clock = Clock { reading: Timestamp(1_800_000_000_000), error_ms: 250 };

@@ -6,7 +6,7 @@ mod tuples;
 
 use portcullis_schema::compile;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng as _};
+use rand::{RngExt, SeedableRng as _};
 
 pub(crate) use schema::are_confused;
 pub(crate) use tuples::IDS;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use portcullis_model::{Context, Object, ObjectKey, PermissionName, RelationName, Subject, Tuple, TypeName};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 

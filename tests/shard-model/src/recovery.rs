@@ -13,7 +13,7 @@ mod tasks;
 use portcullis_model::GroupId;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use accident::{Accident, abandon_recovery};
 use cluster::{Cluster, SHARDS, TENANTS};

@@ -13,7 +13,7 @@ use portcullis_machine::command::{CreateTenant, Update, WriteRelationships};
 use portcullis_model::{TenantId, Tuple};
 use portcullis_node::{Node, WriteRequest};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::client::{parsed, write_request};

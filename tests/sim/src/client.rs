@@ -11,7 +11,7 @@ use portcullis_machine::{Command, GuardVerdict, Guards, Precondition, Refusal};
 use portcullis_model::{Actor, Context, GrantId, Guard, NodeId, Object, Region, Subject, TenantId, Verified};
 use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::clocks::Clocks;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use portcullis_storage::log::Writing;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::failpoints::FailpointHook;
 use crate::time::pass;

@@ -12,7 +12,7 @@ use portcullis_model::{NodeId, Region, limit};
 use portcullis_node::{ClockSync, Config, Databases, Dependencies, Entropy, Node};
 use portcullis_server::{GrpcTransport, serve_peers};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -14,7 +14,7 @@ use portcullis_lease::{Faults, Parameters};
 use portcullis_machine::command::ConfigureLeases;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::bulk::Import;
 use crate::check::check;
@@ -73,7 +73,7 @@ impl Topology {
         let disks = shape.nodes().filter_map(slow_disk).collect();
         // Node 1 leads, and most of the hard cases leave it outside.
         let candidates = if rng.random_bool(0.6) { 2..=voters } else { 1..=voters };
-        let majority = candidates.choose_multiple(&mut rng, if voters == 3 { 2 } else { 3 }).into_iter().collect();
+        let majority = candidates.sample(&mut rng, if voters == 3 { 2 } else { 3 }).into_iter().collect();
         let repaired_after =
             if rng.random_bool(0.5) { Duration::ZERO } else { lease.mul_f64(rng.random_range(0.0..2.0)) };
         Self { shape, links, disks, majority, repaired_after }

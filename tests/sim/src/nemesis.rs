@@ -6,7 +6,7 @@ use std::time::Duration;
 use portcullis_fault::{Kind, Point, Points};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clocks::{ClockKind, PPM_MAX, PauseKind};
 use crate::failpoints::FailpointAction;

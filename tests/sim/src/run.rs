@@ -12,7 +12,7 @@ use portcullis_lease::Faults;
 use portcullis_model::Revision;
 use portcullis_node::Node;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use crate::bulk;
@@ -263,7 +263,7 @@ impl Run {
         if hashes.values().any(|hash| hash != first) {
             bail!("the states differ at revision {revision}: {hashes:?}");
         }
-        let hash = first.map(|sum| format!("{sum:?}")).unwrap_or_default();
+        let hash = first.map_or_default(|sum| format!("{sum:?}"));
         let node = self.world.hosts[&members[0]].node().context("it has just reported its hash")?;
         let leafless = leafless(&node, self.world.written())?;
         ensure!(leafless.is_empty(), "the audit log has no leaves for the writes at revisions {leafless:?}");

@@ -20,7 +20,7 @@ use portcullis_lease::Faults;
 use portcullis_model::{GroupId, Revision, TenantId};
 use portcullis_node::{CallScope, Node, ROOT_GROUP};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::check::{Violation, check};
 use crate::client::parsed;

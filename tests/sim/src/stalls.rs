@@ -8,7 +8,7 @@ use std::time::Duration;
 use portcullis_fault::{Point, SLOW_TENANT};
 use portcullis_node::{Alarm, CallScope, Node, WriteRequest};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::client::{parsed, role, write_request};

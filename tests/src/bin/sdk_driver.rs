@@ -300,12 +300,7 @@ impl Request {
 
     fn item(&self) -> v1::CheckItem {
         let [subject, permission, resource] = ["subject", "permission", "resource"].map(|name| self.text(name));
-        v1::CheckItem {
-            subject,
-            permission,
-            resource,
-            context: self.0.get("context").map(Value::to_string).unwrap_or_default(),
-        }
+        v1::CheckItem { subject, permission, resource, context: self.0.get("context").map_or_default(Value::to_string) }
     }
 
     fn filter(&self) -> anyhow::Result<v1::RelationshipFilter> {

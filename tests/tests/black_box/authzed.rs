@@ -99,7 +99,7 @@ fn texts<'a>(read: impl IntoIterator<Item = &'a v1::ReadRelationshipsResponse>) 
 
 /// Returns an error's code, and its reason without the common prefix.
 pub(crate) fn told(status: &Status) -> (Code, String) {
-    let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+    let reason = status.get_details_error_info().map_or_default(|info| info.reason);
     (status.code(), reason.trim_start_matches("ERROR_REASON_").to_owned())
 }
 

@@ -133,7 +133,7 @@ impl Asked {
             resource: Some(wire::object_reference(resource)),
             permission: permission.to_owned(),
             subject_object_type: kind.0.to_string(),
-            optional_subject_relation: kind.1.as_ref().map(ToString::to_string).unwrap_or_default(),
+            optional_subject_relation: kind.1.as_ref().map_or_default(ToString::to_string),
             optional_concrete_limit: limit,
             ..v1::LookupSubjectsRequest::default()
         };
@@ -180,7 +180,7 @@ fn said(permissionship: Permissionship, partial: Option<v1::PartialCaveatInfo>) 
         Permissionship::HasPermission => Answer::Allow,
         Permissionship::NoPermission => Answer::Deny,
         Permissionship::ConditionalPermission => {
-            Answer::Conditional(partial.map(|partial| partial.missing_required_context).unwrap_or_default())
+            Answer::Conditional(partial.map_or_default(|partial| partial.missing_required_context))
         }
         Permissionship::Unspecified => Answer::Error,
     }

@@ -21,7 +21,7 @@ pub(crate) fn item(subject: &str, permission: &str, resource: &str) -> v1::Check
 }
 
 fn metadata(status: &Status) -> HashMap<String, String> {
-    status.get_details_error_info().map(|info| info.metadata).unwrap_or_default()
+    status.get_details_error_info().map_or_default(|info| info.metadata)
 }
 
 #[tokio::test(flavor = "multi_thread")]

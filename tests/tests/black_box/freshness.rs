@@ -283,7 +283,7 @@ impl Question {
                 let answer = fields::answer(client, "", method, request).await?;
                 let is_missing = answer["reason"].as_str().is_some_and(|reason| reason.ends_with("_NOT_FOUND"));
                 let is_refusal = answer.get("error").is_some() || answer.get("errorReason").is_some();
-                Some(answer).filter(|_| is_missing || !is_refusal)
+                (is_missing || !is_refusal).then_some(answer)
             }
             Ask::Json(path, request) => {
                 let reply = post(&format!("http://{}{path}", node.http), request).await?;
@@ -295,7 +295,7 @@ impl Question {
                     ["X-Original-Host: app", "X-Original-Method: GET", "X-Original-Uri: /docs/a", &authorization];
                 let args: Vec<&str> = headers.into_iter().flat_map(|header| ["-H", header]).collect();
                 let status = send(&format!("http://{}/forward-auth/nginx", node.http), &args, None).await?.status;
-                Some(json!(status)).filter(|_| status < 500)
+                (status < 500).then(|| json!(status))
             }
             Ask::ExtAuthz(bearer) => {
                 let request = forwarded("/docs/a", &[("authorization", bearer)], &[]);

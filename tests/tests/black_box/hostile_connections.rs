@@ -55,7 +55,7 @@ pub(crate) async fn connect_to(
     for certificate in CertificateDer::pem_file_iter(cluster.authorities(1))? {
         roots.add(certificate?)?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = portcullis_pki::tls::provider();
     let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version])?;
     let mut config = config.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![protocol.to_vec()];

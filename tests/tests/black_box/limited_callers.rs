@@ -12,7 +12,7 @@ use portcullis_client::{Client, Error, v1};
 use portcullis_tests::{Cluster, requests};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use v1::create_grant_request::Until;
 
 use crate::callers::{key_of, right};

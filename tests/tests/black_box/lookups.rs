@@ -43,7 +43,7 @@ async fn found(
     request: v1::LookupResourcesRequest,
 ) -> Result<(String, String), portcullis_client::Error> {
     let messages: Vec<_> = client.lookup_resources(request).await?.try_collect().await?;
-    let cursor = messages.last().map(|last| last.next_page_token.clone()).unwrap_or_default();
+    let cursor = messages.last().map_or_default(|last| last.next_page_token.clone());
     let found = messages.into_iter().flat_map(|message| message.resources).map(|one| {
         let missing = one.missing.iter().map(|name| format!("{name}?"));
         [one.resource.clone()].into_iter().chain(missing).collect::<Vec<_>>().join(" ")
@@ -217,7 +217,7 @@ async fn unrelated_writes_fail_no_lookup_and_change_no_page() -> anyhow::Result<
     while listed.is_empty() || !page_token.is_empty() {
         let request = v1::LookupSubjectsRequest { page_size: 150, page_token, ..subjects("document:public", "user") };
         let messages: Vec<_> = client.lookup_subjects(request).await?.try_collect().await?;
-        page_token = messages.last().map(|last| last.next_page_token.clone()).unwrap_or_default();
+        page_token = messages.last().map_or_default(|last| last.next_page_token.clone());
         listed.extend(messages.into_iter().flat_map(|message| message.subjects));
         client.write_relationships(updates(Touch, &["document:public#banned@user:u399"])).await?;
     }

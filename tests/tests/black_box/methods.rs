@@ -75,8 +75,7 @@ impl Method {
         tenant: &str,
         message: Option<&DynamicMessage>,
     ) -> anyhow::Result<Result<Vec<u8>, Status>> {
-        let mut request =
-            Request::new(futures::stream::iter([message.map(Message::encode_to_vec).unwrap_or_default()]));
+        let mut request = Request::new(futures::stream::iter([message.map_or_default(Message::encode_to_vec)]));
         request.metadata_mut().insert("authorization", format!("Bearer {key}").parse()?);
         request.metadata_mut().insert("portcullis-tenant", tenant.parse()?);
         if let Some(timeout) = self.timeout {

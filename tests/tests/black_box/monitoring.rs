@@ -186,7 +186,7 @@ fn every_metric_has_help_and_every_alarm_and_alert_a_runbook_entry() -> anyhow::
 /// Sends a request to node 1 over TLS, and returns the status and the body.
 async fn get(cluster: &Cluster, path: &str, credential: Option<&str>) -> anyhow::Result<(u16, String)> {
     let mut stream = connect_to(cluster, &cluster.node(1).http_address, &rustls::version::TLS13, b"http/1.1").await?;
-    let header = credential.map(|credential| format!("authorization: Bearer {credential}\r\n")).unwrap_or_default();
+    let header = credential.map_or_default(|credential| format!("authorization: Bearer {credential}\r\n"));
     stream.write_all(format!("GET {path} HTTP/1.0\r\n{header}\r\n").as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;

@@ -32,7 +32,7 @@ fn count(response: &v1::OffboardSubjectResponse, kind: Kind) -> usize {
 }
 
 fn reason<T>(result: Result<T, Error>) -> String {
-    result.err().map(|error| error.reason().to_owned()).unwrap_or_default()
+    result.err().map_or_default(|error| error.reason().to_owned())
 }
 
 async fn holder(cluster: &Cluster, subject: &str, role: &str, tenant: &str) -> anyhow::Result<Client> {

@@ -11,7 +11,7 @@ use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::wait;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fleet::Fleet;
 use crate::recovery::{ARCHIVED, copy, files, found, is_allowed, must, until_restorable};

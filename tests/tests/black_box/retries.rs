@@ -136,5 +136,5 @@ fn keyed(key: &str) -> v1::CreateGrantRequest {
 }
 
 fn id(answer: &v1::CreateGrantResponse) -> String {
-    answer.grant.as_ref().map(|grant| grant.id.clone()).unwrap_or_default()
+    answer.grant.as_ref().map_or_default(|grant| grant.id.clone())
 }

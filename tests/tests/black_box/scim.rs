@@ -203,7 +203,7 @@ async fn races(idp: &Provider<'_>) -> anyhow::Result<()> {
     let mut statuses: Vec<u16> = created.iter().map(|reply| reply.status).collect();
     statuses.sort_unstable();
     assert_eq!(statuses, [201, 409, 409, 409, 409, 409]);
-    let winner = created.iter().find(|reply| reply.status == 201).map(Reply::json).unwrap_or_default();
+    let winner = created.iter().find(|reply| reply.status == 201).map_or_default(Reply::json);
     let path = format!("/Users/{}", winner["id"].as_str().unwrap_or_default());
     let add = |nth: u64| json!([{"op": "add", "path": "emails", "value": [{"value": format!("{nth}@x.org")}]}]);
     try_join_all((0..9).map(|nth| idp.patch_at(1 + nth % 3, &path, add(nth)))).await?;

@@ -118,7 +118,7 @@ fn run(machines: &mut Machines, folder: &Path, block: &Block<'_>) -> anyhow::Res
     let script = format!("set -e\nif [ -e {exports} ]; then . {exports}; fi\n{before}{}{after}\n", text.trim());
     let mut command = machines.command(block.machine, "bash");
     let path = std::env::var("PATH").unwrap_or_default();
-    let binaries = binary::portcullis()?.parent().map(|folder| folder.display().to_string()).unwrap_or_default();
+    let binaries = binary::portcullis()?.parent().map_or_default(|folder| folder.display().to_string());
     command.args(["-c", &script]).current_dir(folder).env("PATH", format!("{binaries}:{path}")).stdin(Stdio::null());
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PORTCULLIS_")) {
         command.env_remove(name);

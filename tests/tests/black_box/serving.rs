@@ -208,5 +208,5 @@ fn largest_log(folder: &Path) -> anyhow::Result<PathBuf> {
         }
     }
     logs.sort();
-    Ok(logs.pop().map(|(_, path)| path).unwrap_or_default())
+    Ok(logs.pop().map_or_default(|(_, path)| path))
 }

@@ -83,7 +83,7 @@ impl Sharded {
 
     /// Returns the reason for which a node refuses a key's checks in `acme`, or an empty string.
     async fn refusal(&self, key: &str, node: u64) -> anyhow::Result<String> {
-        Ok(self.may_view(key, node, "alice").await?.err().map(|error| error.reason().to_owned()).unwrap_or_default())
+        Ok(self.may_view(key, node, "alice").await?.err().map_or_default(|error| error.reason().to_owned()))
     }
 
     async fn until_serves(&self, node: u64) -> anyhow::Result<()> {

@@ -12,7 +12,7 @@ use portcullis_client::{Client, v1};
 use portcullis_tests::Cluster;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tonic::Code;
 use tonic_types::StatusExt;
 
@@ -221,7 +221,7 @@ impl Fixture {
                 Learned::Answer(memmem::find_iter(&answer, about.word).count())
             }
             Err(status) => {
-                let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+                let reason = status.get_details_error_info().map_or_default(|info| info.reason);
                 let words =
                     status.message().replace(&format!("{}`", about.tenant), "TENANT`").replace(about.word, "WORD");
                 // The error for an invalid HTTP method repeats it in upper case.

@@ -38,7 +38,7 @@ async fn found(client: &Client, request: v1::LookupPastSubjectsRequest) -> Resul
 }
 
 fn subject(one: &v1::PastSubject) -> String {
-    one.subject.as_ref().map(|found| found.subject.clone()).unwrap_or_default()
+    one.subject.as_ref().map_or_default(|found| found.subject.clone())
 }
 
 fn time(moment: Option<&v1::Moment>) -> anyhow::Result<Option<Timestamp>> {

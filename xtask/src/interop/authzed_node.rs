@@ -12,7 +12,7 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let folder = tools::installed("authzed-node", &files::read(&suite.join("package-lock.json"))?, |folder| {
         tools::install_npm(folder, &suite)
     })
-    .context("cannot install the Node client; it needs Node 20 or later, and access to npm")?;
+    .context("cannot install the Node client; it needs Node.js 26, and access to npm")?;
     cargo.build(&["--bin", "portcullis"])?;
     // Node looks for packages beside the script.
     files::copy(&suite.join("test.mjs"), &folder.join("test.mjs"))?;

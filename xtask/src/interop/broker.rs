@@ -12,7 +12,7 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let requirements = suite.join("requirements.txt");
     let folder =
         tools::installed("broker", &files::read(&requirements)?, |folder| tools::install_python(folder, &requirements))
-            .context("cannot install moto; it needs Python 3.11 or later with `venv`, and access to PyPI")?;
+            .context("cannot install moto; it needs Python 3.15 with `venv`, and access to PyPI")?;
     let tools = super::deploy::tools()?;
     let newest = super::sync::newest_postgresql()?;
     cargo.build(&["--bin", "portcullis"])?;

@@ -15,7 +15,7 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
         tools::install_npm(folder, &suite)?;
         tools::install_python(folder, &requirements)
     })
-    .context("cannot install the clients; they need Node 20, Python 3.11 with `venv`, and access to npm and PyPI")?;
+    .context("cannot install the clients; they need Node.js 26, Python 3.15 with `venv`, and access to npm and PyPI")?;
     cargo.build(&["--bin", "portcullis"])?;
     // Node and Python look for packages beside the script.
     for script in ["test.mjs", "clients.py"] {

@@ -23,7 +23,7 @@ pub(super) fn oidc_provider(cargo: &Cargo) -> Result<()> {
         npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(folder);
         subprocess::finish(npm)
     })
-    .context("cannot install `oidc-provider`; it needs Node.js 20 or later, and access to npm")?;
+    .context("cannot install `oidc-provider`; it needs Node.js 26, and access to npm")?;
     run_script(cargo, "oidc-provider.mjs", &folder)
 }
 

@@ -33,5 +33,5 @@ pub(crate) fn installed(cargo: &Cargo) -> Result<PathBuf> {
         install.arg(folder);
         subprocess::finish(install)
     })
-    .context("cannot install OpenFGA; it needs Go 1.26, Python 3.11 with `venv`, Node.js 20, and their registries")
+    .context("cannot install OpenFGA; it needs Go 1.27, Python 3.15 with `venv`, Node.js 26, and their registries")
 }

@@ -12,7 +12,7 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let requirements = cargo.root().join("examples/python/requirements.txt");
     let install = |folder: &Path| tools::install_python(folder, &requirements);
     let folder = tools::installed("services", &files::read(&requirements)?, install).context(
-        "cannot install the Python example's packages; they need Python 3.11 with `venv`, and access to PyPI",
+        "cannot install the Python example's packages; they need Python 3.15 with `venv`, and access to PyPI",
     )?;
     cargo.build(&["--bin", "portcullis", "--bin", "example-service"])?;
     let mut tests = Command::new("python3");

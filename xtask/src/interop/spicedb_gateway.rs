@@ -26,7 +26,5 @@ pub(crate) fn server() -> Result<PathBuf> {
         go.args(["install", PACKAGE]).env("GOBIN", folder).env("CGO_ENABLED", "0");
         subprocess::finish(go)
     });
-    Ok(folder
-        .context("cannot build SpiceDB; it needs Go 1.26 or later, and access to a Go module proxy")?
-        .join("spicedb"))
+    Ok(folder.context("cannot build SpiceDB; it needs Go 1.27, and access to a Go module proxy")?.join("spicedb"))
 }

@@ -30,7 +30,7 @@ pub(crate) fn bench(cargo: &Cargo, faults: &[&str]) -> Result<()> {
 /// Returns the folder of the clients.
 fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Result<PathBuf> {
     let folder = build_clients(cargo.root()).context(
-        "cannot build the examples; they need Python 3.11 or later with `venv`, Go 1.26 or later, and access to PyPI and the Go \
+        "cannot build the examples; they need Python 3.15 with `venv`, Go 1.27, and access to PyPI and the Go \
          module proxy",
     )?;
     cargo.build(&["--bin", "failover", "--features", TOOLS])?;

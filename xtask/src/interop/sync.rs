@@ -33,7 +33,7 @@ pub(crate) fn run_quick(cargo: &Cargo) -> Result<Outcome> {
     let has_openssl = toolchain::output(Command::new("openssl").arg("version")).is_ok();
     if !(has_venv && has_openssl && (has_server || tools::is_on_path("micromamba"))) {
         return Ok(Outcome::Skipped(
-            "it needs Python 3.11 with `venv`, openssl, and PostgreSQL or micromamba".to_owned(),
+            "it needs Python 3.15 with `venv`, openssl, and PostgreSQL or micromamba".to_owned(),
         ));
     }
     let mut suite = suite(cargo, &if has_server { PathBuf::from("/usr") } else { newest_postgresql()? })?;
@@ -46,7 +46,7 @@ fn suite(cargo: &Cargo, newest: &Path) -> Result<Command> {
     let requirements = suites.join("sync/requirements.txt");
     let folder =
         tools::installed("sync", &files::read(&requirements)?, |folder| tools::install_python(folder, &requirements))
-            .context("cannot install psycopg; it needs Python 3.11 or later with `venv`, and access to PyPI")?;
+            .context("cannot install psycopg; it needs Python 3.15 with `venv`, and access to PyPI")?;
     let mut tests = Command::new(tools::python(&folder));
     tests.args(["-B", "-m", "sync"]).arg(cargo.binary("portcullis")).arg(newest).current_dir(suites);
     Ok(tests)

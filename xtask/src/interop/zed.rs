@@ -12,7 +12,7 @@ const PACKAGE: &str = "github.com/authzed/zed/cmd/zed@v1.2.1";
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let folder = tools::installed("zed", PACKAGE.as_bytes(), install)
-        .context("cannot build zed; it needs Go 1.26 or later, and access to a Go module proxy")?;
+        .context("cannot build zed; it needs Go 1.27, and access to a Go module proxy")?;
     cargo.build(&["--bin", "portcullis"])?;
     let mut tests = Command::new("python3");
     tests.arg(cargo.root().join("tests/interop/zed.py")).arg(cargo.binary("portcullis")).arg(folder.join("zed"));

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use cargo_metadata::{Metadata, Package};
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::toolchain;
@@ -60,7 +61,7 @@ impl Recipe {
     /// The name of the recipe's folder in the cache.
     pub(crate) fn key(&self) -> String {
         let digest = Sha256::digest(self.words().as_bytes());
-        let mut key = format!("{digest:x}");
+        let mut key = HEXLOWER.encode(&digest);
         key.truncate(KEY_HEX_DIGITS);
         key
     }

@@ -204,7 +204,7 @@ mod tests {
     fn a_second_integration_test_binary_is_found() {
         assert_eq!(check_paths(&[("a/tests/one.rs", ""), ("a/tests/two.rs", "")]), ["a/tests/one.rs"]);
         assert_eq!(check_paths(&[("a/tests/one.rs", ""), ("a/tests/two/main.rs", "")]), ["a/tests/one.rs"]);
-        assert!(check_paths(&[("a/tests/one.rs", "mod two;"), ("a/tests/two.rs", "")]).len() == 1);
+        assert_eq!(check_paths(&[("a/tests/one.rs", "mod two;"), ("a/tests/two.rs", "")]).len(), 1);
         assert!(check_paths(&[("a/tests/one/main.rs", "mod two;"), ("a/tests/one/two.rs", "")]).is_empty());
     }
 

@@ -105,7 +105,7 @@ impl Front {
                 ));
             }
         }
-        let named = headers.get(TENANT_HEADER).map(|value| value.to_str().unwrap_or("?")).unwrap_or_default();
+        let named = headers.get(TENANT_HEADER).map_or_default(|value| value.to_str().unwrap_or("?"));
         tenant(named).map_err(native::field)
     }
 }

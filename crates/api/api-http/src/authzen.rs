@@ -97,7 +97,7 @@ pub(crate) fn discovery(host: &Authority, request: &Request) -> Response {
     let has_tls = request.extensions().get::<ConnectionInfo>().is_some() || was_https(request.headers());
     let scheme = if has_tls { "https" } else { "http" };
     let tenant = request.headers().get(TENANT_HEADER).and_then(|tenant| tenant.to_str().ok());
-    let base = format!("{scheme}://{host}{}", tenant.map(|tenant| format!("/t/{tenant}")).unwrap_or_default());
+    let base = format!("{scheme}://{host}{}", tenant.map_or_default(|tenant| format!("/t/{tenant}")));
     let mut document = json!({"policy_decision_point": base});
     for (_, path, name) in ENDPOINTS {
         document[name] = format!("{base}{path}").into();

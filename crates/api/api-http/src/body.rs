@@ -140,7 +140,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
 
 /// Returns the position of the request's content type among the accepted ones.
 pub(crate) fn content_type(headers: &HeaderMap, accepted: &[&str]) -> Result<usize, Failure> {
-    let given = headers.get(CONTENT_TYPE).map(|given| String::from_utf8_lossy(given.as_bytes())).unwrap_or_default();
+    let given = headers.get(CONTENT_TYPE).map_or_default(|given| String::from_utf8_lossy(given.as_bytes()));
     let mut parts = given.split(';').map(str::trim);
     let media_type = parts.next().unwrap_or_default();
     let is_utf8 = parts.filter_map(|parameter| parameter.split_once('=')).all(|(name, value)| {

@@ -127,7 +127,7 @@ impl Codec {
     pub(crate) fn end(self, failure: Option<&Failure>) -> Bytes {
         let end = failure.map(|failure| failure.to_stream_end(self.style));
         if !self.is_enveloped() {
-            return end.map(|end| format!("{end}\n").into()).unwrap_or_default();
+            return end.map_or_default(|end| format!("{end}\n").into());
         }
         let mut enveloped = Vec::new();
         envelop(&mut enveloped, END_OF_STREAM, end.unwrap_or_else(|| json!({})).to_string().as_bytes());

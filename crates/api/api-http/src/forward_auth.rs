@@ -143,7 +143,7 @@ async fn check(
     }
     let headers = Arc::new(headers);
     let decide = || {
-        let message = CheckRouteRequest { tenant: tenant.map(ToString::to_string).unwrap_or_default() };
+        let message = CheckRouteRequest { tenant: tenant.map_or_default(ToString::to_string) };
         let request =
             portcullis_service::Request { headers: Arc::clone(&headers), connection: connection.clone(), message };
         api.service.check_route(request, &forwarded)

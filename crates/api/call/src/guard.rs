@@ -232,7 +232,6 @@ impl StreamGuards {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the test stands in for the transport")]
 mod tests {
     use std::convert::Infallible;
 

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error};
 
 use crate::context::KEY;
@@ -56,7 +56,7 @@ pub(crate) fn signed_out(prefix: &Prefix, visit: Option<&Visit>, error: &Error) 
     layout::signed_out(prefix, None, &Page::new(title, body).status(status))
 }
 
-pub(crate) fn fragment(status: StatusCode, content: Markup, next_key: &str) -> Response {
+pub(crate) fn fragment(status: StatusCode, content: Html, next_key: &str) -> Response {
     let mut response = layout::respond(status, content);
     response.headers_mut().insert(FRAGMENT, HeaderValue::try_from(next_key).expect("INVARIANT: a key is printable"));
     response

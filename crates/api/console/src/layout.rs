@@ -3,7 +3,7 @@
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
@@ -25,8 +25,8 @@ const SECTIONS: [(&str, &str, &str, &[&str]); 7] = [
 /// What surrounds a page, which depends on whether its user is signed in.
 struct Frame {
     class: &'static str,
-    header: Markup,
-    notices: Markup,
+    header: Html,
+    notices: Html,
 }
 
 pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
@@ -62,10 +62,10 @@ pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
 
 pub(crate) fn signed_out(prefix: &Prefix, visit: Option<&Visit>, page: &Page) -> Response {
     let header = html! { header { (brand(prefix, &prefix.before(HOME))) } };
-    document(prefix, visit, page, &Frame { class: "entry", header, notices: Markup::default() })
+    document(prefix, visit, page, &Frame { class: "entry", header, notices: Html::default() })
 }
 
-pub(crate) fn respond(status: StatusCode, content: Markup) -> Response {
+pub(crate) fn respond(status: StatusCode, content: Html) -> Response {
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], content.into_string()).into_response()
 }
 
@@ -97,7 +97,7 @@ fn document(prefix: &Prefix, visit: Option<&Visit>, page: &Page, Frame { class, 
     response
 }
 
-fn main(page: &Page, message: Option<(Tone, String)>, notices: &Markup) -> Markup {
+fn main(page: &Page, message: Option<(Tone, String)>, notices: &Html) -> Html {
     html! {
         main #main tabindex="-1" {
             div.heading {
@@ -106,7 +106,7 @@ fn main(page: &Page, message: Option<(Tone, String)>, notices: &Markup) -> Marku
                     h1 { (page.title) }
                     @if !page.lead.is_empty() { p.muted { (page.lead) } }
                 }
-                @if !page.actions.0.is_empty() { div.row { (page.actions) } }
+                @if !ui::is_empty(&page.actions) { div.row { (page.actions) } }
             }
             noscript { (ui::notice(Tone::Warn, &html! { "Confirmations and live updates need JavaScript." })) }
             @if let Some((tone, text)) = message {
@@ -118,6 +118,6 @@ fn main(page: &Page, message: Option<(Tone, String)>, notices: &Markup) -> Marku
     }
 }
 
-fn brand(prefix: &Prefix, url: &str) -> Markup {
+fn brand(prefix: &Prefix, url: &str) -> Html {
     html! { a.brand href=(url) { img src=(assets::url(prefix, "icon.svg")) alt="" width="28" height="28"; span { "Portcullis" } } }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::try_join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error, RequestOrder};
 use portcullis_wire::v1;
 
@@ -28,7 +28,7 @@ pub(crate) struct Notices {
 
 fn show(cx: &Context) -> Outcome {
     let unknown = || Error::without_reason(Code::Unavailable, "the notices cannot be read: try again");
-    cx.notices.as_ref().map(|_| Page::new("Notices", Markup::default()).into()).ok_or_else(unknown)
+    cx.notices.as_ref().map(|_| Page::new("Notices", Html::default()).into()).ok_or_else(unknown)
 }
 
 pub(crate) async fn read(cx: &Context) -> Option<Notices> {
@@ -51,7 +51,7 @@ pub(crate) async fn read(cx: &Context) -> Option<Notices> {
 }
 
 /// Returns the count beside the link to the approvals.
-pub(crate) fn waiting(cx: &Context) -> Markup {
+pub(crate) fn waiting(cx: &Context) -> Html {
     let count = cx.notices.as_ref().map(|notices| notices.waiting);
     html! {
         span #waiting data-from=(cx.url(PATH, &[])) data-unknown[count.is_none()] {
@@ -60,8 +60,8 @@ pub(crate) fn waiting(cx: &Context) -> Markup {
     }
 }
 
-pub(crate) fn ending(cx: &Context) -> Markup {
-    let grants = cx.notices.as_ref().map(|notices| notices.ending.as_slice()).unwrap_or_default();
+pub(crate) fn ending(cx: &Context) -> Html {
+    let grants = cx.notices.as_ref().map_or_default(|notices| notices.ending.as_slice());
     html! {
         div #ending {
             @if !grants.is_empty() {

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use maud::Markup;
+use maud::Html;
 use portcullis_service::{Error, Guarded};
 
 use crate::ui::Tone;
@@ -23,9 +23,9 @@ pub(crate) enum Reply {
 /// The content of a page, without the navigation.
 pub(crate) struct Page {
     pub(crate) title: String,
-    pub(crate) body: Markup,
+    pub(crate) body: Html,
     pub(crate) lead: String,
-    pub(crate) actions: Markup,
+    pub(crate) actions: Html,
     /// The label and the URL of the parent page.
     pub(crate) back: Option<(String, String)>,
     pub(crate) status: StatusCode,
@@ -52,12 +52,12 @@ impl Reply {
 }
 
 impl Page {
-    pub(crate) fn new(title: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(title: impl Into<String>, body: Html) -> Self {
         Self {
             title: title.into(),
             body,
             lead: String::new(),
-            actions: Markup::default(),
+            actions: Html::default(),
             back: None,
             status: StatusCode::OK,
         }
@@ -69,7 +69,7 @@ impl Page {
     }
 
     /// Adds buttons beside the title.
-    pub(crate) fn actions(self, actions: Markup) -> Self {
+    pub(crate) fn actions(self, actions: Html) -> Self {
         Self { actions, ..self }
     }
 

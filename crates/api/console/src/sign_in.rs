@@ -6,7 +6,7 @@ mod sign_outs;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_identity::api_key;
 use portcullis_service::{Error, error};
 
@@ -91,7 +91,7 @@ async fn choose(visit: &Visit) -> Response {
     layout::signed_out(&visit.prefix, Some(visit), &page)
 }
 
-fn credentials(visit: &Visit, action: &str, next: &str) -> Markup {
+fn credentials(visit: &Visit, action: &str, next: &str) -> Html {
     let clients = visit.console.service.sign_in_clients();
     html! {
         @for client in &clients {

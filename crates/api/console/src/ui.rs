@@ -5,7 +5,7 @@ mod value;
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 
 use crate::{Context, wording};
@@ -40,12 +40,12 @@ impl Tone {
     }
 }
 
-pub(crate) fn card(title: &str, body: &Markup) -> Markup {
+pub(crate) fn card(title: &str, body: &Html) -> Html {
     html! { section.card { @if !title.is_empty() { h2 { (title) } } (body) } }
 }
 
 /// Returns a table. An empty heading marks the column of buttons.
-pub(crate) fn table(label: &str, headings: &[&str], rows: &Markup) -> Markup {
+pub(crate) fn table(label: &str, headings: &[&str], rows: &Html) -> Html {
     html! {
         div.table role="group" aria-label=(label) tabindex="0" {
             table {
@@ -61,7 +61,7 @@ pub(crate) fn table(label: &str, headings: &[&str], rows: &Markup) -> Markup {
 }
 
 /// Returns the links to the first and the next page of the list whose token is in the query's field `param`.
-pub(crate) fn pager(cx: &Context, param: &str, next_token: &str) -> Markup {
+pub(crate) fn pager(cx: &Context, param: &str, next_token: &str) -> Html {
     let is_first = cx.param(param).is_empty();
     html! {
         @if !is_first || !next_token.is_empty() {
@@ -74,7 +74,7 @@ pub(crate) fn pager(cx: &Context, param: &str, next_token: &str) -> Markup {
 }
 
 /// Returns the position in a list of `total` rows, and links to the pages around it. The query's field `param` is the offset.
-pub(crate) fn offset_pager(cx: &Context, param: &str, shown: Range<usize>, total: usize) -> Markup {
+pub(crate) fn offset_pager(cx: &Context, param: &str, shown: Range<usize>, total: usize) -> Html {
     open_ended_pager(cx, param, shown, total, false)
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn open_ended_pager(
     shown: Range<usize>,
     total: usize,
     is_lower_bound: bool,
-) -> Markup {
+) -> Html {
     let link = |skip: usize| cx.url_with(param, &if skip == 0 { String::new() } else { skip.to_string() });
     let previous_end = if is_lower_bound { shown.start } else { shown.start.min(total) };
     html! {
@@ -102,13 +102,17 @@ pub(crate) fn open_ended_pager(
     }
 }
 
+pub(crate) fn is_empty(html: &Html) -> bool {
+    html.clone().into_string().is_empty()
+}
+
 /// Returns labelled values, without those that are empty.
-pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
-    html! { dl.facts { @for (label, value) in facts { @if !value.0.is_empty() { div { dt { (label) } dd { (value) } } } } } }
+pub(crate) fn facts(facts: &[(&str, Html)]) -> Html {
+    html! { dl.facts { @for (label, value) in facts { @if !is_empty(value) { div { dt { (label) } dd { (value) } } } } } }
 }
 
 /// Returns links to sibling views: each has a label, a URL, and whether it is the current one.
-pub(crate) fn tabs(tabs: &[(&str, String, bool)]) -> Markup {
+pub(crate) fn tabs(tabs: &[(&str, String, bool)]) -> Html {
     html! {
         nav.tabs aria-label="Views" {
             @for (label, url, is_current) in tabs { a href=(url) aria-current=[is_current.then_some("page")] { (label) } }
@@ -116,19 +120,19 @@ pub(crate) fn tabs(tabs: &[(&str, String, bool)]) -> Markup {
     }
 }
 
-pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+pub(crate) fn badge(tone: Tone, text: &str) -> Html {
     html! { span class={ "badge " (tone.class()) } { (text) } }
 }
 
-pub(crate) fn notice(tone: Tone, body: &Markup) -> Markup {
+pub(crate) fn notice(tone: Tone, body: &Html) -> Html {
     html! { div class={ "notice " (tone.class()) } { (body) } }
 }
 
-pub(crate) fn empty(title: &str, hint: &str) -> Markup {
+pub(crate) fn empty(title: &str, hint: &str) -> Html {
     html! { div.empty { strong { (title) } @if !hint.is_empty() { p.muted { (prose(hint)) } } } }
 }
 
-pub(crate) fn problem(error: &Error) -> Markup {
+pub(crate) fn problem(error: &Error) -> Html {
     let (field, problem) = wording::parts(error);
     html! {
         div.notice.bad role="alert" data-field=[field.as_ref().map(|field| &field.name)] {
@@ -138,7 +142,7 @@ pub(crate) fn problem(error: &Error) -> Markup {
 }
 
 /// Returns a message as a sentence, with the text between backticks as code.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     let begins_with_name = text.split(' ').next().is_some_and(|word| word.trim_end_matches(':').contains(':'));
     let mut text = text.to_owned();
     if !begins_with_name && let Some(first) = text.get_mut(..1) {
@@ -148,7 +152,7 @@ pub(crate) fn prose(text: &str) -> Markup {
 }
 
 /// Like [`prose`], for the rest of a sentence.
-fn clause(text: &str) -> Markup {
+fn clause(text: &str) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (with_times(part)) } }
         @if !text.ends_with(['.', '?', '…']) { "." }
@@ -156,7 +160,7 @@ fn clause(text: &str) -> Markup {
 }
 
 /// Returns the notice for a write that may or may not have been applied.
-pub(crate) fn unknown_outcome() -> Markup {
+pub(crate) fn unknown_outcome() -> Html {
     html! {
         div.notice.warn role="alert" {
             strong { "The outcome is unknown." }

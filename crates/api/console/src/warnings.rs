@@ -1,7 +1,7 @@
 //! Shows the warnings about roles, grants and locks that do not follow the tenant's schema.
 
 use futures::TryFutureExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_schema::Schema;
 pub(crate) use portcullis_service::warnings::Change;
 use portcullis_service::warnings::{Read, Relationships, Tenant, Warnings};
@@ -30,7 +30,7 @@ pub(crate) async fn under(cx: &Context, schema: &Schema, change: Change<'_>) -> 
     std::future::poll_fn(|task| tokio::task::block_in_place(|| search.as_mut().poll(task))).await
 }
 
-pub(crate) fn notices(warnings: &[String]) -> Markup {
+pub(crate) fn notices(warnings: &[String]) -> Html {
     html! { @for warning in warnings { (ui::notice(Tone::Warn, &ui::prose(warning))) } }
 }
 

@@ -46,7 +46,7 @@ impl Document {
 
     /// Returns the primary email address, or else the first.
     pub fn email(&self) -> Option<&str> {
-        let primary = self.fields.get("emails").map(items).unwrap_or_default().iter().find(|one| is_primary(one));
+        let primary = self.fields.get("emails").map_or_default(items).iter().find(|one| is_primary(one));
         primary.and_then(|one| one["value"].as_str()).or_else(|| self.email_values().next())
     }
 
@@ -62,7 +62,7 @@ impl Document {
     }
 
     fn email_values(&self) -> impl Iterator<Item = &str> {
-        self.fields.get("emails").map(items).unwrap_or_default().iter().filter_map(|one| one["value"].as_str())
+        self.fields.get("emails").map_or_default(items).iter().filter_map(|one| one["value"].as_str())
     }
 
     pub(crate) fn check_size(&self) -> Result<(), Error> {

@@ -159,7 +159,7 @@ impl Editor {
 
     /// Assigns each member of an object. Its names may be paths, and read-only attributes are ignored.
     pub(crate) fn merge(&mut self, verb: Verb, attributes: &Object) -> Result<(), Error> {
-        let schemas = field(attributes, "schemas").map(crate::items).unwrap_or_default();
+        let schemas = field(attributes, "schemas").map_or_default(crate::items);
         self.schemas.extend(schemas.iter().filter_map(Value::as_str).map(str::to_ascii_lowercase));
         for (name, value) in attributes {
             let result = self.merge_one(verb, name, value);
@@ -262,7 +262,7 @@ impl Editor {
         let segment = target.path.last();
         let name = spelling(object, &segment.name).to_owned();
         if target.selector.is_some() || target.part.is_some() {
-            let mut values = object.remove(&name).map(|old| crate::items(&old).to_vec()).unwrap_or_default();
+            let mut values = object.remove(&name).map_or_default(|old| crate::items(&old).to_vec());
             edit_values(&mut values, verb, target, value)?;
             object.insert(name, values.into());
         } else if verb != Verb::Remove {

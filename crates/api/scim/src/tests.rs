@@ -54,7 +54,7 @@ fn filters_match_and_use_indexes() {
     ] {
         let parsed = Filter::parse(Kind::User, filter).unwrap();
         assert_eq!(parsed.matches(&resource), matches, "{filter}");
-        assert_eq!(parsed.keys().map(|keys| format!("{keys:?}")).unwrap_or_default(), keys, "{filter}");
+        assert_eq!(parsed.keys().map_or_default(|keys| format!("{keys:?}")), keys, "{filter}");
     }
     let filter = Filter::parse(Kind::Group, r#"members[value eq "a" or value eq "b"] and members eq "c""#).unwrap();
     assert_eq!(filter.members(), ["a", "b", "c"]);

@@ -123,7 +123,7 @@ impl Callers {
     }
 
     pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
-        self.current().map(|authentication| authentication.authorities.clone()).unwrap_or_default()
+        self.current().map_or_default(|authentication| authentication.authorities.clone())
     }
 
     /// Returns, for each issuer whose tokens have groups, the type of their subjects and that of their groups.
@@ -282,7 +282,7 @@ impl Authentication {
     }
 
     fn new(trusted: &Trusted, previous: Option<&Self>) -> Result<Arc<Self>, TrustedError> {
-        Self::with_alarms(trusted, previous, previous.map(|previous| previous.alarms.clone()).unwrap_or_default())
+        Self::with_alarms(trusted, previous, previous.map_or_default(|previous| previous.alarms.clone()))
     }
 
     fn with_alarms(

@@ -245,7 +245,7 @@ fn missing(answer: &Answer) -> Vec<String> {
 
 /// Returns the id of the grant that the decision is based on, or an empty string.
 fn grant_id(answer: &Answer) -> String {
-    answer.grant.as_ref().map(ToString::to_string).unwrap_or_default()
+    answer.grant.as_ref().map_or_default(ToString::to_string)
 }
 
 fn conditional((permission, missing): &(PermissionName, BTreeSet<Arc<str>>)) -> v1::ConditionalPermission {

@@ -55,7 +55,7 @@ impl Service {
     ) -> Result<v1::GetReplicationStatusResponse, Error> {
         let call = Call::new(self, request).await?;
         let report = call.node.monitor().replication().await;
-        Ok(report.as_ref().map(replication).unwrap_or_default())
+        Ok(report.as_ref().map_or_default(replication))
     }
 
     pub async fn get_load_progress(
@@ -261,7 +261,7 @@ pub(crate) async fn status(node: &portcullis_node::Node) -> v1::StatusResponse {
         node.alarms.extend(alarms.map(ToString::to_string));
     }
     v1::StatusResponse {
-        cluster_id: node.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
+        cluster_id: node.cluster().map_or_default(|cluster| cluster.to_string()),
         leader: status.leader.map_or(0, |leader| leader.0),
         term: status.term,
         nodes,
@@ -302,7 +302,7 @@ fn member(member: &MemberStatus) -> v1::Node {
     };
     v1::Node {
         id: member.node.id.0,
-        region: member.node.peer.region.as_ref().map(ToString::to_string).unwrap_or_default(),
+        region: member.node.peer.region.as_ref().map_or_default(ToString::to_string),
         role: role.into(),
         client: member.node.peer.client.clone(),
         peer: member.node.peer.peer.clone(),

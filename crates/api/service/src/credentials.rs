@@ -72,7 +72,7 @@ impl Service {
         for key in &mut api_keys {
             let Ok(id) = key.id.parse::<KeyId>() else { continue };
             key.last_used_at = uses.get(&id).copied().map(wire::wire_timestamp);
-            key.default_tenant = default_tenant::of_key(&call.node, &source, id)?.map(String::from).unwrap_or_default();
+            key.default_tenant = default_tenant::of_key(&call.node, &source, id)?.map_or_default(String::from);
         }
         Ok(v1::ListApiKeysResponse {
             api_keys,
@@ -151,7 +151,7 @@ impl Service {
             return Err(reason::API_KEY_NOT_FOUND.error(message));
         };
         let tenant = default_tenant::of_key(&call.node, &source, *id)?;
-        let api_key = Some(v1::ApiKey { default_tenant: tenant.map(String::from).unwrap_or_default(), ..key });
+        let api_key = Some(v1::ApiKey { default_tenant: tenant.map_or_default(String::from), ..key });
         Ok(v1::GetCurrentApiKeyResponse { api_key })
     }
 }
@@ -317,7 +317,7 @@ async fn make(
         tracing::warn!(%problem, "a new API key is not yet accepted in every shard");
     }
     let message = to_message(&written.outcome).ok_or_else(|| error::write(&WriteError::UnexpectedOutcome))?;
-    let message = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..message };
+    let message = v1::ApiKey { default_tenant: default_tenant.map_or_default(String::from), ..message };
     Ok((message, position(&call.node, &written)))
 }
 
@@ -343,7 +343,7 @@ fn to_message(grant: &Grant) -> Option<v1::ApiKey> {
         expires: grant.window.end.map(wire::wire_timestamp),
         created_at: Some(wire::wire_timestamp(grant.granted_at)),
         created_by: Some(wire::wire_actor(&grant.granted_by)),
-        reason: grant.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
+        reason: grant.reason.as_ref().map_or_default(ToString::to_string),
         last_used_at: None,
         default_tenant: String::new(),
     })

@@ -65,7 +65,7 @@ impl Service {
     }
 
     pub async fn list_grants(&self, request: Request<v1::ListGrantsRequest>) -> Result<v1::ListGrantsResponse, Error> {
-        let scope = request.message.filter.as_ref().map(|filter| filter.scope.clone()).unwrap_or_default();
+        let scope = request.message.filter.as_ref().map_or_default(|filter| filter.scope.clone());
         let (call, message) = delegation::admit(self, request, About::Scope(scope)).await?;
         let tenant = wire::tenant(&message.tenant)?;
         let about = message.filter.as_ref().map(|filter| (filter.subject.parse().ok(), filter.scope.parse().ok()));

@@ -167,7 +167,7 @@ pub(crate) async fn subjects(
     if message.strict {
         active.require_known_types()?;
     }
-    let relation = subject_relation.map(|relation| format!("#{relation}")).unwrap_or_default();
+    let relation = subject_relation.map_or_default(|relation| format!("#{relation}"));
     let one = move |id: &str, missing: Vec<String>, excluded: Vec<v1::FoundSubject>| v1::FoundSubject {
         subject: [subject_type.as_str(), ":", id, &relation].concat(),
         missing,
@@ -315,7 +315,7 @@ impl ActiveLookup {
             return String::new();
         }
         let last = found.last().and_then(|found| found.who.one());
-        last.map(|id| self.cursor_after(id)).unwrap_or_default()
+        last.map_or_default(|id| self.cursor_after(id))
     }
 
     pub fn cursor_after(&self, id: &ObjectKey) -> String {

@@ -184,7 +184,7 @@ async fn dropped(
 }
 
 fn edit(message: &v1::EditRoleRequest) -> Result<EditRole, FieldError> {
-    let paths = message.update_mask.as_ref().map(|mask| mask.paths.as_slice()).unwrap_or_default();
+    let paths = message.update_mask.as_ref().map_or_default(|mask| mask.paths.as_slice());
     let fields = [
         ("permissions", !message.permissions.is_empty()),
         ("inherits", !message.inherits.is_empty()),

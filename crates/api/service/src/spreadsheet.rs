@@ -196,8 +196,8 @@ pub fn request_cells(status: &v1::ApprovalStatus) -> [String; REQUEST_HEADER.len
         request.scope,
         state,
         time_text(request.expires.as_ref()),
-        request.duration.as_ref().map(duration_text).unwrap_or_default(),
-        request.max_total.as_ref().map(duration_text).unwrap_or_default(),
+        request.duration.as_ref().map_or_default(duration_text),
+        request.max_total.as_ref().map_or_default(duration_text),
         request.ticket,
         request.role_permissions.join(" "),
         actor_text(request.requested_by.as_ref()),
@@ -275,7 +275,7 @@ pub fn caller_text(actor: Option<&v1::Actor>) -> String {
 
 /// Formats a time as RFC 3339.
 pub fn time_text(time: Option<&wire::Timestamp>) -> String {
-    time.and_then(|time| wire::timestamp("time", time).ok()).map(|time| time.to_string()).unwrap_or_default()
+    time.and_then(|time| wire::timestamp("time", time).ok()).map_or_default(|time| time.to_string())
 }
 
 pub fn duration_text(duration: &wire::Duration) -> String {

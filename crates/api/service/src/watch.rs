@@ -215,8 +215,8 @@ async fn response(node: Weak<Node>, tenant: TenantId, event: WatchEvent) -> Resu
             is_checkpoint: false,
             committed_at: Some(wire::wire_timestamp(commit.at)),
             actor: Some(wire::wire_actor(&commit.actor)),
-            reason: commit.reason.map(|reason| reason.to_string()).unwrap_or_default(),
-            metadata: commit.metadata.map(|metadata| metadata.to_string()).unwrap_or_default(),
+            reason: commit.reason.map_or_default(|reason| reason.to_string()),
+            metadata: commit.metadata.map_or_default(|metadata| metadata.to_string()),
             changes: commit
                 .effects
                 .iter()

@@ -158,7 +158,7 @@ impl Service {
             Ok(tested) => tested,
             Err(_) => (String::new(), Err(SendError::Late)),
         };
-        let error = result.err().map(|problem| problem.to_string()).unwrap_or_default();
+        let error = result.err().map_or_default(|problem| problem.to_string());
         Ok(v1::TestWebhookResponse { event_id, error })
     }
 

@@ -70,7 +70,7 @@ pub fn meter_calls(methods: Vec<MethodName>) {
 
 /// Renders the metrics of the methods that have been called, in the Prometheus text format.
 pub fn render_calls() -> String {
-    METHODS.get().map(Methods::render).unwrap_or_default()
+    METHODS.get().map_or_default(Methods::render)
 }
 
 /// A call that is counted and traced when it ends. If it is dropped before that, it counts as cancelled.

@@ -56,7 +56,7 @@ impl Service<Uri> for Dialler {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+        let address = uri.authority().map_or_default(ToString::to_string);
         let dialled = (self.0)(address);
         async move { dialled.await.map(TokioIo::new) }.boxed()
     }

@@ -78,7 +78,7 @@ impl Archive {
         match self.head() {
             Ok(Some(head)) => Ok(head.revision),
             Ok(None) | Err(StoreError::Offline(_)) => {
-                Ok(self.last_two_before(Revision(u64::MAX))?.last().map(|range| range.upto).unwrap_or_default())
+                Ok(self.last_two_before(Revision(u64::MAX))?.last().map_or_default(|range| range.upto))
             }
             Err(error) => Err(error),
         }

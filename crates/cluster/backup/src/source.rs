@@ -182,13 +182,13 @@ impl Clusters {
         let by_revision: BTreeSet<_> =
             clusters.backups.iter().map(|backup| (backup.revision, backup.cluster)).collect();
         let mut ids: BTreeSet<ClusterId> = by_revision.iter().map(|(_, cluster)| *cluster).collect();
-        let newest = by_revision.last().map(|(revision, _)| *revision).unwrap_or_default();
+        let newest = by_revision.last().map_or_default(|(revision, _)| *revision);
         for cluster in Receipt::clusters(store)?.into_iter().chain(Archive::clusters(store)?) {
             if !ids.contains(&cluster) {
                 // What is left of another cluster matters only if it may be a successor.
                 let backed_up = match Receipt::read(store, cluster) {
                     Err(StoreError::Offline(_)) if clusters.is_named_by_receipt(store, cluster)? => continue,
-                    receipt => receipt?.map(|receipt| receipt.revision).unwrap_or_default(),
+                    receipt => receipt?.map_or_default(|receipt| receipt.revision),
                 };
                 let reached = backed_up.max(Archive::new(store.clone(), cluster).end()?);
                 if reached > newest && reached >= RESTORED_REVISION_MIN {

@@ -519,7 +519,7 @@ impl Group {
 /// Loads a node's initial lease state.
 pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, snapshot_every: u64, faults: Faults) -> io::Result<Origin> {
     let long_backlog_bytes = backlog::long_bytes(snapshot_every);
-    let applied = store.applied().map(leased).unwrap_or_default();
+    let applied = store.applied().map_or_default(leased);
     let reader = store.reader();
     Ok(Origin {
         me,

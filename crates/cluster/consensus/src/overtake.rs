@@ -270,7 +270,7 @@ impl Overtaker {
 
     fn begin(&self, tenant: &TenantId, filter: EntryFilter) -> io::Result<Overlay> {
         let state = SpeculativeState::begin(&self.reader).map_err(io::Error::other)?;
-        let usage = self.reader.view().resident.tenant(tenant).map(|index| index.usage()).unwrap_or_default();
+        let usage = self.reader.view().resident.tenant(tenant).map_or_default(|index| index.usage());
         Ok(Overlay { state, usage, filter, replies: BTreeMap::new(), effects_left: EFFECTS_MAX, is_stuck: false })
     }
 

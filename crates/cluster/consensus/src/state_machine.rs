@@ -173,7 +173,7 @@ impl RaftStateMachine<Types> for StateMachine {
         block_in_place(|| self.store.install(&received)).map_err(io::Error::other)?;
         self.membership = meta.last_membership.clone();
         self.freeze()?;
-        let applied = self.store.applied().map(leased).unwrap_or_default();
+        let applied = self.store.applied().map_or_default(leased);
         let reader = self.store.reader();
         self.leases.installed(applied, Arc::clone(&reader.view()), configured(&reader)?);
         self.published.send_replace(applied.index);

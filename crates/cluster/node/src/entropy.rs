@@ -1,6 +1,6 @@
 //! The node's only source of randomness.
 
-use rand::RngCore;
+use rand::Rng;
 
 pub trait Entropy: Send + Sync + 'static {
     /// Returns 16 unpredictable bytes.

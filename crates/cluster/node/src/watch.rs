@@ -210,7 +210,7 @@ impl Permit {
         let watching = node.metering().admit_watcher(tenant)?;
         let max = node.process.config.watchers_max;
         let one_more = |count| (count < max).then_some(count + 1);
-        match node.watchers.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
+        match node.watchers.count.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Ok(Self { node: Arc::clone(node), _watching: watching }),
             Err(_) => Err(WatchError::TooMany { max }),
         }

@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn a_large_payload_may_exceed_the_limit_of_a_small_one() {
         let text = "a".repeat(FEW_CLAIMED_MAX + 1);
-        assert!(decode::<String>(&encode(&text)).unwrap() == text);
+        assert_eq!(decode::<String>(&encode(&text)).unwrap(), text);
     }
 
     #[test]

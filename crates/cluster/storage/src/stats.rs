@@ -60,6 +60,6 @@ impl LogStats {
 
     /// Returns the current statistics, which are empty once the log is closed.
     pub fn read(&self) -> Stats {
-        self.0.upgrade().map(|db| Stats::of(&db, &self.1)).unwrap_or_default()
+        self.0.upgrade().map_or_default(|db| Stats::of(&db, &self.1))
     }
 }

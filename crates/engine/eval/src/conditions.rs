@@ -163,7 +163,7 @@ impl<'a> Conditions<'a> {
 }
 
 fn failure_of(error: &Error) -> String {
-    std::error::Error::source(error).map(ToString::to_string).unwrap_or_default()
+    std::error::Error::source(error).map_or_default(ToString::to_string)
 }
 
 /// Returns whether the clock's time is before `end`. Once the clock's error bound reaches `end`, the result is

@@ -233,7 +233,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
 
     fn qualified(&self, edge: &Edge) -> String {
         let qualifier = edge.qualifier.map(|key| self.members.snapshot.qualifier(key));
-        let qualifier = qualifier.map(ToString::to_string).unwrap_or_default();
+        let qualifier = qualifier.map_or_default(ToString::to_string);
         if edge.certainty.lower { qualifier } else { format!("{qualifier}, which has a pending change") }
     }
 }

@@ -363,7 +363,7 @@ fn is_left_out(command: &Command) -> bool {
 
 fn replaced_schema(restored: Option<&Schema>, text: &str) -> String {
     let later = Shared::compile(Edition::LATEST, text).schema().ok();
-    let changes = restored.zip(later.as_ref()).map(|(old, new)| portcullis_schema::diff(old, new)).unwrap_or_default();
+    let changes = restored.zip(later.as_ref()).map_or_default(|(old, new)| portcullis_schema::diff(old, new));
     let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
     let detail =
         if changes.is_empty() { String::new() } else { format!(" (since the restore point: {})", changes.join("; ")) };

@@ -18,7 +18,7 @@ impl Schema {
                     continue;
                 }
                 let (with, without) = self.targets(of, arrow);
-                let (had, lacked) = old.map(|old| old.targets(of, arrow)).unwrap_or_default();
+                let (had, lacked) = old.map_or_default(|old| old.targets(of, arrow));
                 let place = format!("`{of}#{}`: the ban `{arrow}`", permission.name);
                 let target = &arrow.target;
                 if with.is_empty() {

@@ -212,7 +212,7 @@ impl Links<'_> {
                 let takes = takes || step.mode == Mode::All;
                 self.link(object_type, &step.relation, EdgeKind::Followed, takes, edges)?;
                 let relation = definitions.get(object_type).and_then(|found| found.relation(step.relation.as_str()));
-                let subjects = relation.map(|relation| relation.subjects.as_slice()).unwrap_or_default();
+                let subjects = relation.map_or_default(|relation| relation.subjects.as_slice());
                 self.left = self.left.checked_sub(subjects.len()).ok_or(TooMany)?;
                 next.extend(subjects.iter().map(|subject| &subject.object_type));
             }

@@ -180,7 +180,7 @@ fn create(flags: Create) -> anyhow::Result<v1::CreateAccessReviewRequest> {
     };
     Ok(v1::CreateAccessReviewRequest {
         tenant: String::new(),
-        id: flags.id.map(|id| id.to_string()).unwrap_or_default(),
+        id: flags.id.map_or_default(|id| id.to_string()),
         filter: Some(grants::filter(subject.as_ref(), role.as_ref(), scope.as_ref())),
         all,
         reviewers: flags.reviewers.iter().map(ToString::to_string).collect(),
@@ -326,9 +326,8 @@ fn summary(review: &v1::AccessReview, revoked_undecided: Option<usize>) -> Strin
         return format!("{id}: {state}");
     }
     let due = due_text(review);
-    let rest = revoked_undecided
-        .map(|count| format!(" by reviewers, {count} undecided revoked at completion"))
-        .unwrap_or_default();
+    let rest =
+        revoked_undecided.map_or_default(|count| format!(" by reviewers, {count} undecided revoked at completion"));
     format!("{id}: {state}, due {due}, {certified} certified and {revoked} revoked of {grants}{rest}")
 }
 

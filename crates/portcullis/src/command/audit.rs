@@ -145,7 +145,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
         Command::Witnessed => {
             let answer = client.list_witnessed_heads(v1::ListWitnessedHeadsRequest::default()).await?;
             output::many(output, &answer.heads, &["LOG", "LEAVES", "ROOT", "SEEN"], |head| {
-                let seen = head.seen.as_ref().map(super::grants::time).unwrap_or_default();
+                let seen = head.seen.as_ref().map_or_default(super::grants::time);
                 vec![head.log.clone(), head.tree_size.to_string(), tree::hex(&head.root_hash), seen]
             });
             Ok(())

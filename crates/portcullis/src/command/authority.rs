@@ -37,7 +37,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     match command {
         Command::List => {
             let answer = client.list_authorities(v1::ListAuthoritiesRequest {}).await?;
-            let signs = answer.authorities.last().map(|last| last.fingerprint.clone()).unwrap_or_default();
+            let signs = answer.authorities.last().map_or_default(|last| last.fingerprint.clone());
             output::many(output, &answer.authorities, &["FINGERPRINT", "SIGNS"], |authority| {
                 let does = if authority.fingerprint == signs { "yes" } else { "no" };
                 vec![authority.fingerprint.clone(), does.to_owned()]
@@ -50,13 +50,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             ensure!(!trusted.is_empty(), "the cluster does not use TLS: see `cluster prepare-tls`");
             let request = v1::ImportAuthorityRequest { pem, options: Some(write_options(write)) };
             let answer = client.import_authority(request).await.with_context(|| format!("`{}`", path.display()))?;
-            let fingerprint = answer.authority.as_ref().map(|given| given.fingerprint.clone()).unwrap_or_default();
+            let fingerprint = answer.authority.as_ref().map_or_default(|given| given.fingerprint.clone());
             output::one(output, &answer, |_| format!("authority {fingerprint} signs"));
         }
         Command::Rotate { authority_file: None, write } => {
             let answer =
                 client.rotate_authority(v1::RotateAuthorityRequest { options: Some(write_options(write)) }).await?;
-            let fingerprint = answer.authority.as_ref().map(|made| made.fingerprint.clone()).unwrap_or_default();
+            let fingerprint = answer.authority.as_ref().map_or_default(|made| made.fingerprint.clone());
             output::one(output, &answer, |_| format!("authority {fingerprint} signs"));
         }
         Command::Drop { fingerprint, write } => {

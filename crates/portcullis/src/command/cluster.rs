@@ -112,7 +112,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Init { admin } => {
-            let admin = admin.as_ref().map(ToString::to_string).unwrap_or_default();
+            let admin = admin.as_ref().map_or_default(ToString::to_string);
             let answer = client.init(v1::InitRequest { admin: admin.clone() }).await?;
             output::one(output, &answer, |answer| match answer.api_key.as_str() {
                 "" => format!("cluster {} initialised", answer.cluster_id),
@@ -200,7 +200,7 @@ pub(super) fn describe(status: &v1::StatusResponse, Details { replication, loadi
     let leader = if status.leader == 0 { "none".to_owned() } else { format!("node {}", status.leader) };
     let cluster = if status.cluster_id.is_empty() { "not initialised" } else { &status.cluster_id };
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_header([
         "ID",
         "REGION",
@@ -259,7 +259,7 @@ fn describe_replication(replication: &v1::GetReplicationStatusResponse) -> Strin
         return String::new();
     }
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_header(["PEER", "ROUND TRIP", "ACKNOWLEDGED", "ENTRIES BEHIND", "BYTES BEHIND"]);
     for peer in peers {
         let round_trip = peer.round_trip.and_then(|time| std::time::Duration::try_from(time).ok());

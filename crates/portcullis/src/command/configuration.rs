@@ -126,7 +126,7 @@ pub(super) async fn tenant(client: &Client, global: &Global) -> anyhow::Result<T
     let mut name = global.tenant.clone();
     if name.is_empty() {
         let current = client.get_current_api_key(v1::GetCurrentApiKeyRequest::default()).await?;
-        name = current.api_key.map(|key| key.default_tenant).unwrap_or_default();
+        name = current.api_key.map_or_default(|key| key.default_tenant);
     }
     Ok(wire::tenant(&name)?)
 }

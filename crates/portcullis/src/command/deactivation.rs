@@ -125,7 +125,7 @@ fn bans_through_groups(schema: &Schema) -> bool {
 }
 
 fn fields(deactivation: &v1::Deactivation) -> [String; 4] {
-    let since = deactivation.deactivated_at.as_ref().map(time).unwrap_or_default();
-    let by = deactivation.deactivated_by.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default();
+    let since = deactivation.deactivated_at.as_ref().map_or_default(time);
+    let by = deactivation.deactivated_by.as_ref().map_or_default(|actor| actor.caller.clone());
     [deactivation.subject.clone(), since, by, deactivation.reason.clone()]
 }

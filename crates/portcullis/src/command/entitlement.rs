@@ -226,7 +226,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::List { who, as_of } => {
             let request = v1::ListEntitlementsRequest {
                 tenant,
-                who: who.map(|who| who.to_string()).unwrap_or_default(),
+                who: who.map_or_default(|who| who.to_string()),
                 consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListEntitlementsRequest::default()
             };
@@ -303,8 +303,8 @@ fn edit_request(edit: Edit) -> anyhow::Result<v1::EditEntitlementRequest> {
     anyhow::ensure!(!paths.is_empty(), "there is nothing to change: give at least one setting, or `--clear`");
     let entitlement = v1::Entitlement {
         id: edit.id.to_string(),
-        role: edit.role.map(|role| role.to_string()).unwrap_or_default(),
-        scope: edit.scope.map(|scope| scope.to_string()).unwrap_or_default(),
+        role: edit.role.map_or_default(|role| role.to_string()),
+        scope: edit.scope.map_or_default(|scope| scope.to_string()),
         who: edit.who.iter().map(ToString::to_string).collect(),
         emergency: edit.emergency.unwrap_or_default(),
         on_narrow: edit.on_narrow.map_or(0, wire_narrowed),
@@ -345,7 +345,7 @@ fn settings(policy: Settings) -> anyhow::Result<v1::Entitlement> {
         cool_down: on(policy.cool_down)?,
         max_uses: policy.max_uses.map_or(0, std::num::NonZeroU32::get),
         keep_alive: on(policy.keep_alive)?,
-        schedule: policy.schedule.map(|schedule| schedule.to_string()).unwrap_or_default(),
+        schedule: policy.schedule.map_or_default(|schedule| schedule.to_string()),
         ..v1::Entitlement::default()
     })
 }

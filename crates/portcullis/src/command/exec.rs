@@ -94,12 +94,12 @@ async fn request_and_run(global: &Global, flags: &Flags) -> anyhow::Result<u8> {
     let mut signals = Signals::new()?;
     let request = v1::CreateAccessRequestWithKeepAliveRequest {
         tenant: String::new(),
-        id: flags.id.as_ref().map(ToString::to_string).unwrap_or_default(),
+        id: flags.id.as_ref().map_or_default(ToString::to_string),
         entitlement: flags.entitlement.to_string(),
-        scope: flags.scope.as_ref().map(ToString::to_string).unwrap_or_default(),
+        scope: flags.scope.as_ref().map_or_default(ToString::to_string),
         duration: flags.duration.map(wire_duration).transpose()?,
         ticket: flags.ticket.clone().unwrap_or_default(),
-        session: flags.session.as_ref().map(ToString::to_string).unwrap_or_default(),
+        session: flags.session.as_ref().map_or_default(ToString::to_string),
         keep_alive: Some(wire_duration(flags.keep_alive)?),
         options: Some(v1::WriteOptions { reason: flags.reason.clone(), ..v1::WriteOptions::default() }),
     };

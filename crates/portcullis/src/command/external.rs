@@ -103,7 +103,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request = v1::UpdateExternalSubjectRequest {
                 tenant,
                 subject: subject.to_string(),
-                sponsor: sponsor.map(|sponsor| sponsor.to_string()).unwrap_or_default(),
+                sponsor: sponsor.map_or_default(|sponsor| sponsor.to_string()),
                 until: Some(wire_timestamp(until)),
                 options: Some(write_options(write)),
             };

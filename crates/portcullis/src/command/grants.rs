@@ -123,7 +123,7 @@ pub(super) fn report(output: Output, grants: &[v1::Grant]) {
     let columns = ["id", "role", "subject", "scope", "since", "by", "end", "state"];
     output::many(output, grants, &columns, |grant| {
         let at = |given: Option<&portcullis_wire::Timestamp>| given.map_or("-".to_owned(), time);
-        let by = grant.granted_by.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default();
+        let by = grant.granted_by.as_ref().map_or_default(|actor| actor.caller.clone());
         vec![
             grant.id.clone(),
             grant.role.clone(),
@@ -153,7 +153,7 @@ pub(crate) async fn create(client: &Client, output: Output, grant: Grant) -> any
         scope: grant.scope.to_string(),
         start: grant.from.map(wire_timestamp),
         until,
-        session: grant.session.map(|session| session.to_string()).unwrap_or_default(),
+        session: grant.session.map_or_default(|session| session.to_string()),
         tags: grant.tags.iter().map(ToString::to_string).collect(),
         options: Some(write_options(grant.write)),
     };
@@ -236,15 +236,15 @@ pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> a
 
 pub(super) fn filter(subject: Option<&Subject>, role: Option<&RoleId>, scope: Option<&Object>) -> v1::GrantFilter {
     v1::GrantFilter {
-        subject: subject.map(ToString::to_string).unwrap_or_default(),
-        role: role.map(ToString::to_string).unwrap_or_default(),
-        scope: scope.map(ToString::to_string).unwrap_or_default(),
+        subject: subject.map_or_default(ToString::to_string),
+        role: role.map_or_default(ToString::to_string),
+        scope: scope.map_or_default(ToString::to_string),
         ..v1::GrantFilter::default()
     }
 }
 
 fn labelled(filter: v1::GrantFilter, session: Option<Label>, tag: Option<Label>) -> v1::GrantFilter {
-    let text = |label: Option<Label>| label.map(|label| label.to_string()).unwrap_or_default();
+    let text = |label: Option<Label>| label.map_or_default(|label| label.to_string());
     v1::GrantFilter { session: text(session), tag: text(tag), ..filter }
 }
 

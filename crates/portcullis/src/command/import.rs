@@ -159,7 +159,7 @@ pub(super) async fn validate(
     let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable && !may_be_cut_off(&error);
     let written = usize::try_from(last.written)?;
     let line = if is_of_line { spool.relationships().nth(written).transpose()? } else { None };
-    let location = line.map(|(number, tuple)| format!("{}: ", format.location(number, &tuple))).unwrap_or_default();
+    let location = line.map_or_default(|(number, tuple)| format!("{}: ", format.location(number, &tuple)));
     bail!("`{}`; nothing was written: {location}{error}", path.display());
 }
 

@@ -77,7 +77,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             };
             let request = v1::CreateApiKeyRequest {
                 subject: create.subject.to_string(),
-                role: create.role.as_ref().map(ToString::to_string).unwrap_or_default(),
+                role: create.role.as_ref().map_or_default(ToString::to_string),
                 until,
                 options: Some(write_options(create.write)),
             };
@@ -91,7 +91,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer, |answer| answer.key.clone());
         }
         Command::List { subject } => {
-            let subject = subject.as_ref().map(ToString::to_string).unwrap_or_default();
+            let subject = subject.as_ref().map_or_default(ToString::to_string);
             let keys = list(client, subject).await?;
             let header =
                 ["ID", "SECRET", "ACTS FOR", "ROLE", "EXPIRES", "CREATED", "BY", "LAST USED", "DEFAULT TENANT"];
@@ -129,7 +129,7 @@ fn row(key: &v1::ApiKey) -> Vec<String> {
         key.role.clone(),
         at(key.expires.as_ref()),
         at(key.created_at.as_ref()),
-        key.created_by.as_ref().map(|by| by.caller.clone()).unwrap_or_default(),
+        key.created_by.as_ref().map_or_default(|by| by.caller.clone()),
         at(key.last_used_at.as_ref()),
         if key.default_tenant.is_empty() { "-".to_owned() } else { key.default_tenant.clone() },
     ]

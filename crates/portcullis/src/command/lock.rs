@@ -79,7 +79,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Add { target, duration, until, id, all_tenants, write } => {
             let request = v1::CreateLockRequest {
                 tenant,
-                id: id.as_ref().map(ToString::to_string).unwrap_or_default(),
+                id: id.as_ref().map_or_default(ToString::to_string),
                 target: target.to_string(),
                 until: end(duration, until)?,
                 options: Some(write_options(write)),
@@ -213,5 +213,5 @@ fn terms(lock: &v1::Lock) -> String {
 }
 
 fn by(lock: &v1::Lock) -> String {
-    lock.locked_by.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default()
+    lock.locked_by.as_ref().map_or_default(|actor| actor.caller.clone())
 }

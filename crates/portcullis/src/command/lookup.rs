@@ -79,7 +79,7 @@ async fn resources(
     scope: Option<Object>,
     strict: bool,
 ) -> Result<Messages<v1::LookupResourcesResponse>, Error> {
-    let within = scope.as_ref().map(ToString::to_string).unwrap_or_default();
+    let within = scope.as_ref().map_or_default(ToString::to_string);
     match client.list_resources(v1::ListResourcesRequest { strict, within, ..request.clone().into() }).await {
         found if strict || scope.is_some() || !found.as_ref().is_err_and(is_unknown_method) => found,
         _ if request.relationships.is_empty() => client.lookup_resources(request.split().0).await,

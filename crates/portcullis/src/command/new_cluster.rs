@@ -146,7 +146,7 @@ impl NewCluster {
     pub(super) fn text(&self, data_dir: &Path) -> String {
         let Self { id, node, leaf, .. } = self;
         let tls = if self.key.is_some() { " --tls" } else { "" };
-        let retention = self.retention_s.map(|seconds| format!(" --history-retention-s {seconds}")).unwrap_or_default();
+        let retention = self.retention_s.map_or_default(|seconds| format!(" --history-retention-s {seconds}"));
         let start = format!(
             "start it with: portcullis serve --data-dir {} --node-id {node}{tls}{retention}",
             data_dir.display()

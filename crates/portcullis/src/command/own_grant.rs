@@ -52,7 +52,7 @@ pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, du
             }
         }
         Some(request) => output::one(output, request, |request| {
-            let until = answer.grant.as_ref().and_then(|grant| grant.end.as_ref()).map(time).unwrap_or_default();
+            let until = answer.grant.as_ref().and_then(|grant| grant.end.as_ref()).map_or_default(time);
             format!(
                 "{} PENDING: the renewal needs approval, and without it {} ends at {until}",
                 request.id, request.renews
@@ -91,7 +91,7 @@ fn print(output: Output, grant: Option<v1::Grant>) {
             Some(end) if state(grant) == "ACTIVE" || state(grant) == "SCHEDULED" => format!(" until {}", time(end)),
             _ => String::new(),
         };
-        let uses = grant.uses_left.map(|left| format!(", uses left: {left}")).unwrap_or_default();
+        let uses = grant.uses_left.map_or_default(|left| format!(", uses left: {left}"));
         format!("{} {}{until}{uses}", grant.id, state(grant))
     });
 }

@@ -306,7 +306,7 @@ fn question(recorded: &Recorded) -> v1::CheckItem {
         subject: recorded.subject.clone(),
         permission: recorded.permission.clone(),
         resource: recorded.resource.clone(),
-        context: recorded.context.as_ref().map(ToString::to_string).unwrap_or_default(),
+        context: recorded.context.as_ref().map_or_default(ToString::to_string),
     }
 }
 

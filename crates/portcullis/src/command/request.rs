@@ -168,7 +168,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::List { mine, to_review, state, entitlement, as_of } => {
             let request = v1::ListAccessRequestsRequest {
                 tenant,
-                entitlement: entitlement.as_ref().map(ToString::to_string).unwrap_or_default(),
+                entitlement: entitlement.as_ref().map_or_default(ToString::to_string),
                 mine,
                 to_review,
                 state: state.map_or(0, |state| wire_state(state).into()),
@@ -307,14 +307,14 @@ fn confirm_gained(gained: v1::GetGainedPermissionsResponse) -> anyhow::Result<Op
 async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::Result<ExitCode> {
     let request = v1::CreateAccessRequestRequest {
         tenant: String::new(),
-        id: arguments.id.map(|id| id.to_string()).unwrap_or_default(),
+        id: arguments.id.map_or_default(|id| id.to_string()),
         entitlement: arguments.entitlement.to_string(),
-        scope: arguments.scope.map(|scope| scope.to_string()).unwrap_or_default(),
+        scope: arguments.scope.map_or_default(|scope| scope.to_string()),
         duration: arguments.duration.map(wire_duration).transpose()?,
         start: arguments.from.map(wire_timestamp),
         ticket: arguments.ticket.unwrap_or_default(),
-        beneficiary: arguments.beneficiary.map(|who| who.to_string()).unwrap_or_default(),
-        session: arguments.session.map(|session| session.to_string()).unwrap_or_default(),
+        beneficiary: arguments.beneficiary.map_or_default(|who| who.to_string()),
+        session: arguments.session.map_or_default(|session| session.to_string()),
         validate_only: arguments.dry_run,
         options: Some(write_options(arguments.write)),
     };
@@ -392,12 +392,12 @@ fn describe(status: &v1::ApprovalStatus) -> String {
     let is_open =
         request.state() == v1::access_request::State::Pending || request.r#use() == v1::access_request::Use::ToReview;
     let [duration, total] =
-        [request.duration, request.max_total].map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
+        [request.duration, request.max_total].map(|time| time.as_ref().map_or_default(super::duration_text));
     let details = [
-        ("why", status.obstacle.as_ref().map(|obstacle| obstacle.message.clone()).unwrap_or_default()),
+        ("why", status.obstacle.as_ref().map_or_default(|obstacle| obstacle.message.clone())),
         ("renews", request.renews.clone()),
         ("requested by", actor_text(request.requested_by.as_ref())),
-        ("start", request.start.as_ref().map(time).unwrap_or_default()),
+        ("start", request.start.as_ref().map_or_default(time)),
         ("duration", duration),
         ("longest possible total", total),
         ("permissions", request.role_permissions.join(" ")),

@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: ResetTime) -> 
     } else if !answer.findings.is_empty() {
         output::many(output, &answer.findings, &["KIND", "TENANT", "NAME", "DUE", "REVISION"], |finding| {
             let v1::TimeFinding { kind, tenant, name, due, revision } = finding.clone();
-            vec![kind, tenant, name, due.as_ref().map(time).unwrap_or_default(), revision.to_string()]
+            vec![kind, tenant, name, due.as_ref().map_or_default(time), revision.to_string()]
         });
     }
     eprintln!("{}", summary(&answer));
@@ -38,7 +38,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: ResetTime) -> 
 }
 
 fn summary(answer: &v1::ResetTimeResponse) -> String {
-    let [now, logged] = [&answer.time, &answer.log_time].map(|stamp| stamp.as_ref().map(time).unwrap_or_default());
+    let [now, logged] = [&answer.time, &answer.log_time].map(|stamp| stamp.as_ref().map_or_default(time));
     let Some(last_correct) = &answer.last_correct else {
         return format!("the time of the log is not ahead of {now}; nothing was changed");
     };

@@ -58,7 +58,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request = v1::GetRiskScoreRequest { tenant, subject: subject.to_string(), consistency };
             let answer = client.get_risk_score(request).await?;
             output::one(output, &answer.risk_score.unwrap_or_default(), |risk| {
-                let since = risk.scored_at.as_ref().map(|at| format!(" since {}", time(at))).unwrap_or_default();
+                let since = risk.scored_at.as_ref().map_or_default(|at| format!(" since {}", time(at)));
                 format!("{}: {}{since}", risk.subject, risk.score)
             });
         }

@@ -192,7 +192,7 @@ fn edit_request(edit: Edit) -> anyhow::Result<v1::EditRoleRequest> {
 
 /// Formats a changed role, and the number of grants that the change made dormant.
 fn changed(role: Option<&v1::Role>, dormant: u64) -> String {
-    let role = role.map(describe).unwrap_or_default();
+    let role = role.map_or_default(describe);
     match dormant {
         0 => role,
         1 => format!("{role}\n1 standing grant is now dormant"),

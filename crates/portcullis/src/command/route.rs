@@ -244,7 +244,7 @@ async fn explain(client: &Client, output: Output, test: Test) -> anyhow::Result<
     let (host, target) = split(&test.url);
     let request = RouteRequest::parse(host, &method, &target);
     let request = if test.preflight { request.map(RouteRequest::with_preflight_headers) } else { request };
-    let candidates = request.as_ref().map(|request| table.candidates(request)).unwrap_or_default();
+    let candidates = request.as_ref().map_or_default(|request| table.candidates(request));
     let found = request.and_then(|request| table.resolve(&request));
     let mut report = json!({"matched": found.is_ok()});
     let mut lines = Vec::new();

@@ -67,7 +67,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let grants = grants(client, id.as_str(), |_| true).await?;
             output::many(output, &grants, &["id", "subject", "role", "scope", "state"], |row| {
                 let v1::Grant { id, subject, role, scope, .. } = row.grant.clone().unwrap_or_default();
-                vec![id, subject, role, scope, row.status.as_ref().map(state_text).unwrap_or_default()]
+                vec![id, subject, role, scope, row.status.as_ref().map_or_default(state_text)]
             });
         }
         Command::Delete { id, force, write } => {

@@ -113,7 +113,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             let request = v1::PlaceTenantRequest {
                 id: id.to_string(),
                 shard: shard.unwrap_or_default(),
-                region: region.as_ref().map(ToString::to_string).unwrap_or_default(),
+                region: region.as_ref().map_or_default(ToString::to_string),
                 options: Some(write_options(write)),
             };
             let placed = client.place_tenant(request).await?;
@@ -223,7 +223,7 @@ fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
     let usage = tenant.usage.unwrap_or_default();
     let of = |taken: u64, max: Option<u64>| max.map_or(taken.to_string(), |max| format!("{taken} of {max}"));
     let at = |count: u64, max: Option<u64>| max.map_or(count.to_string(), |max| format!("{count}, {max}/s"));
-    let storage = quotas.storage_bytes.map(|max| format!(" of {}", mib(max))).unwrap_or_default();
+    let storage = quotas.storage_bytes.map_or_default(|max| format!(" of {}", mib(max)));
     [
         ("grants", of(usage.grants, quotas.grants)),
         ("relationships", of(usage.relationships, quotas.relationships)),

@@ -26,7 +26,7 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
     };
     let mut stream = client.watch(v1::WatchRequest {
         tenant: String::new(),
-        since: since.map(|token| token.to_string()).unwrap_or_default(),
+        since: since.map_or_default(|token| token.to_string()),
         kinds: watch.kinds.iter().map(|given| kind(given).into()).collect(),
         object_types: watch.types.iter().map(ToString::to_string).collect(),
         relationships: watch.relationships.iter().map(wire_tuple_filter).collect(),
@@ -49,7 +49,7 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
 /// Returns the revision, the caller and a description for each change of a commit.
 fn rows(event: &v1::WatchResponse) -> impl Iterator<Item = [String; 3]> {
     let at = revision(event.position.as_ref());
-    let by = event.actor.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default();
+    let by = event.actor.as_ref().map_or_default(|actor| actor.caller.clone());
     let changes = event.changes.iter().filter_map(|change| change.change.as_ref());
     changes.map(move |change| [at.clone(), by.clone(), words(change)])
 }

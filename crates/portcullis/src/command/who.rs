@@ -121,7 +121,7 @@ fn subject_of(one: &v1::PastSubject) -> &str {
 
 /// Formats the subject, with its missing caveat parameters and wildcard exclusions.
 pub(super) fn name(one: &v1::PastSubject) -> String {
-    one.subject.as_ref().map(subject).unwrap_or_default()
+    one.subject.as_ref().map_or_default(subject)
 }
 
 /// Formats the path on one line.

@@ -54,7 +54,7 @@ impl<'a> Guard<'a> {
         if !is_chosen && let Some(chosen) = chosen {
             tracing::warn!(%chosen, "`keep-cluster` has no effect on this node, which does not belong to that cluster");
         }
-        let cluster = cluster.map(|id| id.to_string()).unwrap_or_default();
+        let cluster = cluster.map_or_default(|id| id.to_string());
         let serving_state = ServingState::read(data_dir)?;
         let mut guard = Self { node, data_dir, bootstrap, cluster, is_chosen, serving_state };
         node.process().withhold(Some(Withheld::Asking));

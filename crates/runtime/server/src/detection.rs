@@ -40,7 +40,7 @@ impl Detection {
 
     /// Returns a detector with the same rules and a queue of its own.
     pub(crate) fn for_another_replica(&self) -> Self {
-        self.0.as_ref().map(|shared| Self::new(shared.rules.clone())).unwrap_or_default()
+        self.0.as_ref().map_or_default(|shared| Self::new(shared.rules.clone()))
     }
 
     /// Returns the queue to which checks add their denials, if a rule uses them.

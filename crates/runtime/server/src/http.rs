@@ -220,7 +220,7 @@ fn metrics(node: &Node) -> String {
     gauge("portcullis_watchers", node.watches().watchers() as u64);
     gauge("portcullis_visible_revision", node.visible().0);
     metrics::counter!("portcullis_early_answers_total", "group" => group.clone()).absolute(node.early_answers());
-    lease_metrics(node, &group) + &report.map(|report| replication::render(&group, &report)).unwrap_or_default()
+    lease_metrics(node, &group) + &report.map_or_default(|report| replication::render(&group, &report))
 }
 
 /// Records the metrics of leases, and renders those of single holders, which the recorder would keep after their removal.

@@ -248,7 +248,7 @@ impl Running {
             served.stop().await;
         }
         self.replicas.stop();
-        let replicas = self.node.upgrade().map(|node| node.process().replicas()).unwrap_or_default();
+        let replicas = self.node.upgrade().map_or_default(|node| node.process().replicas());
         futures::future::join_all(replicas.iter().map(|replica| crate::archive::drain(replica))).await;
     }
 }

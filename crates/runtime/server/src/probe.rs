@@ -42,7 +42,7 @@ pub fn ready(address: &str, timeout: Duration) -> Result<(), Error> {
 /// Tries TLS first, because a node with TLS would log every plain request as a failed handshake.
 fn get(address: &str) -> io::Result<String> {
     let stream = TcpStream::connect(address)?;
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(portcullis_pki::tls::provider());
     let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate)).with_no_client_auth();
     let name = ServerName::from(stream.peer_addr()?.ip());
@@ -103,7 +103,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        rustls::crypto::ring::default_provider().signature_verification_algorithms.supported_schemes()
+        portcullis_pki::tls::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

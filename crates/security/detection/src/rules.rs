@@ -207,7 +207,7 @@ mod tests {
     fn an_invalid_setting_is_reported_with_the_remedy() {
         let render = |text: &str| {
             let error = text.parse::<Rules>().unwrap_err();
-            let source = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+            let source = std::error::Error::source(&error).map_or_default(|source| format!(": {source}"));
             format!("{error}{source}")
         };
         for (bad, expected) in [

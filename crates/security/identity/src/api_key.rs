@@ -104,8 +104,8 @@ impl ApiKey {
     /// Creates a key from an ID, which may belong to an existing key, and 32 random bytes.
     pub fn new(id: KeyId, secret: [u8; SECRET_BYTES]) -> Self {
         let mut limbs: [u32; 8] = [0; 8];
-        for (limb, bytes) in limbs.iter_mut().zip(secret.chunks_exact(4)) {
-            *limb = bytes.iter().fold(0, |limb, byte| limb << 8 | u32::from(*byte));
+        for (limb, bytes) in limbs.iter_mut().zip(secret.as_chunks().0) {
+            *limb = u32::from_be_bytes(*bytes);
         }
         let mut letters = [b'0'; SECRET_LETTERS];
         for letter in letters.iter_mut().rev() {

@@ -129,7 +129,7 @@ impl PendingKey {
         authorities: &[Authority],
         cluster_key: ClusterKey,
     ) -> NodeCredentials {
-        let cross_certificate = authorities.last().map(|signer| signer.cross_certificate.clone()).unwrap_or_default();
+        let cross_certificate = authorities.last().map_or_default(|signer| signer.cross_certificate.clone());
         let authorities = authorities.iter().map(|authority| authority.certificate.clone()).collect();
         NodeCredentials {
             name,

@@ -35,7 +35,7 @@ impl NodeName {
     pub fn of_certificate(certificate: &[u8]) -> Result<Self, NodeNameError> {
         let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NodeNameError::Certificate)?;
         let names = certificate.subject_alternative_name().map_err(|_| NodeNameError::Certificate)?;
-        let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
+        let names = names.map_or_default(|names| names.value.general_names.as_slice());
         let uris: Vec<&str> = names
             .iter()
             .filter_map(|name| match name {

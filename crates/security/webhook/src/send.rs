@@ -306,7 +306,7 @@ fn connector() -> TlsConnector {
 }
 
 fn trusting(roots: RootCertStore) -> TlsConnector {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = portcullis_http_client::tls_provider();
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.expect("INVARIANT: ring has what the default versions of TLS need");
     Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into()

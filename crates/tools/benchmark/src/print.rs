@@ -138,7 +138,7 @@ fn made_of(dataset: &Parts) -> String {
 
 pub(super) fn table() -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table
 }
 

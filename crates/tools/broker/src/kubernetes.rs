@@ -112,7 +112,7 @@ impl Kubernetes {
         let bearer =
             self.token.as_ref().map(SecretFile::read).transpose()?.map(|token| format!("Bearer {}", token.trim()));
         headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
-        let body = body.map(Value::to_string).unwrap_or_default();
+        let body = body.map_or_default(Value::to_string);
         let (status, text) = self.api.send(method, &format!("/apis/{GROUP}/v1{path}"), &headers, &body)?;
         let answer = serde_json::from_str::<Value>(&text).unwrap_or_default();
         // A proxy's own error page says nothing about the binding.

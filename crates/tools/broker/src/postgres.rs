@@ -239,7 +239,7 @@ impl Postgres {
             groups.entry((role, grantor)).or_default().push(identifier(member));
         }
         for ((role, grantor), members) in groups {
-            let by = grantor.as_ref().map(|grantor| format!(" GRANTED BY {}", identifier(grantor))).unwrap_or_default();
+            let by = grantor.as_ref().map_or_default(|grantor| format!(" GRANTED BY {}", identifier(grantor)));
             let statement = format!("REVOKE {} FROM {}{by}", identifier(role), members.join(", "));
             if let Some(failure) = refusal(self.connection.execute(&statement))? {
                 tracing::debug!(%failure, "cannot revoke a membership");
@@ -338,7 +338,7 @@ impl Postgres {
             return Ok(BTreeMap::new());
         }
         let sessions = Sessions::new(self.server.users(&mut self.connection)?, &self.configured);
-        let of = |key: &Key| self.known.get(key).map(|role| sessions.of(key, role, spares)).unwrap_or_default();
+        let of = |key: &Key| self.known.get(key).map_or_default(|role| sessions.of(key, role, spares));
         let by_key: Vec<(&Key, Vec<i32>)> = keys.iter().map(|&key| (key, of(key))).collect();
         let all = by_key.iter().flat_map(|(_, sessions)| sessions).copied().collect();
         let left = sessions::terminate(&mut self.connection, &all)?;

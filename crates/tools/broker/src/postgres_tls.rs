@@ -30,7 +30,7 @@ struct Verifier {
 }
 
 pub fn config(uses_tls: bool, ca_file: Option<&Path>, identity: Identity) -> anyhow::Result<ClientConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = portcullis_http_client::tls_provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_safe_default_protocol_versions().context("cannot configure TLS")?;
     let mut roots = RootCertStore::empty();

@@ -169,7 +169,7 @@ impl Worker {
         let is_failing = error.is_some();
         let is_misconfigured = matches!(error, Some(Failure::Misconfigured(_)));
         let refused = self.failed.values().map(|(failure, _)| failure).find(|one| !matches!(one, Failure::Holder(_)));
-        let error = error.as_ref().or(refused).map(one_line).unwrap_or_default();
+        let error = error.as_ref().or(refused).map_or_default(one_line);
         if error != self.error {
             if error.is_empty() {
                 tracing::info!("the target works again");
@@ -381,7 +381,7 @@ impl Worker {
             }
             Ok((record, count > limit::UPDATES_MAX && !recorded.is_empty()))
         });
-        let error = result.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
+        let error = result.as_ref().err().map_or_default(|error| format!("{error:#}"));
         if !error.is_empty() && error != self.cluster_error {
             tracing::error!(%error, "cannot report to the cluster; no access is added meanwhile");
         }

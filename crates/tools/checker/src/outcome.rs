@@ -9,7 +9,7 @@ pub fn of_check(answered: Result<v1::CheckResponse, Error>) -> Outcome {
     match answered {
         Ok(response) => {
             let position = response.evaluation.as_ref().and_then(|evaluation| evaluation.position.as_ref());
-            let revision = position.map(|position| position.revision).unwrap_or_default();
+            let revision = position.map_or_default(|position| position.revision);
             match response.decision() {
                 v1::Decision::Allow => Outcome::Ok { answer: Answer::Allow, revision },
                 v1::Decision::Deny => Outcome::Ok { answer: Answer::Deny, revision },

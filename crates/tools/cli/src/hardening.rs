@@ -126,7 +126,7 @@ fn is_trusted_group(group: Gid) -> bool {
     }
     // A container's user and groups often have no entries.
     let me = User::from_uid(geteuid()).ok().flatten().map(|user| user.name);
-    let members = Group::from_gid(group).ok().flatten().map(|group| group.mem).unwrap_or_default();
+    let members = Group::from_gid(group).ok().flatten().map_or_default(|group| group.mem);
     members.iter().all(|member| Some(member) == me.as_ref())
 }
 

@@ -141,7 +141,7 @@ pub fn rows(output: Output, header: &[&str], rows: &[Vec<String>]) {
         }
         Output::Table => {
             let mut table = Table::new();
-            table.load_preset(NOTHING).set_header(header.iter().map(|name| name.to_uppercase()));
+            table.load_style(NOTHING).set_header(header.iter().map(|name| name.to_uppercase()));
             for row in rows {
                 table.add_row(row.iter().map(|cell| inline(cell)));
             }

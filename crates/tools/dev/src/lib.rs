@@ -299,7 +299,7 @@ fn announce(ready: &Ready<'_>) {
         println!(
             "  node {}{}  clients {}  http {}  pid {}  data {}",
             node.id,
-            node.region.as_ref().map(|region| format!("  {region:<12}")).unwrap_or_default(),
+            node.region.as_ref().map_or_default(|region| format!("  {region:<12}")),
             node.client,
             node.http,
             node.pid.unwrap_or(0),

@@ -217,7 +217,7 @@ impl Relations {
 
     fn subjects(&self, relation: &OwnedRelation) -> &[AllowedSubject] {
         let found = self.schema().relation_storing(&relation.of, relation.name.as_str());
-        found.map(|found| found.subjects.as_slice()).unwrap_or_default()
+        found.map_or_default(|found| found.subjects.as_slice())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Corrupts schemas by changing a few tokens at random.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 

@@ -124,7 +124,7 @@ fn marks(archive: &[(GroupId, ArchivedChange)]) -> BTreeSet<String> {
     for (_, ArchivedChange { change, .. }) in archive {
         let effects = || change.effects.iter().filter(|effect| !matches!(effect, Effect::Forget { .. }));
         let record = format!("{:?}", (&change.actor, &change.command, &change.result, effects().collect::<Vec<_>>()));
-        let reason = change.reason.as_ref().map(ToString::to_string).unwrap_or_default();
+        let reason = change.reason.as_ref().map_or_default(ToString::to_string);
         // The manual says that an erasure's own reason is kept.
         let is_erasure = effects().any(|effect| matches!(effect, Effect::EraseSubject { .. }));
         if record.contains(&name) && !is_erasure {

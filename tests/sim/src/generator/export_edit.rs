@@ -1,6 +1,6 @@
 //! Changes one value in a tenant export, as someone who edits the file might.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::Value;

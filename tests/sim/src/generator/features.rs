@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -132,7 +132,7 @@ impl Features {
             .map(Method::service)
             .collect();
         let (services, count) = (Vec::from_iter(services), rng.random_range(1..=2));
-        let chosen = services.choose_multiple_weighted(rng, count, |service| complexity(service));
+        let chosen = services.sample_weighted(rng, count, |service| complexity(service));
         let chosen: Vec<&str> = chosen.expect("INVARIANT: weights are positive").copied().collect();
         let direct: Vec<&str> = chosen.iter().flat_map(|service| referred_by(service)).collect();
         let mut referred: Vec<&str> = direct.iter().flat_map(|service| referred_by(service)).collect();

@@ -139,9 +139,7 @@ async fn next_part(body: Option<Body>) -> Result<Option<(Kind, Option<Body>)>, S
     };
     Ok(Some(match frame.into_data() {
         Ok(data) => (Kind::Data(data.into()), Some(body)),
-        Err(end) => {
-            (Kind::End(ForwardEnd { trailers: end.trailers_ref().map(encode_headers).unwrap_or_default() }), None)
-        }
+        Err(end) => (Kind::End(ForwardEnd { trailers: end.trailers_ref().map_or_default(encode_headers) }), None),
     }))
 }
 

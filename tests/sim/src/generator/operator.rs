@@ -1,6 +1,6 @@
 //! What the operator of a cluster does with its shards while the clients call, and what must work once the faults have ended.
 
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use super::api::Method;

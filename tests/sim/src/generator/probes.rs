@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ impl Session {
             request["tuple_key"] = json!({"user": subject, "relation": permission, "object": resource});
             return self.by_root("OpenFGAService/Check", request);
         }
-        let context = open.map(|open| json!({"open": open}).to_string()).unwrap_or_default();
+        let context = open.map_or_default(|open| json!({"open": open}).to_string());
         let item = json!({"subject": subject, "permission": permission, "resource": resource, "context": context});
         if contextual.is_empty() {
             self.by_root("Check", json!({"tenant": tenant, "item": item}))
@@ -139,7 +139,7 @@ impl Session {
             users["contextual_tuples"] = objects["contextual_tuples"]["tuple_keys"].clone();
             return [self.by_root("ListObjects", objects), self.by_root("ListUsers", users)];
         }
-        let context = open.map(|open| json!({"open": open}).to_string()).unwrap_or_default();
+        let context = open.map_or_default(|open| json!({"open": open}).to_string());
         let mut resources =
             json!({"tenant": tenant, "permission": permission, "context": context, "relationships": contextual});
         let mut subjects = resources.clone();

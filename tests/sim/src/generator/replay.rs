@@ -17,7 +17,7 @@ use portcullis_model::{
     AccessRequest, Clock, Close, GrantState, GroupId, Relationship, RequestState, Revision, TenantId, Verified,
 };
 use portcullis_storage::state::{ArchivedChange, ReadLimits, ReapplyError, Store};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use serde_json::{Map, Value, json};
@@ -314,7 +314,7 @@ impl Draw<'_> {
     fn favoured(&mut self, fields: Vec<FieldDescriptor>, count: usize) -> Vec<FieldDescriptor> {
         let weigh = |field: FieldDescriptor| (0.02 + self.presence(field.parent_message(), field.name()), field);
         let weighted: Vec<_> = fields.into_iter().map(weigh).collect();
-        let picked = weighted.choose_multiple_weighted(self.rng, count, |(weight, _)| *weight);
+        let picked = weighted.sample_weighted(self.rng, count, |(weight, _)| *weight);
         picked.expect("INVARIANT: weights are positive").map(|(_, field)| field.clone()).collect()
     }
 }

@@ -10,7 +10,7 @@ use portcullis_lease::Faults;
 use portcullis_machine::shard;
 use portcullis_model::Revision;
 use portcullis_node::{Node, ROOT_GROUP};
-use rand::Rng;
+use rand::RngExt;
 
 use super::coverage::Coverage;
 use super::session::{Finding, Mode, Session};

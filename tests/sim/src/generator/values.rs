@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use portcullis_model::{AccessRequest, PermissionPattern, Timestamp};
 use prost_reflect::Kind;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
@@ -253,8 +253,7 @@ impl Draw<'_> {
         let records = self.state.records(self.tenant);
         let newest =
             records.requests.values().map(|it| &it.record).filter(|it| it.is_open()).max_by_key(|it| it.created);
-        let names =
-            newest.map(|it| self.state.tenant(self.tenant).permissions_of(it.role.as_str())).unwrap_or_default();
+        let names = newest.map_or_default(|it| self.state.tenant(self.tenant).permissions_of(it.role.as_str()));
         let ordered: BTreeSet<PermissionPattern> = names.iter().filter_map(|name| name.parse().ok()).collect();
         portcullis_service::permissions_digest(&ordered.iter().map(ToString::to_string).collect::<Vec<_>>())
     }

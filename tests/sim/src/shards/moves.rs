@@ -13,7 +13,7 @@ use portcullis_machine::shard::ROOT_NAME;
 use portcullis_machine::shard::moves::{AdvanceMove, MovePhase, MoveStep, StartMove, StepMove};
 use portcullis_model::{EventKind, TenantId};
 use portcullis_node::{Node, ROOT_GROUP, WriteRequest};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::costs::cluster;

@@ -242,7 +242,7 @@ async fn a_node_without_a_state_answers_like_one_without_a_leader() -> anyhow::R
     let reason = match checks.stream_check(stream::iter([streamed])).await?.into_inner().message().await {
         Ok(answer) => answer.unwrap_or_default().error_reason,
         // A node that has been unready for a while ends the stream instead.
-        Err(status) => status.get_details_error_info().map(|info| info.reason).unwrap_or_default(),
+        Err(status) => status.get_details_error_info().map_or_default(|info| info.reason),
     };
     assert_eq!(reason, "NOT_FRESH");
 

@@ -257,7 +257,7 @@ async fn a_lost_root_takes_back_what_its_shards_have_seen() -> anyhow::Result<()
     assert_eq!((drill.shard_of("moved").await?, drill.shard_of("new").await?), ("eu".into(), "late".into()));
     drill.run("tenant get deleted").await?.assert_refused(&["does not exist"]);
     let root = drill.nodes["root"];
-    assert!(drill.sharded.run_by(&leaked.key, root, "whoami").await?.status != Some(0));
+    assert_ne!(drill.sharded.run_by(&leaked.key, root, "whoami").await?.status, Some(0));
     drill.must("--tenant system role create written --permission tenant#read").await?;
     drill.until_refuses(&leaked.key, HOST).await?;
     assert!(drill.sharded.may_view(&later.key, HOST, "alice").await??);

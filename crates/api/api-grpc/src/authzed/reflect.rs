@@ -71,7 +71,7 @@ fn relation(parent: &TypeName, one: &Relation) -> v1::ReflectionRelation {
 fn subject(one: &AllowedSubject) -> v1::ReflectionTypeReference {
     v1::ReflectionTypeReference {
         subject_definition_name: one.object_type.to_string(),
-        optional_caveat_name: one.caveat.as_ref().map(ToString::to_string).unwrap_or_default(),
+        optional_caveat_name: one.caveat.as_ref().map_or_default(ToString::to_string),
         typeref: Some(match &one.kind {
             SubjectKind::Direct => Typeref::IsTerminalSubject(true),
             SubjectKind::Userset(relation) => Typeref::OptionalRelationName(relation.to_string()),

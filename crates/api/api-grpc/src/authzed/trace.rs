@@ -20,7 +20,7 @@ pub(super) fn debug(
 ) -> v1::DebugInformation {
     v1::DebugInformation {
         check: Some(trace(subject, step)),
-        schema_used: schema.map(print).unwrap_or_default().trim().to_owned(),
+        schema_used: schema.map_or_default(print).trim().to_owned(),
     }
 }
 
@@ -65,7 +65,7 @@ fn trace(subject: Option<&v1::SubjectReference>, step: &TraceStep) -> v1::CheckD
         StepKind::Permission => (PermissionType::Permission, String::new()),
         StepKind::Grant(id) => (PermissionType::Unspecified, format!("portcullis:grant/{id}")),
         StepKind::Lock(id) => {
-            let id = id.as_ref().map(ToString::to_string).unwrap_or_default();
+            let id = id.as_ref().map_or_default(ToString::to_string);
             (PermissionType::Unspecified, format!("portcullis:lock/{id}"))
         }
     };
@@ -123,7 +123,7 @@ fn evaluated(answer: &StepAnswer, caveat: Option<&CaveatStep>) -> v1::CaveatEval
         result: result.into(),
         context: caveat.map(|caveat| wire::struct_of_fields(&caveat.context)),
         partial_caveat_info,
-        caveat_name: caveat.map(|caveat| caveat.name.to_string()).unwrap_or_default(),
+        caveat_name: caveat.map_or_default(|caveat| caveat.name.to_string()),
     }
 }
 

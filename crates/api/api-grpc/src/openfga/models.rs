@@ -73,7 +73,7 @@ pub(super) async fn list(
     }
     let next = models.last().and_then(|model| model.previous.as_ref());
     Ok(v1::ReadAuthorizationModelsResponse {
-        continuation_token: next.map(|id| token::encode(LIST, id.as_str().as_bytes())).unwrap_or_default(),
+        continuation_token: next.map_or_default(|id| token::encode(LIST, id.as_str().as_bytes())),
         authorization_models: models.iter().map(|model| parsed(&model.definition)).collect::<Result<_, _>>()?,
     })
 }

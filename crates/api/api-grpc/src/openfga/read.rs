@@ -29,7 +29,7 @@ pub(super) async fn tuples(service: &Service, request: Request<v1::ReadRequest>)
     let timed = |(stored, time)| v1::Tuple { key: Some(tuple::key(&stored)), timestamp: Some(wire_timestamp(time)) };
     Ok(v1::ReadResponse {
         tuples: tuples.into_iter().map(timed).collect(),
-        continuation_token: next.map(|next| token::encode(TUPLES, &next)).unwrap_or_default(),
+        continuation_token: next.map_or_default(|next| token::encode(TUPLES, &next)),
     })
 }
 

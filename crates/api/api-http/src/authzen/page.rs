@@ -2,6 +2,7 @@
 //!
 //! A token is `POSITION.SIZE.CHECKSUM`. The checksum catches mistakes and is not a security measure.
 
+use data_encoding::HEXLOWER;
 use portcullis_service::reason;
 use sha2::{Digest, Sha256};
 
@@ -53,6 +54,6 @@ impl Page {
             return String::new();
         }
         let start = format!("{after}.{}", self.size);
-        format!("{start}.{:.16x}", self.search.clone().chain_update(&start).finalize())
+        format!("{start}.{}", HEXLOWER.encode(&self.search.clone().chain_update(&start).finalize()[..8]))
     }
 }

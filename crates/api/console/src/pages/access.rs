@@ -15,7 +15,7 @@ mod revoke;
 mod roles;
 mod search;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::TenantId;
 use portcullis_wire::v1;
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ async fn start(cx: &Context) -> Outcome {
 }
 
 /// Returns the page of one list, below the search field and the tabs.
-fn listing(cx: &Context, body: &Markup) -> Page {
+fn listing(cx: &Context, body: &Html) -> Page {
     let tabs = [
         ("Grants", GRANTS),
         ("Roles", ROLES),
@@ -84,7 +84,7 @@ fn listing(cx: &Context, body: &Markup) -> Page {
         .lead("Find out who holds what, and change it.")
 }
 
-fn search_field(cx: &Context, value: &str) -> Markup {
+fn search_field(cx: &Context, value: &str) -> Html {
     let fields = html! {
         (ui::field("Subject or resource", "q", value).placeholder("user:alice, document:plan, or part of a name").required())
         button { "Search" }
@@ -93,12 +93,12 @@ fn search_field(cx: &Context, value: &str) -> Markup {
 }
 
 /// Links a subject or resource to everything about it.
-pub(super) fn name_link(cx: &Context, name: &str) -> Markup {
+pub(super) fn name_link(cx: &Context, name: &str) -> Html {
     html! { a href=(about(cx, name)) { (ui::id(name)) } }
 }
 
 /// Links the id of a grant, role or entitlement to its page.
-pub(super) fn record_link(cx: &Context, kind: &str, id: &str) -> Markup {
+pub(super) fn record_link(cx: &Context, kind: &str, id: &str) -> Html {
     html! { @if !id.is_empty() { a href=(record_url(cx, kind, id)) { (ui::id(id)) } } }
 }
 
@@ -121,12 +121,12 @@ fn took(began: Instant) -> String {
 }
 
 /// Returns the field for the reason of a write, which the audit log keeps.
-pub(super) fn reason_field() -> Markup {
+pub(super) fn reason_field() -> Html {
     html! { (ui::field("Reason", "reason", "").hint("Kept in the audit log.")) }
 }
 
 /// Returns the last part of a preview: the form that makes the change.
-fn confirmation(cx: &Context, action: &str, fields: &Markup, label: &str, cancel: &str) -> Markup {
+fn confirmation(cx: &Context, action: &str, fields: &Html, label: &str, cancel: &str) -> Html {
     let form = html! {
         (fields)
         (reason_field())
@@ -141,7 +141,7 @@ fn may_on_grants(cx: &Context, right: &str) -> bool {
 }
 
 /// Takes the place of a form that the service would refuse.
-fn needs(right: &str) -> Markup {
+fn needs(right: &str) -> Html {
     html! { p.muted { "This change needs the right " code { (right) } "." } }
 }
 

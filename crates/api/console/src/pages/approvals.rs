@@ -127,7 +127,7 @@ async fn details(cx: &Context) -> Outcome {
         }
     };
     let shown = card::render(cx, &status, &controls).await?;
-    let mut granted = maud::Markup::default();
+    let mut granted = maud::Html::default();
     if let Some(grant) = &grant {
         let state = my_access::status(cx, grant).await?;
         let end = match &grant.ended_at {
@@ -142,7 +142,7 @@ async fn details(cx: &Context) -> Outcome {
     }
     let has_grant = request.state() == State::Approved || !request.renews.is_empty();
     let may_see_use = cx.may("audit") || cx.may("review") && (has_reviewed || status.awaits_caller);
-    let mut used = maud::Markup::default();
+    let mut used = maud::Html::default();
     // A refresh replaces only the live regions, so it need not ask every node again.
     if has_grant && may_see_use && !cx.visit.head.headers.contains_key(REFRESH_HEADER) {
         used = Box::pin(usage::of_request(cx, &request.id)).await;

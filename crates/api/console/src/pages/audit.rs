@@ -6,7 +6,7 @@ mod records;
 mod refused;
 mod reports;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::v1;
 
@@ -30,7 +30,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("/ui/audit/export.jsonl", |cx| Box::pin(export::download(cx))),
 ];
 
-fn page(cx: &Context, body: &Markup) -> Page {
+fn page(cx: &Context, body: &Html) -> Page {
     let tabs = [
         ("Records", RECORDS),
         ("Alerts", ALERTS),
@@ -58,14 +58,14 @@ async fn tenant(cx: &Context) -> Result<String, Error> {
     head(cx).await.map(|_| String::new())
 }
 
-fn tenant_field(cx: &Context) -> Markup {
+fn tenant_field(cx: &Context) -> Html {
     let all = if cx.service.is_sharded() { "All in its shard" } else { "All" };
     html! { (ui::field("Tenants", "all", cx.param("all")).options(&[("", "This one"), ("yes", all)])) }
 }
 
 /// Shows an error below the tabs if another tab, or other input, may work.
-fn failed(cx: &Context, form: &Markup, error: Error) -> crate::Outcome {
-    let with = |problem: &Markup| page(cx, &html! { (form) (problem) });
+fn failed(cx: &Context, form: &Html, error: Error) -> crate::Outcome {
+    let with = |problem: &Html| page(cx, &html! { (form) (problem) });
     if error.details().code == portcullis_service::Code::PermissionDenied {
         return Ok(with(&ui::problem(&error)).status(axum::http::StatusCode::FORBIDDEN).into());
     }

@@ -7,7 +7,7 @@ mod topology;
 mod unverified;
 
 use futures::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error};
 use portcullis_wire::v1::{self, NodeRole};
 
@@ -81,7 +81,7 @@ impl View {
         Some(format!("{:.1} ms", time.as_secs_f64() * 1_000.0))
     }
 
-    fn draw(&self, shards: &Shards) -> Markup {
+    fn draw(&self, shards: &Shards) -> Html {
         let status = &self.status;
         let voters = || status.nodes.iter().filter(|node| node.role() != NodeRole::Learner);
         let reached = voters().filter(|node| node.reachable).count();
@@ -114,7 +114,7 @@ impl View {
         }
     }
 
-    fn headline(&self, has_majority: bool, shards: &Shards) -> Markup {
+    fn headline(&self, has_majority: bool, shards: &Shards) -> Html {
         let nodes = &self.status.nodes;
         let me = self.status.answered_by;
         let lost: Vec<String> =

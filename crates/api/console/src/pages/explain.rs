@@ -7,7 +7,7 @@ mod steps;
 mod timeline;
 mod who;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error, Explained, Guarded};
 use portcullis_wire::v1::consistency::Mode;
 use portcullis_wire::v1::{self, Decision};
@@ -67,7 +67,7 @@ fn at(time: portcullis_model::Timestamp) -> v1::Consistency {
 }
 
 /// Shows an error that other input would fix below the form, which keeps its values.
-pub(super) fn beside_form(error: Error, page: impl FnOnce(&Markup) -> Page) -> Outcome {
+pub(super) fn beside_form(error: Error, page: impl FnOnce(&Html) -> Page) -> Outcome {
     match error.details().code {
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::ResourceExhausted => {
             Ok(page(&ui::problem(&error)).status(axum::http::StatusCode::BAD_REQUEST).into())
@@ -76,7 +76,7 @@ pub(super) fn beside_form(error: Error, page: impl FnOnce(&Markup) -> Page) -> O
     }
 }
 
-fn page(cx: &Context, form: &Markup, body: &Markup) -> Page {
+fn page(cx: &Context, form: &Html, body: &Html) -> Page {
     let kept = ["permission", "resource", "context"].map(|name| (name, cx.param(name)));
     let tabs =
         [("Check", CHECK), ("Who could", WHO)].map(|(label, path)| (label, cx.url(path, &kept), cx.path() == path));
@@ -84,7 +84,7 @@ fn page(cx: &Context, form: &Markup, body: &Markup) -> Page {
         .lead("See why access is allowed or denied, now or in the past.")
 }
 
-fn result(cx: &Context, item: &v1::CheckItem, explained: &Explained, nearby: &[v1::Grant]) -> Markup {
+fn result(cx: &Context, item: &v1::CheckItem, explained: &Explained, nearby: &[v1::Grant]) -> Html {
     let found = &explained.response;
     let evaluation = found.evaluation.clone().unwrap_or_default();
     let is_past = evaluation.as_of.is_some();
@@ -133,7 +133,7 @@ pub(super) fn verdict(decision: Decision) -> (Tone, &'static str) {
 }
 
 /// Returns the path of a decision, or what is missing and what was tried.
-pub(super) fn reasons(cx: &Context, item: &v1::CheckItem, explained: &Explained) -> Markup {
+pub(super) fn reasons(cx: &Context, item: &v1::CheckItem, explained: &Explained) -> Html {
     let found = &explained.response;
     let steps = steps::nest(&explained.steps);
     let title = if found.decision() == Decision::Allow { "Path" } else { "What was tried" };

@@ -3,7 +3,7 @@
 mod current;
 mod request;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Error, Obstacle, RequestOrder};
 use portcullis_wire::v1;
 
@@ -58,7 +58,7 @@ async fn overview(cx: &Context) -> Outcome {
 }
 
 /// Returns a notice for each request that stopped waiting without anybody having decided or cancelled it.
-async fn cancelled(cx: &Context) -> Result<Markup, Error> {
+async fn cancelled(cx: &Context) -> Result<Html, Error> {
     let message = v1::ListAccessRequestsRequest {
         tenant: cx.tenant.clone(),
         mine: true,
@@ -87,7 +87,7 @@ async fn history(cx: &Context) -> Outcome {
 }
 
 /// Returns a page of the user's requests, newest first, unless there are none.
-async fn requests(cx: &Context, state: v1::access_request::State, param: &str) -> Result<Option<Markup>, Error> {
+async fn requests(cx: &Context, state: v1::access_request::State, param: &str) -> Result<Option<Html>, Error> {
     let message = v1::ListAccessRequestsRequest {
         tenant: cx.tenant.clone(),
         mine: true,
@@ -113,11 +113,11 @@ async fn requests(cx: &Context, state: v1::access_request::State, param: &str) -
     };
     let pager = ui::open_ended_pager(cx, param, shown, found.total, found.is_lower_bound);
     let headings = ["Role", "On", "Duration", "Requested", "State", ""];
-    Ok((!rows.0.is_empty() || !pager.0.is_empty())
+    Ok((!ui::is_empty(&rows) || !ui::is_empty(&pager))
         .then(|| html! { (ui::table("My requests", &headings, &rows)) (pager) }))
 }
 
-fn offer(cx: &Context, entitlement: &v1::Entitlement) -> Markup {
+fn offer(cx: &Context, entitlement: &v1::Entitlement) -> Html {
     let (tone, approval) = match entitlement {
         v1::Entitlement { emergency: true, .. } => (Tone::Bad, "Emergency"),
         v1::Entitlement { steps, .. } if steps.is_empty() => (Tone::Good, "No approval"),

@@ -4,8 +4,8 @@ mod editor;
 mod line_diff;
 mod trial;
 
-use axum::response::{Html, IntoResponse};
-use maud::{Markup, html};
+use axum::response::{self, IntoResponse};
+use maud::{Html, html};
 use portcullis_machine::Refusal;
 use portcullis_schema::{Edition, Problems, Schema, Shared, diff};
 use portcullis_service::error::Cause;
@@ -68,14 +68,14 @@ async fn show(cx: &Context) -> Outcome {
     Ok(page(&body, stored.version).into())
 }
 
-fn page(body: &Markup, version: u64) -> Page {
+fn page(body: &Html, version: u64) -> Page {
     let actions = html! { @if version > 0 { (ui::badge(Tone::Neutral, &format!("Version {version}"))) } };
     Page::new("Schema", html! { div.stack { (body) } })
         .lead("The types, relations and permissions of this tenant.")
         .actions(actions)
 }
 
-fn form(cx: &Context, text: &str, version: u64, findings: &[editor::Finding], is_draft: bool) -> Markup {
+fn form(cx: &Context, text: &str, version: u64, findings: &[editor::Finding], is_draft: bool) -> Html {
     let fields = html! {
         // The script warns before the page is left with a text that is not stored.
         @if is_draft { span #unsaved hidden {} }
@@ -92,7 +92,7 @@ async fn check(cx: &Context) -> Outcome {
     stored(cx).await?;
     let text = cx.raw("schema");
     let findings = editor::findings(text, &compile(text).await?);
-    Ok(Reply::Raw(Html(editor::editor(text, &findings, "").into_string()).into_response()))
+    Ok(Reply::Raw(response::Html(editor::editor(text, &findings, "").into_string()).into_response()))
 }
 
 async fn review(cx: &Context) -> Outcome {
@@ -111,7 +111,7 @@ async fn review(cx: &Context) -> Outcome {
     // The editor keeps the version that it began with, so that every review warns of a change in the meantime.
     let edited = number(cx, "version")?.unwrap_or(stored.version);
     let form = form(cx, text, edited, &editor::findings(text, &new), text != stored.schema);
-    let page = |trial: Markup| page(&html! { div #review .stack { (trial) (summary) } (form) }, stored.version);
+    let page = |trial: Html| page(&html! { div #review .stack { (trial) (summary) } (form) }, stored.version);
     Ok(Reply::Guarded(Box::pin(trial::run(cx, text, new.is_ok() && refused.is_none())).await?.map(page)))
 }
 
@@ -120,7 +120,7 @@ async fn summary(
     stored: &v1::ReadSchemaResponse,
     new: &Schema,
     refused: Option<&Error>,
-) -> Result<Markup, Error> {
+) -> Result<Html, Error> {
     let text = cx.raw("schema");
     let old = compile(&stored.schema)
         .await?
@@ -162,7 +162,7 @@ async fn summary(
     })
 }
 
-fn refusal(cx: &Context, error: &Error) -> Markup {
+fn refusal(cx: &Context, error: &Error) -> Html {
     let Some(Cause::Refused(Refusal::SchemaInUse { in_the_way, more })) = &error.details().cause else {
         return ui::problem(error);
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Request;
 use portcullis_wire::v1;
 
@@ -14,7 +14,7 @@ const ADMIN: &str = "user:admin";
 const MEMBERSHIPS_MAX: u32 = 100;
 const USERS_MAX: usize = 8;
 
-pub(super) async fn render(visit: &Visit, action: &str) -> Markup {
+pub(super) async fn render(visit: &Visit, action: &str) -> Html {
     let users = members(visit).await;
     let choice = |user: &str, about: &str| html! { button.choice name="subject" value=(user) { strong { (user) } span.muted { (about) } } };
     html! {

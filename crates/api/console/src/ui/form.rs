@@ -1,6 +1,6 @@
 //! Forms and their fields.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use super::Tone;
 use crate::context::KEY;
@@ -23,7 +23,7 @@ pub(crate) struct Field<'a> {
 }
 
 /// Returns a form that posts to `action`, with the CSRF token and a new idempotency key.
-pub(crate) fn form(cx: &Context, action: &str, body: &Markup) -> Markup {
+pub(crate) fn form(cx: &Context, action: &str, body: &Html) -> Html {
     html! {
         form.stack method="post" action=(cx.url(action, &[])) {
             (hidden(CSRF, &cx.session.csrf))
@@ -34,13 +34,13 @@ pub(crate) fn form(cx: &Context, action: &str, body: &Markup) -> Markup {
 }
 
 /// Returns a form whose fields become the query of `path`.
-pub(crate) fn search(cx: &Context, path: &str, body: &Markup) -> Markup {
+pub(crate) fn search(cx: &Context, path: &str, body: &Html) -> Html {
     let tenant = cx.tenant_in_urls();
     html! { form.search action=(cx.visit.url(path, &[])) { @if !tenant.is_empty() { (hidden("tenant", tenant)) } (body) } }
 }
 
 /// Returns a button that opens a dialog with a question and a form.
-pub(crate) fn confirm(cx: &Context, action: &str, label: &str, question: &str, fields: &Markup, tone: Tone) -> Markup {
+pub(crate) fn confirm(cx: &Context, action: &str, label: &str, question: &str, fields: &Html, tone: Tone) -> Html {
     let body = html! {
         p.question { (question) }
         (fields)
@@ -61,15 +61,15 @@ pub(crate) fn time_label(cx: &Context, label: &str) -> String {
     format!("{label} ({})", times::zone_name(cx))
 }
 
-pub(crate) fn zone(cx: &Context) -> Markup {
+pub(crate) fn zone(cx: &Context) -> Html {
     hidden(times::ZONE, times::zone_name(cx))
 }
 
-pub(crate) fn hidden(name: &str, value: &str) -> Markup {
+pub(crate) fn hidden(name: &str, value: &str) -> Html {
     html! { input type="hidden" name=(name) value=(value); }
 }
 
-pub(crate) fn submit(label: &str, tone: Tone) -> Markup {
+pub(crate) fn submit(label: &str, tone: Tone) -> Html {
     html! { button.primary[matches!(tone, Tone::Info | Tone::Good)].danger[matches!(tone, Tone::Warn | Tone::Bad)] { (label) } }
 }
 
@@ -106,10 +106,10 @@ impl<'a> Field<'a> {
     }
 }
 
-impl Render for Field<'_> {
-    fn render(&self) -> Markup {
+impl ToHtml for Field<'_> {
+    fn append_html_to(&self, output: &mut Output) {
         let &Self { label, name, value, hint, placeholder, kind, rows, options, is_required } = self;
-        html! {
+        output.push(html! {
             label.field {
                 span { (label) }
                 @if let Some(options) = options {
@@ -125,6 +125,6 @@ impl Render for Field<'_> {
                 }
                 @if let Some(hint) = hint { small { (hint) } }
             }
-        }
+        });
     }
 }

@@ -1,21 +1,21 @@
 //! Shows the values of the API's messages.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::Timestamp;
 pub(crate) use portcullis_service::spreadsheet::time_text;
 use portcullis_wire::{self as wire, v1};
 
 use super::{Tone, badge};
 
-pub(crate) fn id(text: &str) -> Markup {
+pub(crate) fn id(text: &str) -> Html {
     html! { @if !text.is_empty() { span.id { (text) } } }
 }
 
-pub(crate) fn ids(texts: &[String]) -> Markup {
+pub(crate) fn ids(texts: &[String]) -> Html {
     html! { @if !texts.is_empty() { span.chips { @for text in texts { span.chip { (text) } " " } } } }
 }
 
-pub(crate) fn actor(actor: Option<&v1::Actor>) -> Markup {
+pub(crate) fn actor(actor: Option<&v1::Actor>) -> Html {
     html! {
         @if let Some(actor) = actor {
             (id(&actor.caller))
@@ -25,17 +25,17 @@ pub(crate) fn actor(actor: Option<&v1::Actor>) -> Markup {
 }
 
 /// Returns a time in UTC, which the script converts to the browser's zone.
-pub(crate) fn time(time: Option<&wire::Timestamp>) -> Markup {
+pub(crate) fn time(time: Option<&wire::Timestamp>) -> Html {
     element(time, false)
 }
 
 /// Like [`time`], but the script shows the time that is left.
-pub(crate) fn countdown(end: Option<&wire::Timestamp>) -> Markup {
+pub(crate) fn countdown(end: Option<&wire::Timestamp>) -> Html {
     element(end, true)
 }
 
 /// Returns a text in which each time in UTC is shown like [`time`], so that a page has one zone.
-pub(crate) fn with_times(text: &str) -> Markup {
+pub(crate) fn with_times(text: &str) -> Html {
     html! {
         @for word in text.split_inclusive(' ') {
             @let bare = word.trim_end_matches([' ', ',', '.', ':', ';', ')']);
@@ -76,7 +76,7 @@ pub(crate) fn in_force(position: Option<&v1::Position>) -> String {
     }
 }
 
-pub(crate) fn grant_state(grant: &v1::Grant) -> Markup {
+pub(crate) fn grant_state(grant: &v1::Grant) -> Html {
     let (tone, text) = grant_state_text(grant);
     badge(tone, text)
 }
@@ -97,8 +97,8 @@ pub(crate) fn grant_state_text(grant: &v1::Grant) -> (Tone, &'static str) {
     }
 }
 
-fn element(time: Option<&wire::Timestamp>, counts_down: bool) -> Markup {
-    let Some(time) = time else { return Markup::default() };
+fn element(time: Option<&wire::Timestamp>, counts_down: bool) -> Html {
+    let Some(time) = time else { return Html::default() };
     let whole = Timestamp(time.seconds.saturating_mul(1_000));
     let exact = Timestamp(whole.0.saturating_add(i64::from(time.nanos / 1_000_000)));
     html! { time datetime=(exact) data-countdown[counts_down] { (whole.to_string().replace('T', " ").replace('Z', " UTC")) } }

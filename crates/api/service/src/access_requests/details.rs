@@ -40,7 +40,7 @@ impl<'a> Details<'a> {
         Ok(v1::AccessRequest {
             max_total: self.total_ms(request, renews.as_ref())?.map(wire::wire_duration),
             role_permissions,
-            renews: renews.map(|grant| grant.to_string()).unwrap_or_default(),
+            renews: renews.map_or_default(|grant| grant.to_string()),
             ..wire::wire_access_request(request)
         })
     }

@@ -96,7 +96,7 @@ pub(crate) async fn erase(
         // A cursor is the caller's input, and this stage must not write whatever it says.
         let next_cursor = match next.filter(|next| !next.erases()) {
             Some(next) => stage.cursor(&next.to_bytes()),
-            None => stage.next(call).await?.map(|stage| stage.cursor(&[])).unwrap_or_default(),
+            None => stage.next(call).await?.map_or_default(|stage| stage.cursor(&[])),
         };
         return Ok(v1::EraseSubjectResponse { next_cursor, ..Default::default() });
     }

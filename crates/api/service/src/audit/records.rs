@@ -221,7 +221,7 @@ fn wire_refused_call(call: RefusedCall) -> v1::RefusedCall {
         caller: call.caller,
         on_behalf_of: call.on_behalf_of.unwrap_or_default(),
         verified: call.verified,
-        source: call.source.map(|source| source.to_string()).unwrap_or_default(),
+        source: call.source.map_or_default(|source| source.to_string()),
         method: call.method.to_owned(),
         message: call.message,
         suppressed: call.suppressed,

@@ -111,7 +111,7 @@ mod tests {
         v1::WitnessHeadRequest {
             public_keys: vec![signer.public_key().to_string()],
             checkpoint: checkpoint(size),
-            previous_checkpoint: before.map(checkpoint).unwrap_or_default(),
+            previous_checkpoint: before.map_or_default(checkpoint),
             path: Vec::new(),
             options: None,
         }

@@ -91,7 +91,7 @@ pub(crate) fn tag(tenant: &TenantId) -> Result<Label, Error> {
 pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<TenantId>, Error> {
     let Some(secret) = stored_secrets(node, source, id, 1)?.pop() else { return Ok(None) };
     let terms = node.reads().terms(source, &TenantId::system(), &secret.id)?;
-    let tags = terms.found.map(|terms| terms.tags).unwrap_or_default();
+    let tags = terms.found.map_or_default(|terms| terms.tags);
     Ok(tags.iter().find_map(|tag| tag.as_str().strip_prefix(TAG_PREFIX)?.parse().ok()))
 }
 

@@ -32,7 +32,7 @@ impl CallContext {
         {
             return Ok(None);
         }
-        let or_named = named.map(|name| format!(" or `{name}`")).unwrap_or_default();
+        let or_named = named.map_or_default(|name| format!(" or `{name}`"));
         let keeps_right = match who {
             Subject::Object(who) => {
                 let holder = (who, self.admission.groups());

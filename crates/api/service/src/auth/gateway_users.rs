@@ -41,7 +41,7 @@ pub(super) struct CertificateCache(Mutex<HashMap<[u8; 32], Arc<Identity>>>);
 impl Callers {
     /// Returns a separate configuration for the users of gateways, which raises the same alarms as this one.
     pub fn for_gateway_users(&self, trusted: &Trusted) -> Result<Self, TrustedError> {
-        let alarms = self.current().map(|authentication| authentication.alarms.clone()).unwrap_or_default();
+        let alarms = self.current().map_or_default(|authentication| authentication.alarms.clone());
         Ok(Self(Some(Arc::new(ArcSwap::new(Authentication::with_alarms(trusted, None, alarms)?)))))
     }
 

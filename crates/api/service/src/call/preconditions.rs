@@ -5,7 +5,7 @@ use portcullis_model::{Revision, limit};
 use portcullis_wire::{self as wire, FieldError, v1};
 
 pub(super) fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Precondition>, FieldError> {
-    let given = options.map(|options| options.preconditions.as_slice()).unwrap_or_default();
+    let given = options.map_or_default(|options| options.preconditions.as_slice());
     if given.len() > limit::UPDATES_MAX {
         let problem = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
         return Err(FieldError::new("options.preconditions", problem));

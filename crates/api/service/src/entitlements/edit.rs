@@ -15,7 +15,7 @@ pub(super) fn parse(message: &v1::EditEntitlementRequest) -> Result<EditEntitlem
         v1::Entitlement { role: or(&given.role, "role"), scope: or(&given.scope, "object:any"), ..given.clone() };
     let (id, policy) = wire::entitlement(Some(&whole))?;
     let fields = fields(given, policy);
-    let paths = message.update_mask.as_ref().map(|mask| mask.paths.as_slice()).unwrap_or_default();
+    let paths = message.update_mask.as_ref().map_or_default(|mask| mask.paths.as_slice());
     if let Some(unknown) = paths.iter().find(|path| fields.iter().all(|(name, ..)| *name != path.as_str())) {
         let names = fields.each_ref().map(|(name, ..)| *name).join(", ");
         return Err(FieldError::new("update_mask", format!("`{unknown}` is not an editable field: use {names}")));

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
 use portcullis_machine::Operation;
@@ -155,7 +156,7 @@ impl CallContext {
 /// The idempotency key of an import's `sequence` write. A key that leaves no room for the number is replaced by its digest.
 fn key_of_write(key: &IdempotencyKey, sequence: u64) -> IdempotencyKey {
     IdempotencyKey::new(&format!("{key}-{sequence}")).unwrap_or_else(|_| {
-        let hashed = format!("sha256-{:x}-{sequence}", Sha256::digest(key.to_string()));
+        let hashed = format!("sha256-{}-{sequence}", HEXLOWER.encode(&Sha256::digest(key.to_string())));
         IdempotencyKey::new(&hashed).expect("INVARIANT: a digest and a number match the grammar")
     })
 }
@@ -301,7 +302,7 @@ pub(crate) async fn export(
     };
     let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, EXPORTED).await?;
     Ok(reading.pages(|cursors, tuples| v1::ExportRelationshipsResponse {
-        next_page_token: tuples.last().map(|last| cursors.after(last)).unwrap_or_default(),
+        next_page_token: tuples.last().map_or_default(|last| cursors.after(last)),
         relationships: tuples.iter().map(ToString::to_string).collect(),
         position: Some(wire::position(cursors.token.group, cursors.token.revision)),
     }))

@@ -18,7 +18,7 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         let nodes = call.nodes().await?.into_iter().map(|(id, Peer { peer, client, region })| v1::ShardHost {
             id: id.0,
-            region: region.map(|region| region.to_string()).unwrap_or_default(),
+            region: region.map_or_default(|region| region.to_string()),
             client,
             peer,
         });

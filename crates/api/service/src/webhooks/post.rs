@@ -232,7 +232,7 @@ impl OutgoingEvent<'_> {
         v1::EventData {
             tenant: self.tenant.to_string(),
             actor: Some(wire::wire_actor(self.actor)),
-            reason: self.reason.map(ToString::to_string).unwrap_or_default(),
+            reason: self.reason.map_or_default(ToString::to_string),
             position: Some(wire::position(self.shard, self.revision)),
             object_omitted: self.object.is_none() && self.kind != TEST,
             object: self.object.clone(),

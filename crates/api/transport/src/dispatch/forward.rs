@@ -157,7 +157,7 @@ fn encode_body(body: Body) -> impl Stream<Item = Result<ForwardPart, Status>> + 
         let frame = body.frame().await.transpose().map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(match frame.map(Frame::into_data) {
             Some(Ok(data)) => Some((ForwardPart { kind: Some(Kind::Data(data.into())) }, Some(body))),
-            Some(Err(trailers)) => end(trailers.trailers_ref().map(encode_headers).unwrap_or_default()),
+            Some(Err(trailers)) => end(trailers.trailers_ref().map_or_default(encode_headers)),
             None => end(Vec::new()),
         })
     })
@@ -205,7 +205,7 @@ fn decode_headers(headers: Vec<ForwardHeader>) -> Result<HeaderMap, Status> {
 fn encode_caller(connection: &ConnectionInfo) -> ForwardedCaller {
     let chain = connection.certificate.iter().chain(connection.intermediates.iter());
     ForwardedCaller {
-        address: connection.from.map(|from| from.to_string()).unwrap_or_default(),
+        address: connection.from.map_or_default(|from| from.to_string()),
         certificates: chain.map(|certificate| certificate.to_vec()).collect(),
     }
 }

@@ -209,7 +209,7 @@ fn has_parameter(request: &Parts, pair: &str) -> bool {
 }
 
 fn origin(uri: &Uri) -> String {
-    let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let port = uri.port().map_or_default(|port| format!(":{port}"));
     format!("{}://{}{port}", uri.scheme_str().unwrap_or_default(), uri.host().unwrap_or_default())
 }
 

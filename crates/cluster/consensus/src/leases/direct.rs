@@ -212,7 +212,7 @@ impl Leases {
     pub(crate) fn live(&self) -> BTreeSet<(u64, u64)> {
         let core = self.core();
         let now = self.clock.read();
-        core.leader.as_ref().map(|leader| leader.live(&now)).unwrap_or_default()
+        core.leader.as_ref().map_or_default(|leader| leader.live(&now))
     }
 
     /// Notifies the forwarder that its write is committed.

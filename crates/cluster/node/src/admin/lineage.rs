@@ -25,7 +25,7 @@ impl<'n> History<'n> {
 
     /// Returns the ids of the clusters whose state this one took over, oldest first.
     pub fn predecessors(self) -> Vec<ClusterId> {
-        self.lineage().ok().flatten().map(Lineage::predecessors).unwrap_or_default()
+        self.lineage().ok().flatten().map_or_default(Lineage::predecessors)
     }
 
     /// Returns the first revision after this group's last restore, or 0 if there was none. `None` until the node has a state.

@@ -63,7 +63,7 @@ impl Admin<'_> {
 
     /// The voters that answer and can accept entries. Stops asking once they are a quorum of `needed`.
     async fn available_voters(self, status: &Status, needed: &[Voters]) -> Voters {
-        let peers = self.node.group.replication().map(|replication| replication.peers).unwrap_or_default();
+        let peers = self.node.group.replication().map_or_default(|replication| replication.peers);
         let mut probes = FuturesUnordered::new();
         for voter in &status.nodes {
             let is_reverted = peers.iter().any(|peer| peer.id == voter.id && peer.is_reverted);

@@ -21,7 +21,7 @@ impl Bucket {
     pub(crate) fn take(&self, now: Duration, amount: u64, per_second: u64) -> Result<(), Option<Duration>> {
         let Some(each) = SECOND_NS.checked_div(per_second) else { return Err(None) };
         let now = nanos(now);
-        let taken = self.paid_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |paid| {
+        let taken = self.paid_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, |paid| {
             let from = paid.max(now);
             (from + each <= now + SECOND_NS).then(|| from.saturating_add(amount.saturating_mul(each)))
         });
@@ -38,7 +38,7 @@ impl Bucket {
         let price = amount.saturating_mul(each);
         let spend = |paid: u64| Some(paid.max(now).saturating_add(price).min(now + DEBT_NS_MAX));
         // Cannot fail: the closure always returns `Some`.
-        let _ = self.paid_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+        let _ = self.paid_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, spend);
     }
 }
 

@@ -156,7 +156,7 @@ impl Metering<'_> {
         let quota = Quota::Watchers;
         let max = view.resident.quotas(tenant).and_then(|quotas| quotas.get(&quota)).copied().unwrap_or(u64::MAX);
         let one_more = |watchers| (watchers < max).then_some(watchers + 1);
-        match account.watchers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
+        match account.watchers.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Ok(Some(Watching { account })),
             Err(_) => Err(OverQuota { tenant: tenant.clone(), quota, max, wait: None }),
         }

@@ -158,7 +158,7 @@ impl Directory {
         if group == ROOT_GROUP {
             return self.root.iter().copied().collect();
         }
-        self.shards.get(&group).map(|shard| shard.members.keys().copied().collect()).unwrap_or_default()
+        self.shards.get(&group).map_or_default(|shard| shard.members.keys().copied().collect())
     }
 
     /// Returns the nodes that are no members of the root.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use data_encoding::HEXLOWER;
 use portcullis_consensus::Ack;
 use portcullis_machine::command::RaiseAlert;
 use portcullis_machine::{Change, Gain, IdempotencyRecordKey, Operation, Refusal, since};
@@ -129,9 +130,9 @@ fn record_key(tenant: &TenantId, alert: &Alert, secret: &[u8; 32]) -> Idempotenc
 /// Derives an alert's idempotency key from its rule, subject and object. The count is excluded. The key outlives an erasure, so
 /// the secret keeps a guessed name from being confirmed.
 fn key(alert: &Alert, secret: &[u8; 32]) -> IdempotencyKey {
-    let with = alert.with.as_ref().map(ToString::to_string).unwrap_or_default();
+    let with = alert.with.as_ref().map_or_default(ToString::to_string);
     let digest =
         Sha256::new_with_prefix(format!("{} {} {with}", alert.rule, alert.subject)).chain_update(secret).finalize();
-    let key = format!("alert-{digest:x}");
+    let key = format!("alert-{}", HEXLOWER.encode(&digest));
     key.parse().expect("INVARIANT: the key matches the grammar")
 }

@@ -160,7 +160,7 @@ fn leave_out_copied(node: &Node, starts: &mut Vec<DueStart>, clock: Clock) {
             return starts.truncate(BATCH_MAX);
         }
         max *= 2;
-        *starts = node.reader.due(clock.earliest(), Timestamp(0), max).map(|due| due.starts).unwrap_or_default();
+        *starts = node.reader.due(clock.earliest(), Timestamp(0), max).map_or_default(|due| due.starts);
     }
 }
 

@@ -186,7 +186,7 @@ impl Events<'_> {
                 *tenant == TenantId::system() && webhook.id.as_str().starts_with("deleted-tenant-")
             };
             let mut found = Confirmations::new();
-            let arrived = self.node.reader.view().resident.arrival(tenant).map(|it| it.revision).unwrap_or_default();
+            let arrived = self.node.reader.view().resident.arrival(tenant).map_or_default(|it| it.revision);
             let has_moved = confirming.clone().next().is_some() && grants.iter().any(|grant| grant.created < arrived);
             let taken_over = if has_moved { self.taken_over(tenant, arrived)? } else { BTreeMap::new() };
             for webhook in confirming.filter(|webhook| !is_moved(webhook)) {
@@ -226,7 +226,7 @@ impl Events<'_> {
         if upto.revision != grant.created || upto == end {
             return Ok(end);
         }
-        let effects = self.node.reader.change(grant.created)?.map(|change| change.effects).unwrap_or_default();
+        let effects = self.node.reader.change(grant.created)?.map_or_default(|change| change.effects);
         let creates = |effect: &Effect| matches!(effect, Effect::PutGrant { grant: put, .. } if put.id == grant.id);
         let effect = (0..).zip(&effects).find(|(_, effect)| creates(effect)).map(|(effect, _)| effect);
         Ok(effect.map_or(end, |effect| EventPlace { effect, ..end }))

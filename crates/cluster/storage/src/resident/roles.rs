@@ -129,7 +129,7 @@ impl Roles {
     }
 
     pub(super) fn named_permissions(&self, object_type: &TypeName) -> Vec<PermissionName> {
-        self.listed.get(object_type).map(|listed| listed.names.keys().cloned().collect()).unwrap_or_default()
+        self.listed.get(object_type).map_or_default(|listed| listed.names.keys().cloned().collect())
     }
 
     fn has(&self, role: RoleKey, object_type: &TypeName, test: impl Fn(&EffectivePermissions) -> bool) -> Bounds {

@@ -305,7 +305,7 @@ impl TenantIndex {
     pub(crate) fn qualifier_of(&self, relationship: &Relationship) -> Option<Qualifier> {
         let (subject, userset) = self.ends(relationship)?;
         let key = self.edge(userset, subject, self.row(userset, subject)?).qualifier;
-        Some(key.map(|key| self.qualifiers.get(key).clone()).unwrap_or_default())
+        Some(key.map_or_default(|key| self.qualifiers.get(key).clone()))
     }
 
     /// Removes an edge from the lists of both endpoints.

@@ -226,8 +226,8 @@ impl<'a> Batch<'a> {
             self.keep_original(&decode(key.as_bytes(), old)?, None)?;
         }
         if table.is_hashed() {
-            let gone = old.map(|old| Sum::of_row(key.as_bytes(), old)).unwrap_or_default();
-            let new = value.as_ref().map(|new| Sum::of_row(key.as_bytes(), new)).unwrap_or_default();
+            let gone = old.map_or_default(|old| Sum::of_row(key.as_bytes(), old));
+            let new = value.as_ref().map_or_default(|new| Sum::of_row(key.as_bytes(), new));
             self.sum = self.sum.minus(gone).plus(new);
             if let Some(tenant) = tenant {
                 let totals = self.totals(tenant)?;
@@ -265,7 +265,7 @@ impl<'a> Batch<'a> {
         gone: Option<&[u8]>,
         come: Option<&[u8]>,
     ) {
-        let measured = |row: Option<&[u8]>| row.map(|row| table.measure(key.as_bytes(), row)).unwrap_or_default();
+        let measured = |row: Option<&[u8]>| row.map_or_default(|row| table.measure(key.as_bytes(), row));
         let gone = measured(gone);
         let come = measured(come);
         if gone == come {

@@ -182,7 +182,7 @@ fn end_key(prefix: &Key, end: Option<&[u8]>) -> Vec<u8> {
 
 /// Returns the first suffix of a page that resumes after the suffix `after`.
 pub(super) fn resume_after(after: Option<&[u8]>) -> Vec<u8> {
-    after.map(|after| [after, &[0]].concat()).unwrap_or_default()
+    after.map_or_default(|after| [after, &[0]].concat())
 }
 
 /// Returns the smallest suffix that sorts after all those that start with `text`, because suffixes are UTF-8.

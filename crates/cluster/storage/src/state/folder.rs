@@ -89,7 +89,7 @@ impl Folder {
         let current = self.generation(number);
         for entry in fs::read_dir(&self.root)? {
             let path = entry?.path();
-            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let name = path.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
             let counts = path == current || !(name.starts_with(GENERATION_PREFIX) || name.starts_with(SNAPSHOT_PREFIX));
             if !counts {
                 fs::remove_dir_all(&path)?;

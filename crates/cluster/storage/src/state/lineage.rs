@@ -73,7 +73,7 @@ impl Reader {
         let reads = self.reads();
         // A snapshot brings both rows at once, so the id is read first.
         let Some(_) = reads.get(&ID, Global, ())? else { return Ok(None) };
-        Ok(Some(reads.get(&INCARNATION, Global, ())?.map(|it| it.number).unwrap_or_default()))
+        Ok(Some(reads.get(&INCARNATION, Global, ())?.map_or_default(|it| it.number)))
     }
 
     /// Returns the id in the names of the group's backups. `None` without a state.

@@ -192,7 +192,7 @@ impl Loaded {
     fn load(reads: Reads, options: &Options, progress: Progress<'_>) -> Result<Self, StoreError> {
         let applied = reads.get(&APPLIED, Global, ())?.map(|(term, index)| LogId { term, index });
         let membership = reads.get(&MEMBERSHIP, Global, ())?;
-        let sum = reads.get(&STATE_HASH, Global, ())?.map(Sum::from_bytes).unwrap_or_default();
+        let sum = reads.get(&STATE_HASH, Global, ())?.map_or_default(Sum::from_bytes);
         reindex::rebuild_if_stale(&reads, applied)?;
         let resident = load::everything(&reads, options, progress)?;
         let serve_state = ServeState::of(&reads)?;

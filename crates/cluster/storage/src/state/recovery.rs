@@ -61,6 +61,6 @@ impl LatestReader {
     pub fn rights(&self, shard: GroupId) -> Result<(Revision, Vec<Row>), StoreError> {
         let mut rows = self.dump(shard)?.into_vec();
         rows.retain(Row::is_evidence);
-        Ok((self.rows.get(&PROGRESS, Global, ())?.map(|it| it.position).unwrap_or_default(), rows))
+        Ok((self.rows.get(&PROGRESS, Global, ())?.map_or_default(|it| it.position), rows))
     }
 }

@@ -267,7 +267,7 @@ impl Store {
 
     /// Stores a large tenant's usage, so that a start need not count its relationships.
     fn keep_usage(&mut self, tenant: &TenantId) -> Result<(), StoreError> {
-        let usage = self.resident().tenant(tenant).map(|index| index.usage()).unwrap_or_default();
+        let usage = self.resident().tenant(tenant).map_or_default(|index| index.usage());
         if usage.relationships >= self.options.loading.relationships_min() {
             let (key, value) = load::usage_row(&self.reads, tenant, usage)?;
             Batch::new(&mut self.reads, Revision(0), self.sum).write(key, Some(value));

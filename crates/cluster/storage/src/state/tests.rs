@@ -292,7 +292,7 @@ fn newer_row_format_is_distinguished_from_corruption() {
         let elsewhere = folder();
         drop(std::mem::replace(&mut bench.store, open(elsewhere.path())));
         let Err(refused) = Store::open(&path, &Options::new(GroupId::FIRST), &mut |_| {}) else { panic!("it opened") };
-        let text = std::error::Error::source(&refused).map(ToString::to_string).unwrap_or_default();
+        let text = std::error::Error::source(&refused).map_or_default(ToString::to_string);
         assert!(text.ends_with(says), "{text}");
         assert!(refused.to_string().contains(&path.display().to_string()), "{refused}");
         let db = rocksdb::DB::open_default(path.join("gen-1")).unwrap();

@@ -43,7 +43,7 @@ fn writes_outside_the_basis_change_nothing() {
                 }
                 outside.set(outside.get() + 1);
                 for (subject_type, relation) in SUBJECTS {
-                    let relation = relation.map(|relation| format!("#{relation}")).unwrap_or_default();
+                    let relation = relation.map_or_default(|relation| format!("#{relation}"));
                     for id in ids(subject_type) {
                         let subject = format!("{subject_type}:{id}{relation}").parse().unwrap();
                         let permission = permission.parse().unwrap();

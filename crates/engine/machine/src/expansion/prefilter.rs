@@ -112,7 +112,7 @@ impl<'a> Prefilter<'a> {
 
 impl Holders {
     fn of<S: Holdings>(search: &GroupSearch<'_, S>, resource_type: &TypeName, max: usize) -> Read<Self> {
-        let types = search.schema.as_ref().map(|schema| types_above(schema, resource_type)).unwrap_or_default();
+        let types = search.schema.as_ref().map_or_default(|schema| types_above(schema, resource_type));
         let mut prefixes: BTreeSet<String> = types.iter().map(|name| format!("{name}:")).collect();
         if prefixes.is_empty() {
             prefixes.insert(String::new());

@@ -152,8 +152,7 @@ pub(crate) fn keep_groups<S: State>(
     }
     let caller = &context.actor.caller;
     for request in requests(effects).filter(|request| request.is_open()) {
-        let stored =
-            context.state.request_groups(context.tenant, &request.id)?.map(|row| row.callers).unwrap_or_default();
+        let stored = context.state.request_groups(context.tenant, &request.id)?.map_or_default(|row| row.callers);
         let (own, mut callers): (Vec<_>, Vec<_>) = stored.into_iter().partition(|known| known.caller == *caller);
         if own.is_empty() && context.groups.is_empty() {
             continue;

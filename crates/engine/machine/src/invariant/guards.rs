@@ -57,7 +57,7 @@ impl Guards {
     }
 
     pub(crate) fn refusal(&self, failed: &FailedGuard) -> Refusal {
-        let what = self.checks.get(failed.position).map(|guard| format!("`{guard}`")).unwrap_or_default();
+        let what = self.checks.get(failed.position).map_or_default(|guard| format!("`{guard}`"));
         Refusal::PreconditionFailed { what, expected: Expected::Allows(failed.clone()) }
     }
 }

@@ -121,7 +121,7 @@ impl Precondition {
             Self::NotSuspended(condition) => return condition.check(context),
             Self::HoldingsSince(of, authorized_at) => {
                 // A tenant that was deleted and recreated has lost all earlier access.
-                let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();
+                let made = state.tenant(of)?.map_or_default(|tenant| tenant.created);
                 return check_reduced(state.holdings_reduced(of)?.max(made), *authorized_at);
             }
             Self::Observed(observed) if observed.holds_in(state, context.version)? => return Ok(()),

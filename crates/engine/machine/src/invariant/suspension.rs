@@ -50,7 +50,7 @@ impl NotSuspended {
             let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
                 let names = super::admission::names(context, context.actor, context.groups);
                 let found = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
-                let groups = found.map(|(_, groups)| groups).unwrap_or_default();
+                let groups = found.map_or_default(|(_, groups)| groups);
                 let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
                 graph.lock_on_subject(&locks, subject)?.is_some()
             } else {

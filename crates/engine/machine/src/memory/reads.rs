@@ -67,7 +67,7 @@ impl State for Memory {
     }
 
     fn holdings_reduced(&self, tenant: &TenantId) -> Read<Revision> {
-        Ok(self.contents(tenant).map(|contents| contents.holdings_reduced).unwrap_or_default())
+        Ok(self.contents(tenant).map_or_default(|contents| contents.holdings_reduced))
     }
 
     fn has_contents(&self, tenant: &TenantId) -> Read<bool> {
@@ -102,7 +102,7 @@ impl State for Memory {
     }
 
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas> {
-        Ok(self.contents(tenant).map(|contents| contents.quotas.clone()).unwrap_or_default())
+        Ok(self.contents(tenant).map_or_default(|contents| contents.quotas.clone()))
     }
 
     fn role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Role>> {

@@ -47,7 +47,7 @@ impl Reapplication {
         // The clock of the restoring machine may lag behind the archive.
         let now = Self { at: self.at.max(change.at), ..self.clone() };
         let is_over = |end: Option<Timestamp>| end.is_some_and(|end| end <= now.at);
-        let early = removals.first().map(|it| it.early.clone()).unwrap_or_default();
+        let early = removals.first().map_or_default(|it| it.early.clone());
         let tenant = &change.tenant;
         let locks = state.locks(tenant)?;
         let ended = locks.iter().filter(|lock| is_over(lock.end));

@@ -22,6 +22,6 @@ pub(super) fn raise(words: &[&str]) -> Result<Command, LineError> {
 
 pub(super) fn render(alert: &Alert) -> String {
     let Alert { rule, subject, with, times } = alert;
-    let with = with.as_ref().map(|with| format!(" with {with}")).unwrap_or_default();
+    let with = with.as_ref().map_or_default(|with| format!(" with {with}"));
     format!("{rule} of {subject}{with}, {times} seen")
 }

@@ -116,7 +116,7 @@ pub(super) fn effect(effect: &Effect) -> String {
 pub(super) fn trust(trust: &Trust) -> String {
     let authorities = trust.authorities.iter().map(|authority| authority.fingerprint.to_string()[..8].to_owned());
     let tokens = trust.join_tokens.iter().map(|(id, token)| {
-        let used = token.used_by.map(|node| format!(" used by {node}")).unwrap_or_default();
+        let used = token.used_by.map_or_default(|node| format!(" used by {node}"));
         format!("{id} until {}{used}", token.expires)
     });
     format!("authorities {}; tokens {}", listed(authorities, " "), listed(tokens, ", "))
@@ -226,5 +226,5 @@ fn actor(actor: &Actor) -> String {
 }
 
 fn because(reason: Option<&Reason>) -> String {
-    reason.map(|reason| format!(" because {reason}")).unwrap_or_default()
+    reason.map_or_default(|reason| format!(" because {reason}"))
 }

@@ -79,8 +79,8 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
         tenant: tenant(client, global, &shard).await?,
         from: since.as_deref().map(parse_start).transpose()?,
         until: until.map(wire_timestamp),
-        actor: actor.map(|actor| actor.to_string()).unwrap_or_default(),
-        subject: subject.map(|subject| subject.to_string()).unwrap_or_default(),
+        actor: actor.map_or_default(|actor| actor.to_string()),
+        subject: subject.map_or_default(|subject| subject.to_string()),
         command: command.unwrap_or_default(),
         last: last.unwrap_or(if is_search { 0 } else { TAIL }),
         whole: records,
@@ -253,7 +253,7 @@ pub(super) async fn show(client: &Client, global: &Global, index: u64, shard: &S
 pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) -> anyhow::Result<()> {
     let request = v1::ListRefusedCallsRequest {
         tenant: tenant(client, global, &flags.shard).await?,
-        actor: flags.actor.map(|actor| actor.to_string()).unwrap_or_default(),
+        actor: flags.actor.map_or_default(|actor| actor.to_string()),
         since: flags.since.map(wire_timestamp),
     };
     if let Some(since) = flags.since {
@@ -296,7 +296,7 @@ pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) ->
         let header = ["TIME", "TENANT", "CALLER", "AS", "METHOD", "SUPPRESSED", "ERROR"];
         output::many(global.output, &calls, &header, |call| {
             let v1::RefusedCall { time, tenant, caller, on_behalf_of, method, suppressed, message, .. } = call.clone();
-            let time = time.as_ref().map(grants::time).unwrap_or_default();
+            let time = time.as_ref().map_or_default(grants::time);
             vec![time, tenant, caller, on_behalf_of, method, suppressed.to_string(), message]
         });
     }
@@ -417,8 +417,8 @@ fn print_whole(leaf: &Leaf, record: &Value, verification: Verification) {
     }
     let has_before = record["beforeRecorded"].as_bool().unwrap_or_default();
     for change in record["changes"].as_array().into_iter().flatten() {
-        let tenant = change.get("tenant").map(|tenant| format!(" in {}", text(tenant))).unwrap_or_default();
-        let removed = change.get("removed").map(|id| format!(", removed: {}", text(id))).unwrap_or_default();
+        let tenant = change.get("tenant").map_or_default(|tenant| format!(" in {}", text(tenant)));
+        let removed = change.get("removed").map_or_default(|id| format!(", removed: {}", text(id)));
         output::line(format!("{}{tenant}{removed}", text(&change["kind"])));
         output::line(format!("  before: {}", if has_before { text(&change["before"]) } else { "unknown".to_owned() }));
         output::line(format!("  after:  {}", text(&change["after"])));
@@ -432,8 +432,8 @@ fn print_whole(leaf: &Leaf, record: &Value, verification: Verification) {
 
 fn words(leaf: &Leaf) -> String {
     let [index, time, tenant, caller, _, command, changes, _] = leaf_cells(leaf);
-    let whom = leaf.on_behalf_of.as_ref().map(|whom| format!(" for {whom}")).unwrap_or_default();
-    let reason = leaf.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let whom = leaf.on_behalf_of.as_ref().map_or_default(|whom| format!(" for {whom}"));
+    let reason = leaf.reason.as_ref().map_or_default(|reason| format!(" ({reason})"));
     let revision = leaf.revision;
     output::inline(&format!(
         "{index}  revision {revision}  {time}  {tenant}  {caller}{whom}  {command}  {changes}{reason}"

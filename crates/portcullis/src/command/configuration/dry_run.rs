@@ -67,7 +67,7 @@ async fn on_node(client: &Client, plan: &Plan, time_limit: Option<Duration>) -> 
         last = page;
     }
     if last.compared_resources < last.resources {
-        let others = comparison.incomplete.map(|reason| format!("; {reason}")).unwrap_or_default();
+        let others = comparison.incomplete.map_or_default(|reason| format!("; {reason}"));
         comparison.incomplete = Some(format!(
             "it is a sample of {} of {} resources, so anybody may gain or lose access on the others{others}",
             last.compared_resources, last.resources

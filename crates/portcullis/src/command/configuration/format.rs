@@ -296,7 +296,7 @@ impl Entitlement {
             cool_down: duration(self.cool_down)?,
             max_uses: self.max_uses.map_or(0, NonZeroU32::get),
             keep_alive: duration(self.keep_alive)?,
-            schedule: self.schedule.map(|schedule| schedule.0.to_string()).unwrap_or_default(),
+            schedule: self.schedule.map_or_default(|schedule| schedule.0.to_string()),
             ..v1::Entitlement::default()
         };
         let (_, mut policy) = wire::entitlement(Some(&message))?;

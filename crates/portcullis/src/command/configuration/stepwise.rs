@@ -350,7 +350,7 @@ mod tests {
     use portcullis_model::Timestamp;
     use rand::rngs::StdRng;
     use rand::seq::SliceRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::narrowing::{covers, given};
     use super::*;

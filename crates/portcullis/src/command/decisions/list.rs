@@ -109,5 +109,5 @@ fn past(text: &str) -> anyhow::Result<Timestamp> {
 }
 
 fn text(value: Option<impl ToString>) -> String {
-    value.map(|value| value.to_string()).unwrap_or_default()
+    value.map_or_default(|value| value.to_string())
 }

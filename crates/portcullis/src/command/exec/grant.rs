@@ -113,7 +113,7 @@ impl Holder<'_> {
         let period = Duration::from_millis(u64::try_from(end?.0 - granted?.0).unwrap_or(0));
         let sent = Instant::now();
         let grant = self.keep_alive().await.with_context(|| format!("grant `{id}` cannot be kept alive"))?;
-        say(&format!("grant {id} is active until {}", grant.agreed_end.as_ref().map(grants::time).unwrap_or_default()));
+        say(&format!("grant {id} is active until {}", grant.agreed_end.as_ref().map_or_default(grants::time)));
         let end = end_of(&grant);
         Ok(Lease {
             sent: Cell::new(sent),

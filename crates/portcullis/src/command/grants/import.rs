@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
+use data_encoding::HEXLOWER;
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_cli::values::{self, Deadline};
 use portcullis_cli::{Global, output};
@@ -219,7 +220,7 @@ async fn create(client: &Client, row: &Row, write: &Write) -> anyhow::Result<Act
         scope: row.scope.to_string(),
         start: row.start.map(wire_timestamp),
         until,
-        session: row.session.as_ref().map(ToString::to_string).unwrap_or_default(),
+        session: row.session.as_ref().map_or_default(ToString::to_string),
         tags: row.tags.iter().map(ToString::to_string).collect(),
         options: Some(write_options(Write { reason, ..write.clone() })),
         ..v1::CreateGrantRequest::default()
@@ -240,7 +241,7 @@ async fn create(client: &Client, row: &Row, write: &Write) -> anyhow::Result<Act
 /// INVARIANT: the derivation never changes, or an import that is repeated with another release would create its grants again.
 /// It covers no name, because ids survive erasure and a guessed name could be confirmed.
 fn id_prefix(row: &Row) -> String {
-    format!("import-{}-", &format!("{:x}", Sha256::digest(window(row)))[..12])
+    format!("import-{}-", HEXLOWER.encode(&Sha256::digest(window(row))[..6]))
 }
 
 fn terms(row: &Row) -> String {
@@ -248,7 +249,7 @@ fn terms(row: &Row) -> String {
 }
 
 fn window(row: &Row) -> String {
-    let start = row.start.map(|start| start.0.to_string()).unwrap_or_default();
+    let start = row.start.map_or_default(|start| start.0.to_string());
     let end = match row.end {
         Some(Deadline::At(end)) => end.0.to_string(),
         Some(Deadline::After(duration)) => format!("+{}", duration.as_millis()),

@@ -6,7 +6,7 @@ use portcullis_client::Error;
 use portcullis_model::{Object, Relationship, Subject};
 use portcullis_openfga::tuple;
 use portcullis_wire::openfga::v1;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::copy::{Copy, text};
@@ -77,7 +77,7 @@ async fn ask(copy: &Copy<'_>, key: &v1::TupleKey) -> anyhow::Result<[&'static st
     let request = v1::CheckRequest {
         store_id: copy.source.store.id.clone(),
         tuple_key: Some(v1::CheckRequestTupleKey { user, relation, object }),
-        authorization_model_id: copy.models.last().map(|(id, _)| id.to_string()).unwrap_or_default(),
+        authorization_model_id: copy.models.last().map_or_default(|(id, _)| id.to_string()),
         consistency: v1::ConsistencyPreference::HigherConsistency.into(),
         ..Default::default()
     };

@@ -162,7 +162,7 @@ impl<'a> Copy<'a> {
             for change in &page.changes {
                 let key = change.tuple_key.as_ref();
                 let is_write = change.operation() == v1::TupleOperation::Write;
-                let name = key.map(text).unwrap_or_default();
+                let name = key.map_or_default(text);
                 unparsed.remove(&name);
                 match parsed(key) {
                     Ok(tuple) => drop(changes.insert(tuple.relationship, is_write.then_some(tuple.qualifier))),
@@ -398,7 +398,7 @@ impl<'a> Copy<'a> {
                 store_id: self.source.store.id.clone(),
                 writes: (!writes.tuple_keys.is_empty()).then_some(writes),
                 deletes: (!deletes.tuple_keys.is_empty()).then_some(deletes),
-                authorization_model_id: model.map(|(id, _)| id.to_string()).unwrap_or_default(),
+                authorization_model_id: model.map_or_default(|(id, _)| id.to_string()),
             };
             self.client.openfga().write(request).await?;
             self.record(batch);

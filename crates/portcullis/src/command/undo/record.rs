@@ -29,7 +29,7 @@ impl Record {
     }
 
     pub(super) fn changes(&self) -> &[Value] {
-        self.json["changes"].as_array().map(Vec::as_slice).unwrap_or_default()
+        self.json["changes"].as_array().map_or_default(Vec::as_slice)
     }
 
     /// Returns the command, unless it ran in another tenant.

@@ -45,7 +45,7 @@ impl Step {
 
     pub(super) fn is_selected(&self, touch: &Touch, labels: [Option<&Label>; 2]) -> bool {
         fn or_empty(value: Option<&impl ToString>) -> String {
-            value.map(ToString::to_string).unwrap_or_default()
+            value.map_or_default(ToString::to_string)
         }
         match (touch, self) {
             (Touch::Relationships(_, filter), Self::Update(update)) => filter.matches(update.relationship()),

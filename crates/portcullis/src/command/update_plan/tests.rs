@@ -14,7 +14,7 @@ use portcullis_model::{Clock, Relationship, Revision, Timestamp, Tuple};
 use portcullis_storage::resident::{IndexedSnapshot, TenantOverlay};
 use portcullis_storage::state::View;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use scenario::Scenario;

@@ -1,6 +1,6 @@
 //! The report: one HTML page that loads nothing and runs no script.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use portcullis_checker::{Action, Operation};
 
 use super::summary::{Summary, time};
@@ -34,7 +34,7 @@ struct Interval {
     slowest_us: u64,
 }
 
-pub(super) fn render(history: &History, summary: &Summary) -> Markup {
+pub(super) fn render(history: &History, summary: &Summary) -> Html {
     let revocations = intervals(history, |call| call.action == Action::Revoke, &[]);
     let slowest_us = summary.revocations.max_us.unwrap_or_default();
     html! {
@@ -44,7 +44,7 @@ pub(super) fn render(history: &History, summary: &Summary) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { "portcullis verify" }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { (summary.verdict.sentence()) }
@@ -80,7 +80,7 @@ pub(super) fn render(history: &History, summary: &Summary) -> Markup {
     }
 }
 
-fn lane(history: &History, intervals: &[Interval]) -> Markup {
+fn lane(history: &History, intervals: &[Interval]) -> Html {
     html! {
         div.lane {
             @for (interval, ordinal) in intervals.iter().zip(0_u64..) {

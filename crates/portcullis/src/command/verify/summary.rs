@@ -96,7 +96,7 @@ impl Summary {
         };
         Self {
             verdict,
-            consistency: history.mode.to_possible_value().map(|mode| mode.get_name().to_owned()).unwrap_or_default(),
+            consistency: history.mode.to_possible_value().map_or_default(|mode| mode.get_name().to_owned()),
             duration_us: history.duration_us,
             stale_answers: stale.len(),
             stale_examples: stale.iter().take(EXAMPLES_MAX).map(|wrong| describe(history, *wrong)).collect(),
@@ -208,7 +208,7 @@ fn allow_of(wrong: WrongAllow<'_>) -> &Operation {
 fn describe(history: &History, wrong: WrongAllow<'_>) -> String {
     let address = |call: &Operation| {
         let found = history.endpoints.iter().zip(1..).find(|(_, node)| *node == call.node);
-        found.map(|(address, _)| address.as_str()).unwrap_or_default()
+        found.map_or_default(|(address, _)| address.as_str())
     };
     let allow = allow_of(wrong);
     let after = |earlier: &Operation| time(allow.invoked_us - earlier.completed_us);

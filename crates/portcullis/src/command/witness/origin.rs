@@ -18,7 +18,7 @@ const SHARD_INFIX: &str = "/shard-";
 impl Watching {
     /// Fails if the keys belong to another shard than the selected one.
     pub(super) async fn require_selected_log(&self, shard: &Selection) -> anyhow::Result<()> {
-        let log = self.keys.first().map(PublicKey::name).unwrap_or_default();
+        let log = self.keys.first().map_or_default(PublicKey::name);
         let Some(name) = shard.other() else {
             ensure!(!log.contains(SHARD_INFIX), "--key: `{log}` is not the root's log: name its shard with --shard");
             return Ok(());
@@ -39,7 +39,7 @@ impl Watching {
 /// Fails if the last head in a folder belongs to another shard than the keys.
 pub(super) fn require_own_folder(folder: &Path, checkpoint: &str, keys: &[PublicKey]) -> anyhow::Result<()> {
     let kept = origin(checkpoint);
-    let log = keys.first().map(PublicKey::name).unwrap_or_default();
+    let log = keys.first().map_or_default(PublicKey::name);
     ensure!(
         !is_sibling(kept, log),
         "`{}` holds the heads of `{kept}`, not of `{log}`: give each shard's witness its own --dir",

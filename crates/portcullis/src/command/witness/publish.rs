@@ -115,7 +115,7 @@ impl Publisher {
             }
             By::Cluster(client) => client,
         };
-        let log = keys.first().map(PublicKey::name).unwrap_or_default();
+        let log = keys.first().map_or_default(PublicKey::name);
         let mut tries = 1;
         loop {
             let all = by.list_witnessed_heads(v1::ListWitnessedHeadsRequest::default()).await?.heads;
@@ -177,7 +177,7 @@ impl Publisher {
     fn contradicted(&self, alarm: Alarm, shown: String, kept: &v1::WitnessedHead) -> Refused {
         let root = tree::hex(&kept.root_hash);
         let kept = Kept {
-            time: kept.seen.as_ref().map(grants::time).unwrap_or_default(),
+            time: kept.seen.as_ref().map_or_default(grants::time),
             node: self.name.clone(),
             tree_size: kept.tree_size,
             checkpoint: format!("{}\n{}\n{root}\n", kept.log, kept.tree_size),

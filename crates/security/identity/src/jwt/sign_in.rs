@@ -110,7 +110,7 @@ impl SignInClient {
             remote.filter(|remote| remote.is_discovery).map(|remote| remote.url.clone()).or_else(|| fetchable(&url));
         let Some(url) = found else { return Err(IssuersError::Url { issuer, setting: "issuer", url }) };
         let name = name.unwrap_or_else(|| url.host().unwrap_or_default().to_owned());
-        let (ca_file, proxy) = remote.map(|remote| (remote.ca_file.clone(), remote.proxy.clone())).unwrap_or_default();
+        let (ca_file, proxy) = remote.map_or_default(|remote| (remote.ca_file.clone(), remote.proxy.clone()));
         let discovery = Remote { url, is_discovery: true, ca_file, proxy, bearer_file: None };
         let scope =
             scopes.iter().filter(|scope| *scope != "openid").fold("openid".to_owned(), |all, one| all + " " + one);

@@ -140,7 +140,7 @@ async fn the_server_certificate_is_verified() {
     let keys = rcgen::KeyPair::generate().unwrap();
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&keys).unwrap();
     let private = PrivateKeyDer::try_from(keys.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(portcullis_http_client::tls_provider());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = config.with_single_cert(vec![certificate.der().clone()], private).unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));

@@ -16,7 +16,7 @@ fn kinds(dataset: &Dataset) -> BTreeMap<String, usize> {
         let (_, rest) = rest.split_once('#').unwrap();
         let (relation, subject) = rest.split_once('@').unwrap();
         let (subject, rest) = subject.split_once(':').unwrap();
-        let userset = rest.split_once('#').map(|(_, relation)| format!("#{relation}")).unwrap_or_default();
+        let userset = rest.split_once('#').map_or_default(|(_, relation)| format!("#{relation}"));
         *kinds.entry(format!("{resource}#{relation}@{subject}{userset}")).or_default() += 1;
     }
     kinds

@@ -25,7 +25,7 @@ impl AwsCredentialsRequest<'_> {
     /// Blocks until the broker answers, and returns the JSON that a `credential_process` prints.
     pub fn send(&self) -> anyhow::Result<String> {
         let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
-        let query = self.grant.map(|grant| format!("?grant={}", encode(grant))).unwrap_or_default();
+        let query = self.grant.map_or_default(|grant| format!("?grant={}", encode(grant)));
         let bearer = self.credential.map(|credential| format!("Bearer {credential}"));
         let headers = [("authorization", bearer.as_deref()), (AS_HEADER, self.run_as)];
         let headers: Vec<_> = headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();

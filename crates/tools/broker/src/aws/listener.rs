@@ -68,12 +68,11 @@ impl Listener {
             (Some(chain), Some(key)) => {
                 let key = PrivateKeyDer::from_pem_slice(read_file("tls-key-file", key)?.as_bytes()).ok();
                 let key = key.context("tls-key-file: give a private key in PEM")?;
-                let config =
-                    rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-                        .with_safe_default_protocol_versions()?
-                        .with_no_client_auth()
-                        .with_single_cert(https::certificates("tls-cert-file", chain)?, key)
-                        .context("`tls-key-file` does not fit `tls-cert-file`")?;
+                let config = rustls::ServerConfig::builder_with_provider(portcullis_http_client::tls_provider())
+                    .with_safe_default_protocol_versions()?
+                    .with_no_client_auth()
+                    .with_single_cert(https::certificates("tls-cert-file", chain)?, key)
+                    .context("`tls-key-file` does not fit `tls-cert-file`")?;
                 Some(TlsAcceptor::from(Arc::new(config)))
             }
             (None, None) if address.ip().is_loopback() => None,
@@ -152,7 +151,7 @@ impl Listener {
         let longest =
             accesses.into_iter().max_by_key(|access| (issuer.is_usable(access), access.end.is_none(), access.end));
         let Some(access) = longest else {
-            let grant = grant.map(|id| format!(" `{id}`")).unwrap_or_default();
+            let grant = grant.map_or_default(|id| format!(" `{id}`"));
             let problem = format!("`{subject}` has no active grant{grant} for the target `{name}`: request the role");
             return Err((StatusCode::FORBIDDEN, problem));
         };

@@ -39,7 +39,7 @@ impl SessionPolicy {
         let mut members = members(&text)?;
         // Under AWS's default version, a variable in a denial would match nothing.
         let version = members.remove("Version").map_or_else(|| format!("\"{VERSION}\""), str::to_owned);
-        let id = members.remove("Id").map(|id| format!(r#""Id":{id},"#)).unwrap_or_default();
+        let id = members.remove("Id").map_or_default(|id| format!(r#""Id":{id},"#));
         let statements = members.remove("Statement").unwrap_or_default().trim_matches(['[', ']']);
         if version == r#""2008-10-17""# && statements.contains("${") {
             tracing::warn!("a session policy of version `2008-10-17` treats variables as plain text: use `{VERSION}`");

@@ -34,7 +34,7 @@ pub(super) fn print(revoked: &Revoked, checked: &Checked, read_paths: &[ReadPath
     say!("");
     for fault in &revoked.faults {
         say!("{} (node {})", fault.description, fault.node);
-        row("  next revocation acknowledged after", fault.writes_resumed_after.map(ms).unwrap_or_default());
+        row("  next revocation acknowledged after", fault.writes_resumed_after.map_or_default(ms));
     }
     for (node, gap) in &checked.longest_gap {
         let note = if revoked.faults.iter().any(|fault| fault.node == *node) { " (includes its outage)" } else { "" };

@@ -42,7 +42,7 @@ impl Throttle {
                 return Err(error);
             }
             let lower = |limit| (limit > CONCURRENT_MIN).then(|| limit - 1);
-            if self.limit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, lower).is_ok() {
+            if self.limit.try_update(Ordering::Relaxed, Ordering::Relaxed, lower).is_ok() {
                 permit.forget();
             }
             sleep(error.retry_after().unwrap_or(PAUSE)).await;

@@ -126,8 +126,7 @@ fn answer(result: &Value, reason: &str) -> Option<Answer> {
 /// Returns the text of a subject or an object of either API.
 fn name(value: &Value) -> String {
     if let Some(object) = value.get("object") {
-        return name(object)
-            + &value["optional_relation"].as_str().map(|relation| format!("#{relation}")).unwrap_or_default();
+        return name(object) + &value["optional_relation"].as_str().map_or_default(|relation| format!("#{relation}"));
     }
     value
         .as_str()

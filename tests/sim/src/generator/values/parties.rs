@@ -114,7 +114,7 @@ impl Draw<'_> {
     fn review(&mut self, records: &Records) -> Value {
         let request = open(records).choose(self.rng).cloned();
         self.is_vain |= request.is_none();
-        let parties = request.as_deref().map(parties).unwrap_or_default();
+        let parties = request.as_deref().map_or_default(parties);
         let others: Vec<&str> = USERS.into_iter().filter(|user| !parties.iter().any(|party| party == user)).collect();
         let verdict = if self.chance(0.92) && !others.is_empty() { "VERDICT_APPROVE" } else { "VERDICT_DENY" };
         let fields = json!({"id": request.as_ref().map_or("a", |it| it.id.as_str()), "verdict": verdict});

@@ -2,7 +2,7 @@
 
 use portcullis_wire::openfga::ID_HEADER;
 use prost_reflect::{FieldDescriptor, Kind};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use serde_json::{Value, json};

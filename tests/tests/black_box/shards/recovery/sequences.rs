@@ -6,7 +6,7 @@ use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::wait;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{ARCHIVED, Drill};
 use crate::callers::{key_of, right};

@@ -1,6 +1,6 @@
 //! Says what a restriction covers. A page works without that, so nothing here fails.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_wire::v1;
 
 use crate::ui::{self, Tone};
@@ -24,7 +24,7 @@ pub(super) async fn read(cx: &Context, target: &str, subject_only: bool) -> Opti
 }
 
 /// Returns the near misses for a preview.
-pub(super) async fn near_misses(cx: &Context, target: &str, subject_only: bool) -> Markup {
+pub(super) async fn near_misses(cx: &Context, target: &str, subject_only: bool) -> Html {
     let near_misses = read(cx, target, subject_only).await.unwrap_or_default().near_misses;
     html! { @for near_miss in &near_misses { (ui::notice(Tone::Warn, &ui::prose(near_miss))) } }
 }

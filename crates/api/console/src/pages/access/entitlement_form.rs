@@ -150,7 +150,7 @@ fn exact(duration: Option<&wire::Duration>) -> String {
         duration.map_or(0, |duration| duration.seconds.saturating_mul(1_000) + i64::from(duration.nanos / 1_000_000));
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms")];
     let unit = units.into_iter().find(|(size, _)| ms > 0 && ms % size == 0);
-    unit.map(|(size, unit)| format!("{}{unit}", ms / size)).unwrap_or_default()
+    unit.map_or_default(|(size, unit)| format!("{}{unit}", ms / size))
 }
 
 fn limit(count: u32) -> String {

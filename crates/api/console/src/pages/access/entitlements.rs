@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::{FieldMask, v1};
 use v1::entitlement::Narrowed;
@@ -79,7 +79,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(Page::new(format!("Entitlement {id}"), body).back("Entitlements", back).actions(actions).into())
 }
 
-fn form(cx: &Context, one: &v1::Entitlement) -> Markup {
+fn form(cx: &Context, one: &v1::Entitlement) -> Html {
     let is_new = one.id.is_empty();
     let fields = html! {
         @if is_new { (ui::field("ID", "id", "").placeholder("prod-admin").required()) }
@@ -96,7 +96,7 @@ fn form(cx: &Context, one: &v1::Entitlement) -> Markup {
     html! { div.card { (ui::form(cx, SAVE, &fields)) } }
 }
 
-fn input(setting: &Setting, value: &str) -> Markup {
+fn input(setting: &Setting, value: &str) -> Html {
     let field = ui::field(setting.label, setting.name, value).hint(setting.hint);
     html! {
         @match setting.input {

@@ -1,6 +1,6 @@
 //! Lists, shows and creates grants.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::Timestamp;
 use portcullis_service::{Error, error};
 use portcullis_wire::{v1, wire_timestamp};
@@ -72,7 +72,7 @@ pub(super) fn is_live(grant: &v1::Grant) -> bool {
     matches!(grant.state(), State::Scheduled | State::Active | State::Suspended | State::Dormant | State::Unspecified)
 }
 
-pub(in crate::pages) fn table(cx: &Context, label: &str, grants: &[v1::Grant], has_actions: bool) -> Markup {
+pub(in crate::pages) fn table(cx: &Context, label: &str, grants: &[v1::Grant], has_actions: bool) -> Html {
     let rows = html! {
         @for grant in grants {
             tr {
@@ -97,7 +97,7 @@ pub(in crate::pages) fn table(cx: &Context, label: &str, grants: &[v1::Grant], h
     ui::table(label, &["Subject", "Role", "Scope", "State", "Ends", ""], &rows)
 }
 
-fn end(grant: &v1::Grant) -> Markup {
+fn end(grant: &v1::Grant) -> Html {
     let end = grant.ended_at.as_ref().or(grant.end.as_ref());
     html! { @if end.is_some() { (ui::time(end)) } @else { span.muted { "Never" } } }
 }
@@ -119,7 +119,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(Page::new("Grant", body).back("Grants", cx.url(GRANTS, &[])).actions(actions).into())
 }
 
-pub(super) fn facts(cx: &Context, grant: &v1::Grant) -> Markup {
+pub(super) fn facts(cx: &Context, grant: &v1::Grant) -> Html {
     let confirmations = html! {
         @for one in &grant.confirmations {
             div { (ui::id(&one.webhook)) ": " (one.state().as_str_name().trim_start_matches("STATE_").to_lowercase()) " " (one.error) }

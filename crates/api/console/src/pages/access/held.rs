@@ -1,6 +1,6 @@
 //! Every permission of a subject, with its source, and whether a lock holds it back.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::Object;
 use portcullis_service::{Error, HeldAccess, Statement, contributing};
 use portcullis_wire::v1;
@@ -14,7 +14,7 @@ const TITLE: &str = "All access";
 const PAGE_SIZE: u32 = 50;
 
 /// Returns the card, unless the subject has no access, with or without locks.
-pub(super) async fn card(cx: &Context, who: &Object) -> Result<Option<Markup>, Error> {
+pub(super) async fn card(cx: &Context, who: &Object) -> Result<Option<Html>, Error> {
     if !cx.may("check") {
         return Ok(Some(ui::card(TITLE, &html! { p.muted { (ui::prose("listing it needs the right `check`")) } })));
     }
@@ -41,7 +41,7 @@ pub(super) async fn card(cx: &Context, who: &Object) -> Result<Option<Markup>, E
     Ok(Some(ui::card(TITLE, &body)))
 }
 
-fn row(cx: &Context, who: &str, permission: &str, access: &HeldAccess) -> Markup {
+fn row(cx: &Context, who: &str, permission: &str, access: &HeldAccess) -> Html {
     let resource = access.resource.to_string();
     let check = [("subject", who), ("permission", access.permission.name.as_str()), ("resource", &resource)];
     let through = |holder: &str| html! { @if holder != who { ", through " (name_link(cx, holder)) } };

@@ -1,6 +1,6 @@
 //! The API keys of a subject.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::v1;
 
@@ -18,21 +18,21 @@ pub(super) async fn show(cx: &Context) -> Outcome {
 }
 
 /// Returns the card for the page of a name. Unless that is known to be a subject, the card appears only if there are keys.
-pub(super) async fn card(cx: &Context, subject: &str, is_subject: bool) -> Markup {
+pub(super) async fn card(cx: &Context, subject: &str, is_subject: bool) -> Html {
     // The keys are in the root, and a request is answered by one shard.
     if cx.service.is_sharded() {
         let link = html! { a href=(cx.url(PATH, &[("subject", subject)])) data-load="keys" { "Show its API keys" } };
         return html! { div #keys { (ui::card(TITLE, &link)) } };
     }
     match list(cx, subject).await {
-        Ok(Err(_)) if !is_subject => Markup::default(),
+        Ok(Err(_)) if !is_subject => Html::default(),
         Ok(Ok(body) | Err(body)) => ui::card(TITLE, &body),
         Err(error) => ui::card(TITLE, &ui::problem(&error)),
     }
 }
 
 /// Returns the valid keys and the rights over tenants, or else why there are none.
-async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Error> {
+async fn list(cx: &Context, subject: &str) -> Result<Result<Html, Html>, Error> {
     // Asking for the list without the right would be recorded as a refused call.
     if !cx.session.verify(&cx.visit, "system").await?.rights.contains(&"read") {
         return Ok(Err(
@@ -77,7 +77,7 @@ async fn list(cx: &Context, subject: &str) -> Result<Result<Markup, Markup>, Err
 }
 
 /// Names the subject's own grants in `system`, unless it has none or the page is of that tenant.
-async fn rights(cx: &Context, subject: &str) -> Result<Option<Markup>, Error> {
+async fn rights(cx: &Context, subject: &str) -> Result<Option<Html>, Error> {
     if cx.tenant == "system" {
         return Ok(None);
     }

@@ -1,6 +1,6 @@
 //! Lists, creates and deletes locks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::Subject;
 use portcullis_service::{Error, error};
 use portcullis_wire::{self as wire, v1};
@@ -61,7 +61,7 @@ pub(super) async fn on(cx: &Context, target: &str, covering: &[String]) -> Resul
     }
 }
 
-pub(super) fn notice(cx: &Context, lock: &v1::Lock) -> Markup {
+pub(super) fn notice(cx: &Context, lock: &v1::Lock) -> Html {
     let text = html! {
         div.spread {
             div {
@@ -76,11 +76,11 @@ pub(super) fn notice(cx: &Context, lock: &v1::Lock) -> Markup {
     ui::notice(Tone::Warn, &text)
 }
 
-fn end(lock: &v1::Lock) -> Markup {
+fn end(lock: &v1::Lock) -> Html {
     html! { @if lock.end.is_some() { (ui::time(lock.end.as_ref())) } @else { "It is removed" } }
 }
 
-fn unlock(cx: &Context, lock: &v1::Lock) -> Markup {
+fn unlock(cx: &Context, lock: &v1::Lock) -> Html {
     let question = format!("Remove the lock on {}? The access that only this lock denies applies again.", lock.target);
     let fields = html! { (ui::hidden("id", &lock.id)) (reason_field()) };
     html! { @if cx.may("grant") { (ui::confirm(cx, "/ui/access/unlock", "Unlock", &question, &fields, Tone::Warn)) } }
@@ -124,7 +124,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
 }
 
 /// Says what a lock denies. A search for a group finds its object, and a lock on that does not lock its members out.
-fn effect(target: &Subject) -> Markup {
+fn effect(target: &Subject) -> Html {
     let name = target.to_string();
     html! {
         @if matches!(target, Subject::Userset { .. }) {

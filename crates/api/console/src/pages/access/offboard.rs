@@ -1,6 +1,6 @@
 //! Offboards a subject after a dry run, and lists and lifts deactivations.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error, reason};
 use portcullis_wire::v1::{self, OffboardedKind};
 use tokio::time::Instant;
@@ -46,7 +46,7 @@ pub(super) async fn deactivation(cx: &Context, subject: &str) -> Result<Option<v
     }
 }
 
-pub(super) fn notice(cx: &Context, one: &v1::Deactivation) -> Markup {
+pub(super) fn notice(cx: &Context, one: &v1::Deactivation) -> Html {
     let text = html! {
         div.spread {
             div {
@@ -59,7 +59,7 @@ pub(super) fn notice(cx: &Context, one: &v1::Deactivation) -> Markup {
     ui::notice(Tone::Warn, &text)
 }
 
-fn lift(cx: &Context, subject: &str) -> Markup {
+fn lift(cx: &Context, subject: &str) -> Html {
     let question = format!(
         "Reactivate {subject}? Its remaining grants and relationships apply again, as do wildcards. Removed memberships do \
          not return, nor do bans through those groups. To keep such a ban, lock the subject until you restore them."

@@ -1,6 +1,6 @@
 //! The grants and relationships that name one subject or resource.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::{Subject, Tuple};
 use portcullis_service::{Code, Error, error};
 use portcullis_wire::{self as wire, v1};
@@ -9,7 +9,7 @@ use super::{grants, name_link, relationships};
 use crate::{Context, ui};
 
 /// Lists the grants and relationships that name the subject, unless there are none. Each list is paged on its own.
-pub(super) async fn cards(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Option<Markup>, Error> {
+pub(super) async fn cards(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Option<Html>, Error> {
     let name = subject.to_string();
     let none = v1::RelationshipFilter::default();
     let by_subject = v1::GrantFilter { subject: name.clone(), ..Default::default() };
@@ -43,7 +43,7 @@ pub(super) async fn cards(cx: &Context, subject: &Subject, has_actions: bool) ->
     Ok(cards.iter().any(Option::is_some).then(|| html! { @for card in cards.iter().flatten() { (card) } }))
 }
 
-pub(super) fn nothing() -> Markup {
+pub(super) fn nothing() -> Html {
     ui::empty(
         "No grants or relationships",
         "Nothing live in this tenant names it directly. If you expected something, check its type and spelling.",
@@ -55,7 +55,7 @@ async fn grant_card(
     title: &str,
     filter: v1::GrantFilter,
     has_actions: bool,
-) -> Result<Option<Markup>, Error> {
+) -> Result<Option<Html>, Error> {
     let revoke = cx.url("/ui/access/revoke", &[("subject", &filter.subject), ("scope", &filter.scope)]);
     let page = if filter.scope.is_empty() { "held" } else { "on" };
     let found = grants::read(cx, filter, page).await?;
@@ -75,7 +75,7 @@ async fn relationship_card(
     filter: v1::RelationshipFilter,
     page: &str,
     has_actions: bool,
-) -> Result<Option<Markup>, Error> {
+) -> Result<Option<Html>, Error> {
     let message = v1::ReadRelationshipsRequest {
         tenant: cx.tenant.clone(),
         filter: Some(filter),
@@ -106,7 +106,7 @@ fn is_unknown_name(reason: &str) -> bool {
     matches!(reason, "TYPE_NOT_FOUND" | "RELATION_NOT_FOUND" | "NOT_A_RELATION")
 }
 
-pub(in crate::pages) fn relationship_table(cx: &Context, label: &str, tuples: &[Tuple], has_actions: bool) -> Markup {
+pub(in crate::pages) fn relationship_table(cx: &Context, label: &str, tuples: &[Tuple], has_actions: bool) -> Html {
     let rows = html! {
         @for Tuple { relationship, qualifier } in tuples {
             tr {

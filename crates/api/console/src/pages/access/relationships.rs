@@ -1,6 +1,6 @@
 //! Adds and deletes a relationship, after a preview of what that does to access.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::{Object, RelationName, Relationship, TenantId, Tuple};
 use portcullis_service::{Code, Error, error};
 use portcullis_wire::{self as wire, v1};
@@ -19,7 +19,7 @@ pub(super) fn may_write(cx: &Context) -> bool {
     cx.may("write") && (cx.tenant != TenantId::system().as_str() || cx.may("escalate"))
 }
 
-pub(super) fn delete_link(cx: &Context, relationship: &str) -> Markup {
+pub(super) fn delete_link(cx: &Context, relationship: &str) -> Html {
     let url = cx.url(DELETE, &[("relationship", relationship), ("q", cx.param("q"))]);
     html! { a.button.small.destructive href=(url) { "Delete" span.sr-only { " " (relationship) } } }
 }
@@ -50,9 +50,9 @@ pub(super) async fn preview_addition(cx: &Context) -> Outcome {
 }
 
 /// Returns the preview and its confirmation, once the form is complete.
-async fn addition(cx: &Context) -> Result<Markup, Error> {
+async fn addition(cx: &Context) -> Result<Html, Error> {
     if ["resource", "relation", "subject"].into_iter().any(|name| cx.param(name).is_empty()) {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let resource: Object = wire::field("resource", cx.param("resource")).map_err(error::field)?;
     let relation: RelationName = wire::field("relation", cx.param("relation")).map_err(error::field)?;
@@ -132,7 +132,7 @@ pub(super) async fn delete(cx: &Context) -> Outcome {
     Ok(written(origin(cx, &tuple), &what, done.position.as_ref()))
 }
 
-async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Markup {
+async fn preview(cx: &Context, tuple: &Tuple, effect: &Html) -> Html {
     // A membership may be all that puts its subject under a lock.
     let Relationship { resource, relation, subject } = &tuple.relationship;
     let restrictions = if cx.may("read") {
@@ -141,7 +141,7 @@ async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Markup {
         // A failed search must not keep the user from removing access.
         found.unwrap_or_else(|error| ui::problem(&error))
     } else {
-        Markup::default()
+        Html::default()
     };
     let body = html! {
         (related::relationship_table(cx, "Relationship", std::slice::from_ref(tuple), false))
@@ -154,7 +154,7 @@ async fn preview(cx: &Context, tuple: &Tuple, effect: &Markup) -> Markup {
     ui::card("Preview", &body)
 }
 
-fn mixed_effect(action: &str) -> Markup {
+fn mixed_effect(action: &str) -> Html {
     let text = html! {
         strong { (action) " this relationship may both give access and take it away." }
         " For example, a group can hold a role and also be banned or locked."

@@ -1,6 +1,6 @@
 //! Lists, creates, edits and deletes roles.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error};
 use portcullis_wire::v1;
 use v1::precondition::{Expectation, Target};
@@ -50,7 +50,7 @@ fn may_write(cx: &Context, id: &str) -> bool {
 }
 
 /// Shows the start of a list that may be long.
-pub(super) fn some(names: &[String]) -> Markup {
+pub(super) fn some(names: &[String]) -> Html {
     const SHOWN: usize = 6;
     html! {
         (ui::ids(&names[..names.len().min(SHOWN)]))
@@ -91,7 +91,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(Page::new(format!("Role {id}"), body).back("Roles", back).actions(actions).into())
 }
 
-fn form(cx: &Context, role: &v1::Role) -> Markup {
+fn form(cx: &Context, role: &v1::Role) -> Html {
     let permissions = role.permissions.join("\n");
     let inherits = role.inherits.join("\n");
     let fields = html! {
@@ -162,7 +162,7 @@ async fn preview(cx: &Context, new: &v1::Role) -> Outcome {
         ("Now inherits", only_in(&new.inherits, &old.inherits)),
         ("Applies", html! { (applies) }),
     ];
-    if changes.iter().all(|(_, change)| change.0.is_empty()) {
+    if changes.iter().all(|(_, change)| ui::is_empty(change)) {
         return Err(unchanged());
     }
     let role_grants = grants::read(cx, v1::GrantFilter { role: new.id.clone(), ..Default::default() }, "page").await?;

@@ -1,6 +1,6 @@
 //! Everything about one name, as a subject and as a resource, or the names that contain a text.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::{Object, Subject, TenantId, limit};
 use portcullis_service::{Error, Groups, RequestOrder};
 use portcullis_wire::v1;
@@ -31,7 +31,7 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
                 html! { (Box::pin(as_subject(cx, object, &groups)).await?) (inheritance(cx, name, &groups.ancestors)) };
             ([groups.names, groups.ancestors].concat(), cards)
         }
-        Subject::Userset { .. } | Subject::Wildcard(_) => (Vec::new(), Markup::default()),
+        Subject::Userset { .. } | Subject::Wildcard(_) => (Vec::new(), Html::default()),
     };
     let related = related::cards(cx, &subject, true).await?;
     // A name that nothing uses may be the start of another.
@@ -74,12 +74,12 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
 }
 
 /// Returns the notices about the locks and the deactivation that apply to a name, itself or through its groups and ancestors.
-pub(in crate::pages) async fn restrictions(cx: &Context, name: &str) -> Result<Markup, Error> {
+pub(in crate::pages) async fn restrictions(cx: &Context, name: &str) -> Result<Html, Error> {
     restrictions_within(cx, name, Vec::new()).await
 }
 
 /// Like [`restrictions`], for a name that is also in the groups `covering`.
-pub(super) async fn restrictions_within(cx: &Context, name: &str, mut covering: Vec<String>) -> Result<Markup, Error> {
+pub(super) async fn restrictions_within(cx: &Context, name: &str, mut covering: Vec<String>) -> Result<Html, Error> {
     if let Ok(object) = name.parse::<Object>() {
         let found = groups(cx, &object).await?;
         covering.extend(found.names.into_iter().chain(found.ancestors));
@@ -87,7 +87,7 @@ pub(super) async fn restrictions_within(cx: &Context, name: &str, mut covering: 
     restricted(cx, name, &covering).await
 }
 
-async fn restricted(cx: &Context, name: &str, covering: &[String]) -> Result<Markup, Error> {
+async fn restricted(cx: &Context, name: &str, covering: &[String]) -> Result<Html, Error> {
     let locks = locks::on(cx, name, covering).await?;
     let deactivation = if name.parse::<Object>().is_ok() { offboard::deactivation(cx, name).await? } else { None };
     Ok(html! {
@@ -103,7 +103,7 @@ pub(in crate::pages) async fn groups(cx: &Context, who: &Object) -> Result<Group
 }
 
 /// Returns the cards about what an object can do. They are empty for one that is only a resource.
-async fn as_subject(cx: &Context, who: &Object, groups: &Groups) -> Result<Markup, Error> {
+async fn as_subject(cx: &Context, who: &Object, groups: &Groups) -> Result<Html, Error> {
     let access = Box::pin(held::card(cx, who)).await?;
     let requests = open_requests(cx, who).await?;
     let shown = page(cx, "inherited", ui::PAGE_SIZE)?;
@@ -124,7 +124,7 @@ async fn as_subject(cx: &Context, who: &Object, groups: &Groups) -> Result<Marku
 }
 
 /// Says that the grants on a resource are not all that apply to it.
-fn inheritance(cx: &Context, name: &str, ancestors: &[String]) -> Markup {
+fn inheritance(cx: &Context, name: &str, ancestors: &[String]) -> Html {
     let report = cx.url("/ui/audit/reports", &[("report", "resource"), ("about", name)]);
     html! {
         @if !ancestors.is_empty() {
@@ -138,7 +138,7 @@ fn inheritance(cx: &Context, name: &str, ancestors: &[String]) -> Markup {
     }
 }
 
-async fn open_requests(cx: &Context, who: &Object) -> Result<Option<Markup>, Error> {
+async fn open_requests(cx: &Context, who: &Object) -> Result<Option<Html>, Error> {
     let shown = page(cx, "requests", ui::PAGE_SIZE)?;
     let message =
         v1::ListAccessRequestsRequest { tenant: cx.tenant.clone(), page_size: ui::PAGE_SIZE, ..Default::default() };
@@ -163,7 +163,7 @@ async fn open_requests(cx: &Context, who: &Object) -> Result<Option<Markup>, Err
 }
 
 /// Returns the other names that contain a text, unless there certainly are none.
-async fn matches(cx: &Context, part: &str) -> Result<Option<Markup>, Error> {
+async fn matches(cx: &Context, part: &str) -> Result<Option<Html>, Error> {
     let message = v1::ListRolesRequest { tenant: cx.tenant.clone(), page_size: NAMES_MAX + 1, ..Default::default() };
     let mut found = Box::pin(cx.service.find_names(cx.request(message), part)).await?;
     let has_more = found.names.len() > NAMES_MAX as usize;

@@ -1,6 +1,6 @@
 //! An access request, with everything that its reviewer needs to know.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{ApprovalStatus, Code, Error, Obstacle, permissions_digest};
 use portcullis_wire::v1::access_request::{State, Use};
 use portcullis_wire::v1::{self, AccessRequest};
@@ -17,7 +17,7 @@ pub(crate) fn url(cx: &Context, id: &str) -> String {
     cx.url(REQUEST, &[("id", id)])
 }
 
-pub(crate) fn state(ApprovalStatus { request, obstacle, .. }: &ApprovalStatus) -> Markup {
+pub(crate) fn state(ApprovalStatus { request, obstacle, .. }: &ApprovalStatus) -> Html {
     let (tone, text) = match (request.r#use(), request.state()) {
         (Use::ToReview, _) => (Tone::Bad, "Emergency access, to review"),
         (Use::Right, _) => (Tone::Good, "Emergency access, justified"),
@@ -38,7 +38,7 @@ pub(crate) fn state(ApprovalStatus { request, obstacle, .. }: &ApprovalStatus) -
     ui::badge(tone, text)
 }
 
-pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Markup {
+pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Html {
     html! {
         @if request.state() == State::Pending {
             @let question = format!("Withdraw your request for {} on {}?", request.role, request.scope);
@@ -47,7 +47,7 @@ pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Markup {
     }
 }
 
-pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Markup) -> Result<Markup, Error> {
+pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Html) -> Result<Html, Error> {
     let request = &status.request;
     let risk = risk(cx, &request.beneficiary).await?;
     let gained = gained(cx, request).await?;
@@ -97,14 +97,14 @@ pub(super) async fn render(cx: &Context, status: &ApprovalStatus, controls: &Mar
 }
 
 /// Points out the permissions that the requester did not ask for.
-async fn gained(cx: &Context, request: &AccessRequest) -> Result<Markup, Error> {
+async fn gained(cx: &Context, request: &AccessRequest) -> Result<Html, Error> {
     if request.state() != State::Pending {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let message = v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
     let gained = match Box::pin(cx.service.get_gained_permissions(cx.request(message))).await {
         // The user has just ceased to be its reviewer.
-        Err(error) if error.details().code == Code::NotFound => return Ok(Markup::default()),
+        Err(error) if error.details().code == Code::NotFound => return Ok(Html::default()),
         found => found?,
     };
     let text = html! {
@@ -115,7 +115,7 @@ async fn gained(cx: &Context, request: &AccessRequest) -> Result<Markup, Error> 
     Ok(html! { @if !gained.permissions.is_empty() { (ui::notice(Tone::Warn, &text)) } })
 }
 
-fn explain(cx: &Context, request: &AccessRequest, obstacle: &Obstacle) -> Markup {
+fn explain(cx: &Context, request: &AccessRequest, obstacle: &Obstacle) -> Html {
     let why = match obstacle {
         Obstacle::EntitlementChanged => "Its entitlement has been changed or deleted since this request was made.",
         Obstacle::GrantEnded => "The access that it would renew has ended.",
@@ -136,7 +136,7 @@ fn explain(cx: &Context, request: &AccessRequest, obstacle: &Obstacle) -> Markup
 }
 
 /// Returns the form with which the user decides.
-pub(super) fn decision(cx: &Context, request: &AccessRequest) -> Markup {
+pub(super) fn decision(cx: &Context, request: &AccessRequest) -> Html {
     if !cx.may("review") {
         return ui::notice(
             Tone::Warn,
@@ -171,9 +171,9 @@ pub(super) fn is_user(cx: &Context, actor: Option<&v1::Actor>) -> bool {
     })
 }
 
-async fn risk(cx: &Context, subject: &str) -> Result<Markup, Error> {
+async fn risk(cx: &Context, subject: &str) -> Result<Html, Error> {
     if !cx.may("read") {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let message = v1::GetRiskScoreRequest { tenant: cx.tenant.clone(), subject: subject.to_owned(), consistency: None };
     let found = match cx.service.get_risk_score(cx.request(message)).await {
@@ -189,7 +189,7 @@ async fn risk(cx: &Context, subject: &str) -> Result<Markup, Error> {
     Ok(ui::badge(tone, &format!("{score} of 100")))
 }
 
-fn reviews(reviews: &[v1::Review]) -> Markup {
+fn reviews(reviews: &[v1::Review]) -> Html {
     html! {
         @if !reviews.is_empty() {
             ul.plain {

@@ -4,7 +4,7 @@ mod filter;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::limit;
 use portcullis_service::spreadsheet::{REVIEW_HEADER, is_revoked_undecided, review_cells};
 use portcullis_service::{Code, Error, ReviewSheet};
@@ -200,7 +200,7 @@ fn url(cx: &Context) -> String {
     cx.url(PATH, &fields)
 }
 
-fn kept_fields(cx: &Context) -> Markup {
+fn kept_fields(cx: &Context) -> Html {
     html! { @for name in FIELDS.into_iter().chain(["page"]) { (ui::hidden(name, cx.param(name))) } }
 }
 
@@ -208,7 +208,7 @@ fn digest(ids: &[&str]) -> String {
     URL_SAFE_NO_PAD.encode(digest::digest(&SHA256, ids.join(" ").as_bytes()))
 }
 
-fn row(entry: &Entry<'_>, is_selectable: bool, use_url: Option<String>) -> Markup {
+fn row(entry: &Entry<'_>, is_selectable: bool, use_url: Option<String>) -> Html {
     let Entry { row, grant } = entry;
     let item = &row.item;
     html! {

@@ -1,6 +1,6 @@
 //! Lists access reviews, in which reviewers keep or revoke existing grants.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::v1;
 use portcullis_wire::v1::access_review::State;
@@ -12,9 +12,9 @@ use crate::{Context, Outcome, Page};
 pub(super) const LIST: &str = "/ui/approvals/reviews";
 
 /// Returns the reviews that the user can decide now.
-pub(super) async fn waiting(cx: &Context) -> Result<Markup, Error> {
+pub(super) async fn waiting(cx: &Context) -> Result<Html, Error> {
     let found = if cx.may("read") { table(cx, true).await? } else { None };
-    Ok(found.map(|table| ui::card("Access reviews", &table)).unwrap_or_default())
+    Ok(found.map_or_default(|table| ui::card("Access reviews", &table)))
 }
 
 pub(super) async fn list(cx: &Context) -> Outcome {
@@ -23,7 +23,7 @@ pub(super) async fn list(cx: &Context) -> Outcome {
     Ok(Page::new("Access reviews", body).back("Approvals", cx.url(INBOX, &[])).into())
 }
 
-async fn table(cx: &Context, to_review: bool) -> Result<Option<Markup>, Error> {
+async fn table(cx: &Context, to_review: bool) -> Result<Option<Html>, Error> {
     let tenant = cx.tenant.clone();
     let page_token = cx.param("reviews").to_owned();
     let message =
@@ -41,11 +41,11 @@ async fn table(cx: &Context, to_review: bool) -> Result<Option<Markup>, Error> {
     };
     let pager = ui::pager(cx, "reviews", &found.next_page_token);
     let headings = ["Review", "Decided", "Due", "State"];
-    Ok((!rows.0.is_empty() || !pager.0.is_empty())
+    Ok((!ui::is_empty(&rows) || !ui::is_empty(&pager))
         .then(|| html! { (ui::table("Access reviews", &headings, &rows)) (pager) }))
 }
 
-pub(super) fn state(review: &v1::AccessReview) -> Markup {
+pub(super) fn state(review: &v1::AccessReview) -> Html {
     match review.state() {
         State::Open => ui::badge(Tone::Info, "Open"),
         State::Completed => ui::badge(Tone::Good, "Completed"),

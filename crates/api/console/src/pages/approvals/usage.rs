@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_service::spreadsheet::{ONE_OF_SEVERAL, gap_text, recording_text};
 use portcullis_wire::{self as wire, v1};
@@ -65,7 +65,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
 }
 
 /// A failure is part of the card, because it must not keep the reviewer from deciding.
-pub(super) async fn of_request(cx: &Context, id: &str) -> Markup {
+pub(super) async fn of_request(cx: &Context, id: &str) -> Html {
     let message = wire::message!(v1::ListDecisionsRequest { request: id.to_owned() });
     let body = match read(cx, message, CARD_TIMEOUT).await {
         Ok(usage) => html! {
@@ -98,7 +98,7 @@ async fn read(cx: &Context, mut message: v1::ListDecisionsRequest, timeout: Dura
 
 impl Usage {
     /// `flags` select the same decisions on the command line.
-    fn render(&self, cx: &Context, flags: &str) -> Markup {
+    fn render(&self, cx: &Context, flags: &str) -> Html {
         let Self { gaps, rules, attempts, filters, is_partial } = self;
         let missing = html! {
             strong { "Some use may be missing." }
@@ -140,7 +140,7 @@ impl Table {
         row.last = time;
     }
 
-    fn render(&self, label: &str) -> Markup {
+    fn render(&self, label: &str) -> Html {
         let rows = html! {
             @for ((resource, permission, subject), row) in &self.rows {
                 tr {

@@ -3,7 +3,7 @@
 use axum::body::Bytes;
 use futures::channel::mpsc;
 use futures::{FutureExt, SinkExt, StreamExt, TryStreamExt, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::audit_export::{self, Io, Pending};
 use portcullis_service::{Code, Error, Request, Service, Stream};
 use portcullis_wire::v1;
@@ -30,7 +30,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         Err(error) if error.details().code == Code::PermissionDenied && cx.may("audit") => {
             return Ok(of_tenant(cx).into());
         }
-        Err(error) => return failed(cx, &Markup::default(), error),
+        Err(error) => return failed(cx, &Html::default(), error),
     };
     let export = html! {
         p { "The export covers all tenants. Anyone with the public key can verify it offline:" }
@@ -45,7 +45,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(page(cx, &html! { (ui::card("Verifiable export", &export)) (ui::card("Signed head", &signed)) }).into())
 }
 
-fn form(cx: &Context) -> Markup {
+fn form(cx: &Context) -> Html {
     let contents = [("", "Summaries"), ("yes", "With values before and after")];
     let fields = html! {
         (ui::field("First record", "from", cx.param("from")).placeholder("0"))

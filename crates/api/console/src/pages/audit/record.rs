@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::audit_export::leaf;
 use portcullis_service::{Code, Error, error};
 use portcullis_wire::v1;
@@ -24,7 +24,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     let skip = offset(cx)?;
     let json = portcullis_audit::record::parse(&record.json)
         .map_err(|problem| Error::without_reason(Code::Internal, problem.to_string()))?;
-    let changes = json["changes"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let changes = json["changes"].as_array().map_or_default(Vec::as_slice);
     let end = skip.saturating_add(ui::PAGE_SIZE as usize);
     let next = if end < changes.len() { end.to_string() } else { String::new() };
     let facts = ui::facts(&[
@@ -59,7 +59,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(Page::new(format!("Record {index}"), body).back("Audit", cx.url(RECORDS, &[("all", cx.param("all"))])).into())
 }
 
-fn change(ordinal: usize, change: &Value, has_before: bool) -> Markup {
+fn change(ordinal: usize, change: &Value, has_before: bool) -> Html {
     let before = &change["before"];
     let after = &change["after"];
     let names: BTreeSet<&str> =

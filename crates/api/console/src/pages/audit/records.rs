@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_audit::Leaf;
 use portcullis_audit::csv::{LEAF_HEADER, leaf_cells};
 use portcullis_machine::Command;
@@ -175,7 +175,7 @@ async fn alerts(cx: &Context, tenant: &str, mut leaf: Leaf) -> Result<Option<Lea
     Ok((leaf.changed > 0).then_some(leaf))
 }
 
-fn results(cx: &Context, found: &Found, is_alerts: bool) -> Markup {
+fn results(cx: &Context, found: &Found, is_alerts: bool) -> Html {
     let link = |name: &str, value: &str| {
         let before = if name == "deep" { cx.param("before") } else { "" };
         let kept = FILTERS.map(|name| (name, cx.param(name)));
@@ -201,7 +201,7 @@ fn results(cx: &Context, found: &Found, is_alerts: bool) -> Markup {
     }
 }
 
-fn row(cx: &Context, leaf: &Leaf) -> Markup {
+fn row(cx: &Context, leaf: &Leaf) -> Html {
     let url = cx.url("/ui/audit/record", &[("index", &leaf.index.to_string()), ("all", cx.param("all"))]);
     let more = leaf.changed.saturating_sub(leaf.changes.len().min(CHANGES_SHOWN) as u64);
     html! {
@@ -223,11 +223,11 @@ fn row(cx: &Context, leaf: &Leaf) -> Markup {
     }
 }
 
-pub(super) fn time(leaf: &Leaf) -> Markup {
+pub(super) fn time(leaf: &Leaf) -> Html {
     ui::time(leaf.time.parse().ok().map(wire_timestamp).as_ref())
 }
 
-pub(super) fn actor(leaf: &Leaf) -> Markup {
+pub(super) fn actor(leaf: &Leaf) -> Html {
     html! { (ui::id(&leaf.caller)) @if let Some(subject) = &leaf.on_behalf_of { " for " (ui::id(subject)) } }
 }
 

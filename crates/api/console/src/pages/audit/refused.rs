@@ -1,7 +1,7 @@
 //! Lists the calls that this node refused for lack of rights.
 
 use futures::TryStreamExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::v1;
 
@@ -22,7 +22,7 @@ pub(super) async fn list(cx: &Context) -> Outcome {
     }
 }
 
-async fn results(cx: &Context) -> Result<Markup, Error> {
+async fn results(cx: &Context) -> Result<Html, Error> {
     let message =
         v1::ListRefusedCallsRequest { tenant: tenant(cx).await?, actor: cx.param("actor").to_owned(), since: None };
     let parts = cx.service.list_refused_calls(cx.request(message)).await?;

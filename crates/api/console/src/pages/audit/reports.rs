@@ -1,7 +1,7 @@
 //! Runs the governance reports, for a page or for a CSV file.
 
 use futures::{StreamExt, TryStreamExt};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Error, Guarded, Stream, error};
 use portcullis_wire::v1;
 use v1::report_access_request::About;
@@ -69,7 +69,7 @@ fn kind(cx: &Context) -> Result<&'static Kind, Error> {
     KINDS.iter().find(|kind| kind.0 == name).ok_or_else(unknown)
 }
 
-fn form(cx: &Context, (name, title, _, argument): &Kind, value: &str) -> Markup {
+fn form(cx: &Context, (name, title, _, argument): &Kind, value: &str) -> Html {
     let fields = html! {
         (ui::hidden("report", name))
         @if let Some((label, example)) = argument { (ui::field(label, "about", value).placeholder(example).required()) }
@@ -78,11 +78,11 @@ fn form(cx: &Context, (name, title, _, argument): &Kind, value: &str) -> Markup 
     ui::search(cx, REPORTS, &fields)
 }
 
-async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
+async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Html>, Error> {
     let Report { columns, mut rows } = Box::pin(run(cx, kind)).await?;
     let about = cx.param("about");
     let is_of_access = matches!(kind.0, "subject" | "resource");
-    let locked = if is_of_access { Box::pin(restrictions(cx, about)).await? } else { Markup::default() };
+    let locked = if is_of_access { Box::pin(restrictions(cx, about)).await? } else { Html::default() };
     let skip = offset(cx)?;
     let end = skip.saturating_add(ui::PAGE_SIZE as usize);
     let mut seen = 0;
@@ -106,7 +106,7 @@ async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
             } @else if is_of_access {
                 p.muted { "The report omits access that a lock denies, also a lock on a parent. " a href=(cx.url("/ui/access/locks", &[])) { "See the locks" } "." }
             }
-            @if seen == 0 && !locked.0.is_empty() { (ui::empty("No access is in force", "A lock or a deactivation applies, as shown above.")) }
+            @if seen == 0 && !ui::is_empty(&locked) { (ui::empty("No access is in force", "A lock or a deactivation applies, as shown above.")) }
             @else if seen == 0 && is_of_access { (ui::empty("No access is in force", "There is none, or locks deny all of it.")) }
             @else if seen == 0 { (ui::empty("Nothing to report", "No record matches.")) }
             @else if seen <= skip { (ui::empty("This page is past the end of the report", "")) }

@@ -1,6 +1,6 @@
 //! The status of scheduled backups.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_wire::v1;
 
 use super::nodes::bytes;
@@ -19,7 +19,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(Page::new("Last backup", body).back("Cluster", cx.url(super::PATH, &[])).into())
 }
 
-fn describe(status: &v1::GetBackupStatusResponse) -> Markup {
+fn describe(status: &v1::GetBackupStatusResponse) -> Html {
     if status.location.is_empty() {
         return html! { p.muted { "No backups are scheduled on this node. Set " code { "backup-to" } " on every node to schedule them." } };
     }

@@ -1,18 +1,18 @@
 //! The nodes of one region.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_wire::v1::{self, NodeRole};
 
 use super::View;
 use crate::ui::{self, Tone};
 
-pub(super) fn region(view: &View, nodes: &[v1::Node]) -> Markup {
+pub(super) fn region(view: &View, nodes: &[v1::Node]) -> Html {
     let name = nodes.first().map(|node| node.region.as_str()).filter(|name| !name.is_empty()).unwrap_or("No region");
     let is_wide = nodes.len() > 1;
     html! { section.card.region.wide[is_wide] { h2 { (name) } div.grid { @for one in nodes { (node(view, one)) } } } }
 }
 
-fn node(view: &View, node: &v1::Node) -> Markup {
+fn node(view: &View, node: &v1::Node) -> Html {
     let (tone, role) = match node.role() {
         _ if !node.reachable => (Tone::Bad, "Unreachable"),
         NodeRole::Leader => (Tone::Info, "Leader"),
@@ -52,7 +52,7 @@ fn node(view: &View, node: &v1::Node) -> Markup {
 }
 
 /// Shows an alarm of the form `NAME: description`.
-pub(super) fn alarm(text: &str) -> Markup {
+pub(super) fn alarm(text: &str) -> Html {
     let (name, description) = text.split_once(": ").unwrap_or((text, ""));
     ui::notice(Tone::Warn, &html! { strong { (name) } " " (ui::prose(description)) })
 }

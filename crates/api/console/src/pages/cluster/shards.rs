@@ -1,6 +1,6 @@
 //! The table of shards.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::v1;
 
@@ -35,7 +35,7 @@ impl Shards {
             .or_else(|| Some((Tone::Warn, "Needs attention", format!("See the shards below: {}.", with(Tone::Warn)?))))
     }
 
-    pub(super) fn draw(&self) -> Markup {
+    pub(super) fn draw(&self) -> Html {
         let shards = match &self.0 {
             Ok(shards) if shards.is_empty() => return html! {},
             Ok(shards) => shards,

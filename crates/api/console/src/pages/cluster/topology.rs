@@ -2,7 +2,7 @@
 
 use std::f64::consts::TAU;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_wire::v1;
 
 use super::View;
@@ -17,7 +17,7 @@ struct Placed<'a> {
     y: f64,
 }
 
-pub(super) fn draw(view: &View) -> Markup {
+pub(super) fn draw(view: &View) -> Html {
     let nodes = &view.status.nodes;
     let count = f64::from(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
     let position = |(index, node)| {
@@ -51,7 +51,7 @@ pub(super) fn draw(view: &View) -> Markup {
     }
 }
 
-fn link(view: &View, from: Placed<'_>, to: Placed<'_>) -> Markup {
+fn link(view: &View, from: Placed<'_>, to: Placed<'_>) -> Html {
     let label = if to.node.reachable { view.round_trip(to.node).unwrap_or_default() } else { "no reply".to_owned() };
     html! {
         g.link.lost[!to.node.reachable] {
@@ -61,7 +61,7 @@ fn link(view: &View, from: Placed<'_>, to: Placed<'_>) -> Markup {
     }
 }
 
-fn vertex(Placed { node, x, y }: Placed<'_>, is_leader: bool) -> Markup {
+fn vertex(Placed { node, x, y }: Placed<'_>, is_leader: bool) -> Html {
     let words = [node.region.as_str(), if is_leader { "leader" } else { "" }];
     let label = words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(", ");
     html! {

@@ -1,6 +1,6 @@
 //! What a node shows when it cannot verify the session: its readiness to anyone, and its status for the monitoring token.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use crate::{Context, Health};
 
 const TOKEN: &str = "monitoring_token";
 
-pub(super) async fn draw(cx: &Context, error: &Error) -> Markup {
+pub(super) async fn draw(cx: &Context, error: &Error) -> Html {
     let Health { unready, status } = cx.health().await;
     let has_token = !cx.param(TOKEN).is_empty();
     let summary = html! {
@@ -48,7 +48,7 @@ pub(super) async fn draw(cx: &Context, error: &Error) -> Markup {
     }
 }
 
-fn describe(status: &Value) -> Markup {
+fn describe(status: &Value) -> Html {
     let field = |name: &str| match &status[name] {
         Value::Null | Value::Bool(false) => html! { "None" },
         Value::Bool(true) => html! { "Held" },

@@ -1,6 +1,6 @@
 //! Draws an explanation as nested lists, which the stylesheet lays out as boxes and arrows.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::steps::{Effect, Vertex};
 use crate::pages::access::record_link;
@@ -13,7 +13,7 @@ const BRANCH_CHARS_MIN: usize = 20;
 /// The padding and the margins of a box.
 const PADDING_CHARS: usize = 6;
 
-pub(super) fn draw(cx: &Context, root: &Vertex) -> Markup {
+pub(super) fn draw(cx: &Context, root: &Vertex) -> Html {
     html! {
         div.graph.columns[width_chars(root) <= WIDTH_CHARS_MAX] role="group" aria-label="From the resource to the subject" tabindex="0" {
             ul { (branch(cx, root, true)) }
@@ -28,7 +28,7 @@ fn width_chars(vertex: &Vertex) -> usize {
     vertex.children.iter().map(width_chars).sum::<usize>().max(own).max(BRANCH_CHARS_MIN)
 }
 
-fn branch(cx: &Context, vertex: &Vertex, is_root: bool) -> Markup {
+fn branch(cx: &Context, vertex: &Vertex, is_root: bool) -> Html {
     let class = match vertex.effect {
         Effect::Allows => "allows",
         Effect::Fails => "fails",
@@ -51,7 +51,7 @@ fn branch(cx: &Context, vertex: &Vertex, is_root: bool) -> Markup {
 }
 
 /// Returns a note that wraps only between words. A browser would also break a name after a hyphen.
-fn unbroken(note: &str) -> Markup {
+fn unbroken(note: &str) -> Html {
     html! {
         @for (index, word) in note.split(' ').enumerate() {
             @if index > 0 { " " }

@@ -1,6 +1,6 @@
 //! Sums up a denial: what stands in the way, and which relationships and grants were sought and not found.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::RoleId;
 use portcullis_service::{Explained, Statement, Truth};
 use portcullis_wire::v1;
@@ -12,7 +12,7 @@ use crate::{Context, ui};
 /// The number of roles that are named.
 const ROLES_SHOWN: usize = 10;
 
-pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[NestedStep<'_>], explained: &Explained) -> Markup {
+pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[NestedStep<'_>], explained: &Explained) -> Html {
     let roles = explained.roles.as_slice();
     let mut findings = Findings { cx, item, roles, lines: Vec::new() };
     findings.visit(steps, &item.resource);
@@ -38,7 +38,7 @@ struct Findings<'a> {
     item: &'a v1::CheckItem,
     /// The roles that include the permission.
     roles: &'a [RoleId],
-    lines: Vec<Markup>,
+    lines: Vec<Html>,
 }
 
 impl Findings<'_> {
@@ -86,7 +86,7 @@ impl Findings<'_> {
         }
     }
 
-    fn grant(&self, scopes: &[String]) -> Markup {
+    fn grant(&self, scopes: &[String]) -> Html {
         html! {
             "An active grant of "
             @for (index, role) in self.roles.iter().take(ROLES_SHOWN).enumerate() {
@@ -100,8 +100,9 @@ impl Findings<'_> {
         }
     }
 
-    fn add(&mut self, line: Markup) {
-        if self.lines.iter().all(|known| known.0 != line.0) {
+    fn add(&mut self, line: Html) {
+        let text = line.clone().into_string();
+        if self.lines.iter().all(|known| known.clone().into_string() != text) {
             self.lines.push(line);
         }
     }
@@ -112,7 +113,7 @@ fn holds(steps: &[NestedStep<'_>]) -> bool {
 }
 
 /// Describes a relationship that would lead to the subject, if it applied.
-fn unmet(userset: &str, subject: &str, qualifier: &str) -> Markup {
+fn unmet(userset: &str, subject: &str, qualifier: &str) -> Html {
     let relationship = ui::id(&format!("{userset}@{subject}{qualifier}"));
     html! { "A condition: " (relationship) " exists, and applies only while its caveat holds and it has not expired." }
 }

@@ -1,6 +1,6 @@
 //! The grants that nearly allow a denied check. Its steps name only the active grants of the subject and its groups.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Explained;
 use portcullis_wire::v1::{self, Decision};
 
@@ -19,7 +19,7 @@ const GRANTS_PER_SCOPE: u32 = 200;
 pub(super) async fn grants(cx: &Context, item: &v1::CheckItem) -> Vec<v1::Grant> {
     let is_present = matches!(crate::times::field(cx, "at"), Ok(None));
     let (true, Ok(resource)) = (is_present && cx.may("read"), item.resource.parse()) else { return Vec::new() };
-    let ancestors = groups(cx, &resource).await.map(|found| found.ancestors).unwrap_or_default();
+    let ancestors = groups(cx, &resource).await.map_or_default(|found| found.ancestors);
     let mut found = Vec::new();
     for scope in std::iter::once(item.resource.clone()).chain(ancestors).take(SCOPES_MAX) {
         let message = v1::ListGrantsRequest {
@@ -37,7 +37,7 @@ pub(super) async fn grants(cx: &Context, item: &v1::CheckItem) -> Vec<v1::Grant>
     found
 }
 
-pub(super) fn card(cx: &Context, grants: &[v1::Grant], explained: &Explained) -> Markup {
+pub(super) fn card(cx: &Context, grants: &[v1::Grant], explained: &Explained) -> Html {
     let has_permission = |grant: &&v1::Grant| explained.roles.iter().any(|role| role.as_str() == grant.role);
     let shown: Vec<_> = grants.iter().filter(has_permission).take(ui::PAGE_SIZE as usize).cloned().collect();
     let body = html! {

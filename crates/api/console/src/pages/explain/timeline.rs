@@ -1,6 +1,6 @@
 //! Draws who had a permission during a period, with one bar for each interval.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_model::Timestamp;
 use portcullis_service::spreadsheet::decisions;
 use portcullis_service::{GrantSource, PastAccess, Statement, paths};
@@ -26,7 +26,7 @@ pub(super) struct Period {
 }
 
 /// `subjects` are the intervals of one subject after another.
-pub(super) fn draw<'a>(cx: &Context, subjects: impl Iterator<Item = &'a [PastAccess]>, period: Period) -> Markup {
+pub(super) fn draw<'a>(cx: &Context, subjects: impl Iterator<Item = &'a [PastAccess]>, period: Period) -> Html {
     html! {
         div.timeline {
             div.axis { (ui::time(Some(&wire_timestamp(period.from)))) (ui::time(Some(&wire_timestamp(period.until)))) }
@@ -59,7 +59,7 @@ pub(super) fn approvers(request: &v1::AccessRequest) -> impl Iterator<Item = &v1
     decisions(request, v1::Verdict::Approve).filter_map(|review| review.by.as_ref())
 }
 
-fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Markup {
+fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Html {
     let position =
         |time: Timestamp| ((time.0 - from.0).saturating_mul(WIDTH) / (until.0 - from.0).max(1)).clamp(0, WIDTH);
     let start = time(one.since.as_ref()).map_or(0, position).min(WIDTH - BAR_MIN);
@@ -68,7 +68,7 @@ fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Markup {
     html! { rect.depends[is_conditional] x=(start) width=((end - start).max(BAR_MIN)) height="10" {} }
 }
 
-fn describe(cx: &Context, access: &PastAccess, period: Period) -> Markup {
+fn describe(cx: &Context, access: &PastAccess, period: Period) -> Html {
     let one = &access.interval;
     let since = time(one.since.as_ref());
     let until = time(one.until.as_ref());
@@ -99,7 +99,7 @@ fn describe(cx: &Context, access: &PastAccess, period: Period) -> Markup {
 }
 
 /// Says in a sentence which relationships and grants gave the access.
-fn how(access: &PastAccess) -> Markup {
+fn how(access: &PastAccess) -> Html {
     let through = |holder: &str| html! { @if holder != name(access) { " through " (ui::id(holder)) } };
     let way = |statement: &Statement| match statement {
         Statement::Has { userset, subject, .. } => {
@@ -112,7 +112,7 @@ fn how(access: &PastAccess) -> Markup {
         Statement::Itself(object) => Some(html! { "by being " (ui::id(object)) }),
         _ => None,
     };
-    let ways: Vec<Markup> = paths(&access.steps).filter_map(way).collect();
+    let ways: Vec<Html> = paths(&access.steps).filter_map(way).collect();
     html! {
         @if !ways.is_empty() {
             p {
@@ -125,7 +125,7 @@ fn how(access: &PastAccess) -> Markup {
     }
 }
 
-fn origin(cx: &Context, GrantSource { grant, requests }: &GrantSource) -> Markup {
+fn origin(cx: &Context, GrantSource { grant, requests }: &GrantSource) -> Html {
     html! {
         @if requests.is_empty() {
             p { "Grant " (record_link(cx, "grant", &grant.id)) " was given without a request by " (ui::actor(grant.granted_by.as_ref())) "." }

@@ -1,6 +1,6 @@
 //! The grants that the user holds.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::Error;
 use portcullis_wire::v1;
 
@@ -17,7 +17,7 @@ const SLACK_S: i64 = 30;
 /// The form field that holds the end which the page showed.
 const SHOWN_END: &str = "ends";
 
-pub(super) async fn direct(cx: &Context) -> Result<Markup, Error> {
+pub(super) async fn direct(cx: &Context) -> Result<Html, Error> {
     let found = grants(cx).await?;
     let mut rows = Vec::new();
     for grant in &found.grants {
@@ -47,7 +47,7 @@ pub(super) async fn direct(cx: &Context) -> Result<Markup, Error> {
 }
 
 /// Returns the grants of the user's groups. Only a user with `read` may see those.
-pub(super) async fn through_groups(cx: &Context) -> Result<Markup, Error> {
+pub(super) async fn through_groups(cx: &Context) -> Result<Html, Error> {
     let (true, Ok(user)) = (cx.may("read"), cx.subject.parse()) else {
         return Ok(html! { p.muted { "Access through groups is not listed, because you may not read this tenant." } });
     };
@@ -76,7 +76,7 @@ pub(super) async fn through_groups(cx: &Context) -> Result<Markup, Error> {
 }
 
 /// Returns a grant's state, here and in the systems that it is mirrored to.
-pub(crate) async fn status(cx: &Context, grant: &v1::Grant) -> Result<Markup, Error> {
+pub(crate) async fn status(cx: &Context, grant: &v1::Grant) -> Result<Html, Error> {
     use v1::grant_target::State;
     let message = v1::GetGrantTargetsRequest { tenant: cx.tenant.clone(), grant_id: grant.id.clone() };
     let targets = cx.service.get_grant_targets(cx.request(message)).await?.targets;
@@ -100,7 +100,7 @@ pub(crate) async fn status(cx: &Context, grant: &v1::Grant) -> Result<Markup, Er
 }
 
 /// Returns the buttons for a live grant.
-pub(crate) fn controls(cx: &Context, grant: &v1::Grant) -> Markup {
+pub(crate) fn controls(cx: &Context, grant: &v1::Grant) -> Html {
     let about = format!("{} on {}", grant.role, grant.scope);
     let id = ui::hidden("id", &grant.id);
     let seconds = |time: Option<&portcullis_wire::Timestamp>| time.map(|time| time.seconds);
@@ -215,7 +215,7 @@ async fn grants(cx: &Context) -> Result<v1::ListGrantsResponse, Error> {
     cx.service.list_grants(cx.request(message)).await
 }
 
-fn end(grant: &v1::Grant) -> Markup {
+fn end(grant: &v1::Grant) -> Html {
     html! {
         @if grant.end.is_some() { (ui::countdown(grant.end.as_ref())) } @else { span.muted { "Never" } }
         @if grant.state() == v1::grant::State::Scheduled { div.small.muted { "Starts " (ui::time(grant.start.as_ref())) } }

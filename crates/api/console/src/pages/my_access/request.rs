@@ -1,6 +1,6 @@
 //! Requests a role under an entitlement.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error};
 use portcullis_wire::v1;
 
@@ -55,7 +55,7 @@ pub(super) async fn create(cx: &Context) -> Outcome {
     let details = card::url(cx, &request.id);
     Ok(match request.state() {
         State::Approved => {
-            let period = super::period(cx, &request).await.map(|period| format!(" {period}")).unwrap_or_default();
+            let period = super::period(cx, &request).await.map_or_default(|period| format!(" {period}"));
             Reply::done(cx.url(HOME, &[]), format!("You now hold `{}` on `{}`{period}.", request.role, request.scope))
         }
         State::Pending => {
@@ -94,7 +94,7 @@ async fn find(cx: &Context, id: &str) -> Result<v1::Entitlement, Error> {
     }
 }
 
-fn terms(entitlement: &v1::Entitlement) -> Markup {
+fn terms(entitlement: &v1::Entitlement) -> Html {
     let approval = html! {
         ul.plain {
             @for (index, step) in entitlement.steps.iter().enumerate() {

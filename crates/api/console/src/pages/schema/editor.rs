@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_schema::{Problems, Schema, lint};
 
 use crate::ui::{self, Tone};
@@ -33,7 +33,7 @@ pub(super) fn findings(text: &str, compiled: &Result<Schema, Problems>) -> Vec<F
 }
 
 /// Returns the editor. The script posts the text to `check` while it is typed.
-pub(super) fn editor(text: &str, findings: &[Finding], check: &str) -> Markup {
+pub(super) fn editor(text: &str, findings: &[Finding], check: &str) -> Html {
     html! {
         div.editor {
             div #marks .lines aria-hidden="true" { (lines(text, findings)) }
@@ -53,11 +53,11 @@ pub(super) fn editor(text: &str, findings: &[Finding], check: &str) -> Markup {
 }
 
 /// Returns the text for reading only.
-pub(super) fn source(text: &str) -> Markup {
+pub(super) fn source(text: &str) -> Html {
     html! { div.editor { div.lines { (lines(text.trim_end(), &[])) } } }
 }
 
-fn lines(text: &str, findings: &[Finding]) -> Markup {
+fn lines(text: &str, findings: &[Finding]) -> Html {
     let mut start = 0;
     let lines = text.split('\n').enumerate().map(|(index, line)| {
         let finding = findings.iter().find(|finding| finding.line == index + 1);

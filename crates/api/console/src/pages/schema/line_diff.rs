@@ -1,6 +1,6 @@
 //! Compares two texts line by line.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The number of unchanged lines shown around a change.
 const CONTEXT: usize = 2;
@@ -14,7 +14,7 @@ enum Edit {
     Added,
 }
 
-pub(super) fn draw(old: &str, new: &str) -> Markup {
+pub(super) fn draw(old: &str, new: &str) -> Html {
     let edits = compare(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
     let is_shown = |index: usize| {
         edits[index.saturating_sub(CONTEXT)..edits.len().min(index + CONTEXT + 1)]

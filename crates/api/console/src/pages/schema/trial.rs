@@ -1,6 +1,6 @@
 //! Tries a check on the live data with a draft of the schema, beside its present decision.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Code, Error, Guarded};
 use portcullis_wire::v1;
 
@@ -9,7 +9,7 @@ use crate::pages::download::unguarded;
 use crate::pages::explain;
 use crate::ui::{self, Tone};
 
-pub(super) fn fields(cx: &Context) -> Markup {
+pub(super) fn fields(cx: &Context) -> Html {
     html! {
         fieldset.settings {
             legend { "Try a check with this draft" }
@@ -25,10 +25,10 @@ pub(super) fn fields(cx: &Context) -> Markup {
 }
 
 /// Returns the result of the check in the form, if there is one.
-pub(super) async fn run(cx: &Context, draft: &str, is_writable: bool) -> Result<Guarded<Markup>, Error> {
+pub(super) async fn run(cx: &Context, draft: &str, is_writable: bool) -> Result<Guarded<Html>, Error> {
     let item = explain::item(cx);
     if item == v1::CheckItem::default() && cx.param("try").is_empty() {
-        return Ok(unguarded(Markup::default()));
+        return Ok(unguarded(Html::default()));
     }
     if !is_writable {
         return Ok(unguarded(ui::notice(

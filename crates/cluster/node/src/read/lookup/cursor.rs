@@ -112,11 +112,11 @@ fn sum(head: &[u8], after: &[u8], binding: &str) -> [u8; SUM_BYTES] {
 pub(super) fn binding(tenant: &TenantId, sought: &LookupQuery) -> String {
     let question = match sought {
         LookupQuery::Resources { subject, permission, object_type, within, context, .. } => {
-            let within = within.as_ref().map(|scope| format!(" within {scope}")).unwrap_or_default();
+            let within = within.as_ref().map_or_default(|scope| format!(" within {scope}"));
             format!("resources {subject} {permission} {object_type}{within} {context}")
         }
         LookupQuery::Subjects { permission, resource, subject_type, subject_relation, context, .. } => {
-            let relation = subject_relation.as_ref().map(|relation| format!("#{relation}")).unwrap_or_default();
+            let relation = subject_relation.as_ref().map_or_default(|relation| format!("#{relation}"));
             format!("subjects {permission} {resource} {subject_type}{relation} {context}")
         }
     };

@@ -103,7 +103,7 @@ mod tests {
         let ended = moments.iter().enumerate().flat_map(|(nth, text)| intervals.advance(at(nth), holders(text)));
         let mut all: Vec<AccessInterval> = ended.collect();
         all.extend(intervals.finish());
-        let point = |point: Option<Point>| point.map(|point| point.revision.to_string()).unwrap_or_default();
+        let point = |point: Option<Point>| point.map_or_default(|point| point.revision.to_string());
         let render = |interval: AccessInterval| {
             format!(
                 "{} {}-{} {}",

@@ -237,7 +237,7 @@ impl Pull {
     }
 
     fn at_least(&self) -> Revision {
-        self.fence.map(|fence| fence.revision).unwrap_or_default()
+        self.fence.map_or_default(|fence| fence.revision)
     }
 
     async fn ask(&self, node: &Node, request: MoveRequest) -> Result<MoveReply, ShardError> {

@@ -117,7 +117,7 @@ impl Monitor<'_> {
     /// Returns for each other member whether it has called, and the result of its probe. Empty unless this node leads.
     async fn probe_links(self, status: &Status) -> Vec<(NodeId, bool, Probe)> {
         let callers = std::mem::take(&mut self.node.replication_alarms.links.lock().callers);
-        let peers = self.node.group.replication().map(|replication| replication.peers).unwrap_or_default();
+        let peers = self.node.group.replication().map_or_default(|replication| replication.peers);
         let others = status.nodes.iter().filter(|member| status.leads && member.id != status.me);
         let probes =
             others.map(|member| {

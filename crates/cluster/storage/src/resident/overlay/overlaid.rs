@@ -180,7 +180,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
             if overlay.roles.contains(role) {
                 return true;
             }
-            let inherits = self.index().role(role).map(|role| role.inherits.clone()).unwrap_or_default();
+            let inherits = self.index().role(role).map_or_default(|role| role.inherits.clone());
             for inherited in inherits {
                 if !family.contains(&inherited) {
                     family.push(inherited);

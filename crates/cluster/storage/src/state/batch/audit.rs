@@ -174,7 +174,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::Alert { alert, .. } => {
             let Alert { rule, subject, with, times } = &**alert;
             let with = with.as_ref().map(|with| names.thing(with, subject)).transpose()?;
-            let with = with.map(|with| format!(" with {with}")).unwrap_or_default();
+            let with = with.map_or_default(|with| format!(" with {with}"));
             format!("alert {rule} about {}{with}, {times} seen", names.subject(subject)?)
         }
         Effect::RightsReduced(_)

@@ -31,7 +31,7 @@ impl ScanFloors {
     pub(in crate::state) fn get(&self, tenant: &TenantId, filter: &TupleFilter) -> Vec<u8> {
         let floors = self.lock();
         let floor = floors.iter().find(|floor| floor.tenant == *tenant && floor.filter == *filter);
-        floor.map(|floor| floor.suffix.clone()).unwrap_or_default()
+        floor.map_or_default(|floor| floor.suffix.clone())
     }
 
     /// Records the first match of a filter, or that it has none.

@@ -65,7 +65,7 @@ impl Batch<'_> {
         let by_who = |entitlement: &Entitlement| -> BTreeSet<Key> {
             entitlement.policy.who.iter().map(|who| ENTITLEMENT_BY_WHO.key(keys, tenant, (who, id))).collect()
         };
-        self.reindex(&old.as_ref().map(by_who).unwrap_or_default(), &new.map(by_who).unwrap_or_default());
+        self.reindex(&old.as_ref().map_or_default(by_who), &new.map_or_default(by_who));
         for request in self.reads.open_under(tenant, id)? {
             let terms = self.reads.terms_for_lists(tenant, &request)?;
             let lists = |entitlement| lists_of(keys, tenant, &request, entitlement, terms.as_ref());

@@ -129,7 +129,7 @@ impl Batch<'_> {
             self.index(GRANT_BY_SCOPE.key(keys, tenant, (&grant.scope, id)), is_live);
             self.index(GRANT_BY_ROLE.key(keys, tenant, (&grant.role, id)), is_live);
         }
-        let listed = known.as_ref().map(|known| ended_keys(keys, tenant, known)).unwrap_or_default();
+        let listed = known.as_ref().map_or_default(|known| ended_keys(keys, tenant, known));
         self.reindex(&listed, &ended_keys(keys, tenant, grant));
         if was_live && !is_live {
             self.leave_groups(tenant, grant)?;

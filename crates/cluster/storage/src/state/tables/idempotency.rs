@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use data_encoding::HEXLOWER;
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, since};
 use portcullis_model::{IdempotencyKey, Revision, Subject, TenantId};
 use sha2::{Digest, Sha256};
@@ -47,7 +48,7 @@ impl Reads {
         max: usize,
     ) -> Result<Vec<(IdempotencyRecordKey, IdempotencyRecord)>, StoreError> {
         let cache = self.ahead.as_ref().map(|ahead| &ahead.oldest);
-        let mut oldest = cache.map(|cache| cache.get(tenant, max)).unwrap_or_default();
+        let mut oldest = cache.map_or_default(|cache| cache.get(tenant, max));
         if oldest.len() == max {
             return Ok(oldest);
         }
@@ -151,7 +152,9 @@ fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
 }
 
 fn erased_key(key: &IdempotencyKey) -> IdempotencyKey {
-    format!("~erased-{:x}", Sha256::digest(key.as_str())).parse().expect("INVARIANT: the key matches the grammar")
+    format!("~erased-{}", HEXLOWER.encode(&Sha256::digest(key.as_str())))
+        .parse()
+        .expect("INVARIANT: the key matches the grammar")
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "the table's declaration fixes the signature")]

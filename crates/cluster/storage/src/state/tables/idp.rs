@@ -270,7 +270,7 @@ impl Batch<'_> {
         let keys = self.keys;
         let old = self.reads.get(&SCIM_ENTRY, tenant, (kind, id))?;
         let index_keys = |entry: Option<&Entry>| -> BTreeSet<Key> {
-            let lookups = entry.map(Entry::lookups).unwrap_or_default();
+            let lookups = entry.map_or_default(Entry::lookups);
             lookups.iter().map(|lookup| SCIM_LOOKUP.key(keys, tenant, ((kind, lookup), id))).collect()
         };
         self.reindex(&index_keys(old.as_ref()), &index_keys(new));

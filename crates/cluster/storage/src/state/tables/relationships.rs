@@ -146,7 +146,7 @@ impl Reads {
         // A speculative state does not see all writes, because the replica changes beneath it.
         let owner = self.ahead.as_ref().filter(|ahead| ahead.resident.is_some());
         let (floors, cache) = owner.map(|owner| (&owner.floors, &owner.hot)).unzip();
-        let from = floors.map(|floors| floors.get(tenant, filter)).unwrap_or_default();
+        let from = floors.map_or_default(|floors| floors.get(tenant, filter));
         let index = &|| self.index_of(tenant);
         let selection =
             Selection { rows: self, tenant, filter, predicate: &|_| true, ignores_ids: false, index, cache };

@@ -337,7 +337,7 @@ impl Batch<'_> {
         let entitlement = self.reads.get(&ENTITLEMENT, tenant, &new.entitlement)?;
         let terms = self.reads.terms_for_lists(tenant, new)?;
         let lists = |request: &AccessRequest| lists_of(keys, tenant, request, entitlement.as_ref(), terms.as_ref());
-        self.reindex(&old.map(lists).unwrap_or_default(), &lists(new));
+        self.reindex(&old.map_or_default(lists), &lists(new));
         Ok(())
     }
 

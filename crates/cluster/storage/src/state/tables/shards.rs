@@ -280,7 +280,7 @@ impl LatestReader {
             retired,
             trust: rows.get(&TRUST, Global, ())?.unwrap_or_default(),
             version: rows.get(&VERSION, Global, ())?.unwrap_or(1),
-            incarnation: rows.get(&INCARNATION, Global, ())?.map(|it| it.number).unwrap_or_default(),
+            incarnation: rows.get(&INCARNATION, Global, ())?.map_or_default(|it| it.number),
             recovery: rows.get(&RECOVERY, Global, ())?,
             predecessors: rows.get(&LINEAGE, Global, ())?.unwrap_or_default().predecessors(),
         })

@@ -195,8 +195,7 @@ fn facts(
     claims: Option<&Context>,
 ) -> Option<Context> {
     let text = |text: String| Value::Text(text.into());
-    let message =
-        |reason: &Option<portcullis_model::Reason>| text(reason.as_ref().map(ToString::to_string).unwrap_or_default());
+    let message = |reason: &Option<portcullis_model::Reason>| text(reason.as_ref().map_or_default(ToString::to_string));
     let fields = [
         ("requester", text(request.requester().to_string())),
         ("beneficiary", text(request.beneficiary.to_string())),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use portcullis_service::{Error, ReviewRow};
 use portcullis_wire::v1::{self, Fate};
 
@@ -40,7 +40,7 @@ impl Entry<'_> {
     }
 }
 
-pub(super) fn fields(cx: &Context, rows: &[ReviewRow]) -> Markup {
+pub(super) fn fields(cx: &Context, rows: &[ReviewRow]) -> Html {
     let mut roles: BTreeSet<&str> = entries(rows).map(|entry| entry.grant.role.as_str()).collect();
     roles.extend(["", cx.param("role")]);
     let roles: Vec<_> = roles.into_iter().map(|role| (role, if role.is_empty() { "All" } else { role })).collect();

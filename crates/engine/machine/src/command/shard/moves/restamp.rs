@@ -171,9 +171,7 @@ fn of_effect(effect: &mut Effect) -> Vec<&mut Revision> {
         Effect::PutDeactivation { deactivation, .. } => vec![&mut deactivation.created],
         Effect::Elevation { put, .. } => of_elevation(put),
         Effect::Idp { put, .. } => of_idp(put),
-        Effect::Remember { idempotency_record, .. } => {
-            idempotency_record.result.as_mut().map(of_outcome).unwrap_or_default()
-        }
+        Effect::Remember { idempotency_record, .. } => idempotency_record.result.as_mut().map_or_default(of_outcome),
         #[expect(unreachable_patterns, reason = "`Remember` is inert too")]
         Effect::DeleteRole { .. }
         | Effect::PutRelationship { .. }

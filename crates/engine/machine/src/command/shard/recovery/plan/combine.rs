@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use data_encoding::HEXLOWER;
 use portcullis_model::{
     BuiltInRole, GrantId, GrantState, Lock, LockTarget, Object, PARENT, Relationship, RoleId, Subject, TenantId,
 };
@@ -220,7 +221,7 @@ pub(super) fn insert_stricter(rows: &mut Rows, mut row: Row) {
 
 /// Returns a copy of a lock under an id that a repeated round finds again. Ids outlive an erasure, so it does not depend on the target.
 fn derived(lock: &Lock, target: LockTarget, nth: usize) -> Row {
-    let digest = format!("{:x}", Sha256::digest(format!("{} {} {nth}", lock.id, lock.locked_at.0)));
+    let digest = HEXLOWER.encode(&Sha256::digest(format!("{} {} {nth}", lock.id, lock.locked_at.0)));
     let id = format!("recovered-{digest:.16}").parse().expect("INVARIANT: the id matches the grammar");
     let lock = Lock { id, target, ..lock.clone() };
     Row::Lock(lock.id.clone(), Some(Box::new(lock)))
