@@ -34,9 +34,9 @@ class Counting(Client):
         self.work.update(calls=1, checks=len(decisions))
         return decisions
 
-    def _look_up(self, cursor):
+    def _look_up(self, cursor, wait=None):
         self.work.update(calls=1, lookups=not cursor.request.page_token)
-        for message in super()._look_up(cursor):
+        for message in super()._look_up(cursor, wait):
             self.work.update(results=len(message.resources))
             yield message
 
