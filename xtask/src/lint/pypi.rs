@@ -9,11 +9,11 @@ use crate::steps::Outcome;
 use crate::{files, subprocess, toolchain, tools};
 
 pub(super) fn ruff(checkout: &Path) -> Result<Outcome> {
-    run(checkout, "ruff", "0.17.8", &["check", "--no-cache"])
+    run(checkout, "ruff", "0.17.9", &["check", "--no-cache"])
 }
 
 pub(super) fn sqlfluff(checkout: &Path) -> Result<Outcome> {
-    run(checkout, "sqlfluff", "4.5.0", &["lint", "crates/tools/sync/sql"])
+    run(checkout, "sqlfluff", "4.6.1", &["lint", "crates/tools/sync/sql"])
 }
 
 fn run(checkout: &Path, name: &str, version: &str, args: &[&str]) -> Result<Outcome> {
