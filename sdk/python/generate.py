@@ -14,7 +14,6 @@ RULES = [
     (r"(?<=A client for a cluster), for asyncio\..*", ". Threads can share it. It connects on first use."),
     (r" *@must_be_awaited\n", ""),
     (r"\basync (?=def |for |with )|\bawait ", ""),
-    (r"AsyncGenerator\[(.*), None\]", r"Generator[\1, None, None]"),
     (r" \| Awaitable\[str\]", ""),
     (r"Awaitable\[T\]", "T"),
     (r"(?<=import )asyncio\b|\basyncio(?=\.sleep)", "time"),

@@ -15,10 +15,9 @@ import time
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 TIMEOUT_S = 180
-T = TypeVar("T")
 
 
 def free_port() -> int:
@@ -26,7 +25,7 @@ def free_port() -> int:
         return listener.getsockname()[1]
 
 
-def until(what: str, look: Callable[[], T]) -> T:
+def until[T](what: str, look: Callable[[], T]) -> T:
     deadline = time.monotonic() + TIMEOUT_S
     while not (seen := look()):
         assert time.monotonic() < deadline, f"timed out waiting for {what}"

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from datetime import datetime
 from functools import partial
 from types import EllipsisType
-from typing import Any, Literal, Self, TypeVar, Unpack, cast
+from typing import Any, Literal, Self, Unpack, cast
 from uuid import UUID
 
 from grpc import aio
@@ -25,7 +25,6 @@ from ._lists import (
     AsyncFetch,
     OnError,
     QuotaWait,
-    Row,
     RowPage,
     Scan,
     positive,
@@ -46,8 +45,6 @@ from .v1.relationships_pb2 import (
     WriteRelationshipsResponse,
 )
 from .v1.watch_pb2 import ChangeKind, WatchResponse
-
-T = TypeVar("T")
 
 
 class AsyncClient:
@@ -182,7 +179,7 @@ class AsyncClient:
         include_conditional: bool = False,
         strict: bool | None = None,
         consistency: Consistency | None = None,
-    ) -> AsyncGenerator[FoundResource, None]:
+    ) -> AsyncGenerator[FoundResource]:
         """Yields the resources on which the subject has the permission, in ID order, and resumes if a node fails.
 
         `within` limits them to an object and its descendants. A type that the schema lacks is an error, unless `strict`
@@ -215,7 +212,7 @@ class AsyncClient:
         include_conditional: bool = False,
         strict: bool | None = None,
         consistency: Consistency | None = None,
-    ) -> AsyncGenerator[FoundSubject, None]:
+    ) -> AsyncGenerator[FoundSubject]:
         """Like `lookup_resources`, for the subjects of a type such as `user` or `group#member`. A wildcard comes last."""
         cursor = requests.lookup_subjects(
             self._settings.tenant,
@@ -298,7 +295,7 @@ class AsyncClient:
             token = message.next_page_token or None
         return Page(items, token)
 
-    async def permitted_page(
+    async def permitted_page[Row](
         self,
         subject: str,
         permission: str,
@@ -440,7 +437,7 @@ class AsyncClient:
         relation: Selector = ...,
         subject: Selector = ...,
         consistency: Consistency | None = None,
-    ) -> AsyncGenerator[str, None]:
+    ) -> AsyncGenerator[str]:
         """Yields the relationships that match every given field, in order. Each page of 1,000 has its own revision."""
         method, request = requests.read(
             consistency, resource=resource, resource_type=resource_type, relation=relation, subject=subject
@@ -490,7 +487,7 @@ class AsyncClient:
         kinds: Iterable[ChangeKind.ValueType] = (),
         object_types: Iterable[str] = (),
         relationships: Iterable[RelationshipFilter] = (),
-    ) -> AsyncGenerator[WatchResponse, None]:
+    ) -> AsyncGenerator[WatchResponse]:
         """Yields each commit after the token `since` once, and a checkpoint without changes first and every second.
 
         Without `since`, it starts when the first message is requested. It resumes if a node fails, and raises if no node
@@ -549,7 +546,7 @@ class AsyncClient:
         response = await self._transport.unary(self._settings, *requests.get_request(id))
         return cast(ApprovalStatus, response.status)
 
-    async def requests_to_review(self) -> AsyncGenerator[ApprovalStatus, None]:
+    async def requests_to_review(self) -> AsyncGenerator[ApprovalStatus]:
         """Yields the access requests that need the caller's review."""
         method, request = requests.requests_to_review()
         while True:
@@ -576,7 +573,7 @@ class AsyncClient:
         response = await self._transport.unary(self._settings, *requests.deny_request(id, options))
         return cast(AccessRequest, response.request)
 
-    async def _look_up(self, cursor: LookupCursor, wait: QuotaWait | None = None) -> AsyncGenerator[Any, None]:
+    async def _look_up(self, cursor: LookupCursor, wait: QuotaWait | None = None) -> AsyncGenerator[Any]:
         while not cursor.is_complete:
             try:
                 async with aclosing(self._transport.stream(self._settings, cursor)) as messages:
@@ -590,7 +587,7 @@ class AsyncClient:
                 await asyncio.sleep(wait.pause_after(error))
 
 
-async def _within_quota(wait: QuotaWait, call: Callable[[], Awaitable[T]]) -> T:
+async def _within_quota[T](wait: QuotaWait, call: Callable[[], Awaitable[T]]) -> T:
     while True:
         try:
             return await call()

@@ -55,12 +55,12 @@ class AsyncTransport:
         with _fork.call():
             return await self._unary(settings, method, request)
 
-    def stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any, None]:
+    def stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any]:
         return _fork.async_stream(self._stream(settings, cursor))
 
     def exchange(
         self, settings: Settings, method: Method, requests: Iterable[Any] | AsyncIterable[Any]
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         return _fork.async_stream(self._exchange(settings, method, requests))
 
     async def _unary(self, settings: Settings, method: Method, request: Any) -> Any:
@@ -95,7 +95,7 @@ class AsyncTransport:
             for task in running:
                 task.cancel()
 
-    async def _stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any, None]:
+    async def _stream(self, settings: Settings, cursor: Cursor) -> AsyncGenerator[Any]:
         while not cursor.is_complete:
             async with AsyncExitStack() as stack:
                 node, rpc, message = await self._open(settings, cursor, stack)
@@ -113,7 +113,7 @@ class AsyncTransport:
 
     async def _exchange(
         self, settings: Settings, method: Method, requests: Iterable[Any] | AsyncIterable[Any]
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Streams in both directions at one node. The requests can be read only once, so nothing is repeated."""
         attempt = (await _begin(settings, method, None)).start_if_due(time.monotonic())
         assert attempt is not None

@@ -2,13 +2,10 @@
 
 import functools
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any
 
 
-def must_be_awaited(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def must_be_awaited[**P, T](function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     @functools.wraps(function)
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         return Pending(function(*args, **kwargs))
@@ -16,7 +13,7 @@ def must_be_awaited(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P
     return wrapper
 
 
-class Pending(Coroutine[Any, Any, T]):
+class Pending[T](Coroutine[Any, Any, T]):
     def __init__(self, inner: Coroutine[Any, Any, T]) -> None:
         self._inner = inner
 

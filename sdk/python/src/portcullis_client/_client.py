@@ -7,7 +7,7 @@ from contextlib import closing
 from datetime import datetime
 from functools import partial
 from types import EllipsisType
-from typing import Any, Literal, Self, TypeVar, Unpack, cast
+from typing import Any, Literal, Self, Unpack, cast
 from uuid import UUID
 
 import grpc
@@ -23,7 +23,6 @@ from ._lists import (
     Fetch,
     OnError,
     QuotaWait,
-    Row,
     RowPage,
     Scan,
     positive,
@@ -45,8 +44,6 @@ from .v1.relationships_pb2 import (
     WriteRelationshipsResponse,
 )
 from .v1.watch_pb2 import ChangeKind, WatchResponse
-
-T = TypeVar("T")
 
 
 class Client:
@@ -178,7 +175,7 @@ class Client:
         include_conditional: bool = False,
         strict: bool | None = None,
         consistency: Consistency | None = None,
-    ) -> Generator[FoundResource, None, None]:
+    ) -> Generator[FoundResource]:
         """Yields the resources on which the subject has the permission, in ID order, and resumes if a node fails.
 
         `within` limits them to an object and its descendants. A type that the schema lacks is an error, unless `strict`
@@ -210,7 +207,7 @@ class Client:
         include_conditional: bool = False,
         strict: bool | None = None,
         consistency: Consistency | None = None,
-    ) -> Generator[FoundSubject, None, None]:
+    ) -> Generator[FoundSubject]:
         """Like `lookup_resources`, for the subjects of a type such as `user` or `group#member`. A wildcard comes last."""
         cursor = requests.lookup_subjects(
             self._settings.tenant,
@@ -292,7 +289,7 @@ class Client:
             token = message.next_page_token or None
         return Page(items, token)
 
-    def permitted_page(
+    def permitted_page[Row](
         self,
         subject: str,
         permission: str,
@@ -434,7 +431,7 @@ class Client:
         relation: Selector = ...,
         subject: Selector = ...,
         consistency: Consistency | None = None,
-    ) -> Generator[str, None, None]:
+    ) -> Generator[str]:
         """Yields the relationships that match every given field, in order. Each page of 1,000 has its own revision."""
         method, request = requests.read(
             consistency, resource=resource, resource_type=resource_type, relation=relation, subject=subject
@@ -483,7 +480,7 @@ class Client:
         kinds: Iterable[ChangeKind.ValueType] = (),
         object_types: Iterable[str] = (),
         relationships: Iterable[RelationshipFilter] = (),
-    ) -> Generator[WatchResponse, None, None]:
+    ) -> Generator[WatchResponse]:
         """Yields each commit after the token `since` once, and a checkpoint without changes first and every second.
 
         Without `since`, it starts when the first message is requested. It resumes if a node fails, and raises if no node
@@ -542,7 +539,7 @@ class Client:
         response = self._transport.unary(self._settings, *requests.get_request(id))
         return cast(ApprovalStatus, response.status)
 
-    def requests_to_review(self) -> Generator[ApprovalStatus, None, None]:
+    def requests_to_review(self) -> Generator[ApprovalStatus]:
         """Yields the access requests that need the caller's review."""
         method, request = requests.requests_to_review()
         while True:
@@ -568,7 +565,7 @@ class Client:
         response = self._transport.unary(self._settings, *requests.deny_request(id, options))
         return cast(AccessRequest, response.request)
 
-    def _look_up(self, cursor: LookupCursor, wait: QuotaWait | None = None) -> Generator[Any, None, None]:
+    def _look_up(self, cursor: LookupCursor, wait: QuotaWait | None = None) -> Generator[Any]:
         while not cursor.is_complete:
             try:
                 with closing(self._transport.stream(self._settings, cursor)) as messages:
@@ -581,7 +578,7 @@ class Client:
                 time.sleep(wait.pause_after(error))
 
 
-def _within_quota(wait: QuotaWait, call: Callable[[], T]) -> T:
+def _within_quota[T](wait: QuotaWait, call: Callable[[], T]) -> T:
     while True:
         try:
             return call()

@@ -91,7 +91,7 @@ class Cluster:
         for name in self._names:
             try:
                 found = socket.getaddrinfo(name.host, name.port, type=socket.SOCK_STREAM)
-            except (OSError, UnicodeError):
+            except OSError, UnicodeError:
                 # The known addresses remain. Without any, connecting reports the error.
                 continue
             self.set_addresses(name, [str(entry[4][0]) for entry in found])

@@ -49,7 +49,7 @@ def call() -> Iterator[None]:
         _calls.discard(marker)
 
 
-def stream(messages: Generator[Any, None, None]) -> Generator[Any, None, None]:
+def stream(messages: Generator[Any]) -> Generator[Any]:
     """Marks a stream as in progress, and keeps a child from reading or cancelling that of its parent."""
     with call():
         try:
@@ -64,7 +64,7 @@ def stream(messages: Generator[Any, None, None]) -> Generator[Any, None, None]:
                 messages.close()
 
 
-async def async_stream(messages: AsyncGenerator[Any, None]) -> AsyncGenerator[Any, None]:
+async def async_stream(messages: AsyncGenerator[Any]) -> AsyncGenerator[Any]:
     """Like `stream`."""
     with call():
         try:

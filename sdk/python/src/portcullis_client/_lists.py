@@ -11,7 +11,6 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from inspect import isawaitable
-from typing import Generic, TypeVar
 
 from ._errors import Error, ResourceExhaustedError, UsageError
 from ._results import Decision
@@ -33,11 +32,9 @@ LIMIT_EXCEEDED = "LIST_LIMIT_EXCEEDED"
 # The reasons for which one row can fail a whole lookup.
 ROW_REASONS = {"CAVEAT_EVALUATION_FAILED", "DEPTH_EXCEEDED", "VISITED_EXCEEDED", "NESTING_EXCEEDED"}
 
-Row = TypeVar("Row")
-
 
 @dataclass(frozen=True)
-class RowQuery(Generic[Row]):
+class RowQuery[Row]:
     """Asks for the first `limit` rows that sort after `after`. Fewer rows mean that no more follow."""
 
     # `None` before the first row.
@@ -48,19 +45,19 @@ class RowQuery(Generic[Row]):
 
 
 @dataclass(frozen=True)
-class RowPage(Generic[Row]):
+class RowPage[Row]:
     """A page of permitted rows. Only the last page is short."""
 
     rows: list[Row]
     has_more: bool
 
 
-Fetch = Callable[[RowQuery[Row]], Sequence[Row]]
-AsyncFetch = Callable[[RowQuery[Row]], Awaitable[Sequence[Row]]]
-OnError = Callable[[Row, Error], None]
+type Fetch[Row] = Callable[[RowQuery[Row]], Sequence[Row]]
+type AsyncFetch[Row] = Callable[[RowQuery[Row]], Awaitable[Sequence[Row]]]
+type OnError[Row] = Callable[[Row, Error], None]
 
 
-class Scan(Generic[Row]):
+class Scan[Row]:
     """The progress of one page. Each round calls `query`, `to_check` and `advance`, and may then call `add_ids`."""
 
     def __init__(self, size: int, after: Row | None, scan_limit: int, on_error: OnError[Row] | None) -> None:

@@ -48,7 +48,7 @@ class Method:
     def is_repeatable(self) -> bool:
         return self.is_keyed or not self.is_write
 
-    def prepare(self, request: Any, tenant: str) -> tuple["Method", Any]:
+    def prepare(self, request: Any, tenant: str) -> tuple[Method, Any]:
         """Returns the method as it applies to this request, and a copy with the tenant and an idempotency key."""
         # The caller may reuse its message for another write, which needs another key.
         copy = type(request)()

@@ -2,7 +2,6 @@
 
 import enum
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 from urllib.parse import unquote
 
 from ._errors import (
@@ -15,8 +14,6 @@ from ._errors import (
 )
 from ._objects import parse_object
 from .v1 import authorization_pb2 as pb
-
-T = TypeVar("T")
 
 
 class Outcome(enum.Enum):
@@ -71,7 +68,7 @@ class FoundSubject:
 
     subject: str
     missing: tuple[str, ...] = ()
-    excluded: tuple["FoundSubject", ...] = ()
+    excluded: tuple[FoundSubject, ...] = ()
 
     @property
     def is_wildcard(self) -> bool:
@@ -84,7 +81,7 @@ class FoundSubject:
 
 
 @dataclass(frozen=True)
-class Page(Generic[T]):
+class Page[T]:
     """A page of a lookup. Any page can be short or empty, and only the last has no `next_page_token`."""
 
     items: list[T]

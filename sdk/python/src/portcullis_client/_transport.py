@@ -47,10 +47,10 @@ class Transport:
         with _fork.call():
             return self._unary(settings, method, request)
 
-    def stream(self, settings: Settings, cursor: Cursor) -> Generator[Any, None, None]:
+    def stream(self, settings: Settings, cursor: Cursor) -> Generator[Any]:
         return _fork.stream(self._stream(settings, cursor))
 
-    def exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any, None, None]:
+    def exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any]:
         return _fork.stream(self._exchange(settings, method, requests))
 
     def _unary(self, settings: Settings, method: Method, request: Any) -> Any:
@@ -80,7 +80,7 @@ class Transport:
             for rpc in running:
                 rpc.cancel()
 
-    def _stream(self, settings: Settings, cursor: Cursor) -> Generator[Any, None, None]:
+    def _stream(self, settings: Settings, cursor: Cursor) -> Generator[Any]:
         while not cursor.is_complete:
             with ExitStack() as stack:
                 node, rpc, watchdog, message = self._open(settings, cursor, stack)
@@ -104,7 +104,7 @@ class Transport:
             cursor.interrupt(failure)
             settings.cluster.record_failure(node, time.monotonic())
 
-    def _exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any, None, None]:
+    def _exchange(self, settings: Settings, method: Method, requests: Iterable[Any]) -> Generator[Any]:
         """Streams in both directions at one node. The requests can be read only once, so nothing is repeated."""
         attempt = _begin(settings, method, None).start_if_due(time.monotonic())
         assert attempt is not None

@@ -35,7 +35,7 @@ class RunningNode:
         self._tenants: set[str] = set()
 
     @staticmethod
-    def from_environment() -> "RunningNode | None":
+    def from_environment() -> RunningNode | None:
         """Returns the node at `$PORTCULLIS_TEST_ENDPOINT`, or `None` if that is unset or empty."""
         if not (endpoint := os.environ.get("PORTCULLIS_TEST_ENDPOINT")):
             return None
@@ -106,7 +106,7 @@ class DevNode(RunningNode):
         self._stack.close()
 
 
-def _wait_until_ready(process: "subprocess.Popen[bytes]", ready: Path, log: Path) -> str:
+def _wait_until_ready(process: subprocess.Popen[bytes], ready: Path, log: Path) -> str:
     deadline = time.monotonic() + START_TIMEOUT_S
     while process.poll() is None and time.monotonic() < deadline:
         with suppress(FileNotFoundError, json.JSONDecodeError):
@@ -115,7 +115,7 @@ def _wait_until_ready(process: "subprocess.Popen[bytes]", ready: Path, log: Path
     raise RuntimeError(f"`portcullis dev` did not become ready:\n{log.read_text(errors='replace')[-2000:]}")
 
 
-def _stop(process: "subprocess.Popen[bytes]") -> None:
+def _stop(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     with suppress(subprocess.TimeoutExpired):
         process.wait(STOP_TIMEOUT_S)

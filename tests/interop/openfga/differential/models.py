@@ -59,7 +59,7 @@ def document(types: dict[str, dict], *conditions: dict) -> dict:
 class Model:
     """A random model, which is usually valid. A successor keeps most of its predecessor, so many tuples stay valid."""
 
-    def __init__(self, random: Random, previous: "Model | None" = None) -> None:
+    def __init__(self, random: Random, previous: Model | None = None) -> None:
         self.random = random
         if previous:
             self.names = {kind: list(relations) for kind, relations in previous.names.items()}
