@@ -1,7 +1,7 @@
 // Serves `GET /documents/ID` to the users who may view the document. See docs/integrate/clients.md.
 //
-//   npm ci --prefix ../../sdk/typescript && npm ci --ignore-scripts && npm run build
-//   node dist/service.js HOST:PORT,HOST:PORT LISTEN_PORT
+//   npm ci --prefix ../../sdk/typescript && npm ci --ignore-scripts
+//   node service.ts HOST:PORT,HOST:PORT LISTEN_PORT
 
 import express from "express";
 import { Client } from "Portcullis-SDK";
@@ -9,7 +9,7 @@ import { guard } from "Portcullis-SDK/express";
 
 const [endpoints, port] = process.argv.slice(2);
 if (!endpoints || !port) {
-  console.error("usage: service.js HOST:PORT,HOST:PORT LISTEN_PORT");
+  console.error("usage: service.ts HOST:PORT,HOST:PORT LISTEN_PORT");
   process.exit(2);
 }
 const client = new Client({

@@ -4,16 +4,14 @@
 set -euo pipefail
 . "$(dirname "$0")/environment.sh"
 
-# npm 10, which comes with Node 20, cannot install a folder of a repository.
 # Jest is not a development dependency, because every installation from git would download it.
-for tool in npm@11.19.1 jest@29.7.0; do
-    folder=$cache/${tool/@/-}
-    if [ ! -e "$folder/installed" ]; then
-        npm install --loglevel error --prefix "$folder" "$tool"
-        touch "$folder/installed"
-    fi
-    PATH=$folder/node_modules/.bin:$PATH
-done
+jest=jest@30.5.2
+folder=$cache/${jest/@/-}
+if [ ! -e "$folder/installed" ]; then
+    npm install --loglevel error --prefix "$folder" "$jest"
+    touch "$folder/installed"
+fi
+PATH=$folder/node_modules/.bin:$PATH
 
 install() {
     rm -rf "$1"
@@ -50,9 +48,11 @@ commonjs=$cache/from-package/commonjs
 mkdir "$commonjs"
 echo '{"private": true}' >"$commonjs/package.json"
 sed 's/^export const .* await /void /' "$cache/from-package/types.ts" >"$commonjs/types.ts"
-tsc=(node_modules/.bin/tsc --noEmit --strict --typeRoots node_modules/@types --types node)
-"${tsc[@]}" --module node16 "$cache/from-package/types.ts" "$commonjs/types.ts"
-"${tsc[@]}" --module commonjs --target es2022 --skipLibCheck "$commonjs/types.ts"
+options=(--ignoreConfig --noEmit --strict --typeRoots node_modules/@types --types node)
+node_modules/.bin/tsc "${options[@]}" --module node16 "$cache/from-package/types.ts" "$commonjs/types.ts"
+# The resolution `node10` ignores `exports`. Applications still use it, but TypeScript 7 has removed it.
+node_modules/.bin/tsc6 "${options[@]}" --module commonjs --moduleResolution node10 --ignoreDeprecations 6.0 \
+    --target es2022 --skipLibCheck "$commonjs/types.ts"
 
 cp test/jest.cjs "$commonjs/client.test.js"
 (cd "$commonjs" && jest --no-watchman --cacheDirectory "$cache/jest-cache")

@@ -35,14 +35,14 @@ def build(folder):
         ("go", ["go", "build", "-o", "service", "."]),
         ("typescript", ["npm", "ci", "--silent", "--prefix", "../../sdk/typescript"]),
         ("typescript", ["npm", "ci", "--silent", "--ignore-scripts"]),
-        ("typescript", ["npm", "run", "--silent", "build"]),
+        ("typescript", ["npm", "run", "--silent", "check"]),
     ]:
         subprocess.run(command, cwd=examples / language, env=os.environ | quiet, check=True)
     return {
         examples / "rust": [RUST_SERVICE],
         examples / "go": [examples / "go/service"],
         examples / "python": [PYTHON, "service.py"],
-        examples / "typescript": ["node", "dist/service.js"],
+        examples / "typescript": ["node", "service.ts"],
     }
 
 

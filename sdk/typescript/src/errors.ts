@@ -1,5 +1,4 @@
 import type { Code } from "@connectrpc/connect";
-import { types } from "node:util";
 
 /** The category of an error, which determines how to handle it. */
 export type ErrorKind =
@@ -56,7 +55,7 @@ export function usage(message: string, cause?: unknown): PortcullisError {
 
 export function messageOf(error: unknown): string {
   // Under Jest, Node's own errors are not instances of the global `Error`.
-  if (!types.isNativeError(error) && !(error instanceof Error)) return String(error);
+  if (!Error.isError(error) && !(error instanceof Error)) return String(error);
   // Node reports the failure of every address of a host as one error without a message.
   if (error.name === "AggregateError") return (error as AggregateError).errors.map(messageOf).join(", ");
   return error.message.trim();

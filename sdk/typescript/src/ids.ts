@@ -5,7 +5,6 @@ import { usage } from "./errors.js";
 const ID_BYTES_MAX = 1_024;
 const TYPE = /^[a-z][a-z\d_]*(\/[a-z][a-z\d_]*)*$/;
 const NOT_PLAIN = /[^A-Za-z\d/_|\-=+.@:]+/g;
-const LONE_SURROGATE = /\p{Surrogate}/u;
 /** The ID that replaces the name of an erased subject. */
 const PSEUDONYM = /^~[\da-f]{40}$/;
 
@@ -35,8 +34,8 @@ export function escapeId(id: Id): string {
     throw usage("an ID must be a string, a safe integer or a bigint");
   }
   const name = String(id);
-  // UTF-8 would give all of these the same bytes.
-  if (LONE_SURROGATE.test(name)) throw usage("an ID must be valid Unicode");
+  // UTF-8 would give all lone surrogates the same bytes.
+  if (!name.isWellFormed()) throw usage("an ID must be valid Unicode");
   const escaped = name.replace(NOT_PLAIN, (run) =>
     Buffer.from(run).toString("hex").toUpperCase().replace(/../g, "%$&"),
   );
