@@ -6,15 +6,14 @@ import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 
 import { Code, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 
-const here = dirname(fileURLToPath(import.meta.url));
+const here = import.meta.dirname;
 const [portcullis, protos] = process.argv.slice(2);
 const options = { timeout: 600_000 };
 const run = (program, ...args) => execFileSync(join(here, program), args, { cwd: here, stdio: ["ignore", 2, 2] });
