@@ -74,7 +74,7 @@ func compile(folder string) ([]byte, error) {
 		add(file)
 		mappings = append(mappings, "M"+file.Path()+"="+importPath)
 	}
-	request.Parameter = proto.String(strings.Join(mappings, ","))
+	request.Parameter = new(strings.Join(mappings, ","))
 	return proto.Marshal(request)
 }
 

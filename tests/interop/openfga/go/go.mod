@@ -1,6 +1,7 @@
+// Portcullis is compared with this release of OpenFGA, so it and the modules that it needs are upgraded only together.
 module portcullis.test/interop/openfga
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/openfga/cli/cmd/fga
