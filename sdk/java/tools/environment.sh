@@ -15,6 +15,8 @@ tar -C "$repository" --exclude=target -c proto/portcullis/v1 sdk/java tests/inte
 
 # These runs are too short for the optimizing compiler to pay off.
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto -Djansi.noreset=true ${MAVEN_OPTS:-}"
+# Otherwise Maven contacts every repository that a dependency's POM names.
+export MAVEN_ARGS="--ignore-transitive-repositories ${MAVEN_ARGS:-}"
 maven() {
     # `--quiet` would hide the findings of the linters, which are warnings.
     mvn --batch-mode -Dorg.slf4j.simpleLogger.defaultLogLevel=warn "-Dmaven.repo.local=$cache/repository" "$@"
