@@ -29,5 +29,5 @@ if [ "$part" != lint ]; then
     rm -r "$project"/{target,src/main/resources} "$project/src/test/$package"/* "$project/src/main/$package"/{Documents,Relationships}.java
     block 1 >"$project/src/main/$package/Application.java"
     block 2 >"$project/src/test/$package/ApplicationTest.java"
-    maven --file "$project" -DfailIfNoTests -Dspring.autoconfigure.exclude=org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration test
+    maven --file "$project" -DfailIfNoTests -Dspring.autoconfigure.exclude=org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration test
 fi

@@ -10,6 +10,7 @@ rm -rf "$cache/driver-jars"
 mv "$driver/target/jars" "$cache/driver-jars"
 cat >"$cache/driver" <<'SCRIPT'
 #!/bin/sh
-exec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$(dirname "$0")/driver-jars/*" dev.portcullis.driver.Driver
+exec java --enable-native-access=ALL-UNNAMED -XX:TieredStopAtLevel=1 -XX:+UseSerialGC \
+    -cp "$(dirname "$0")/driver-jars/*" dev.portcullis.driver.Driver
 SCRIPT
 chmod +x "$cache/driver"

@@ -7,7 +7,7 @@
     <version>0.6.0</version>
   </parent>
   <artifactId>portcullis-client</artifactId>
-  <description>The Java client for Portcullis, with a JUnit 5 extension</description>
+  <description>The Java client for Portcullis, with a JUnit extension</description>
 
   <dependencies>
     <dependency>
@@ -20,15 +20,21 @@
       <artifactId>grpc-netty-shaded</artifactId>
       <version>${grpc.version}</version>
     </dependency>
+    <!-- The older runtime of grpc-protobuf calls methods of `sun.misc.Unsafe` that Java will remove. -->
+    <dependency>
+      <groupId>com.google.protobuf</groupId>
+      <artifactId>protobuf-java</artifactId>
+      <version>4.37.1</version>
+    </dependency>
     <dependency>
       <groupId>com.google.code.gson</groupId>
       <artifactId>gson</artifactId>
-      <version>2.13.1</version>
+      <version>2.15.0</version>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter-api</artifactId>
-      <version>5.12.2</version>
+      <version>6.1.3</version>
       <optional>true</optional>
     </dependency>
   </dependencies>
@@ -55,7 +61,7 @@
               <dependency>
                 <groupId>com.puppycrawl.tools</groupId>
                 <artifactId>checkstyle</artifactId>
-                <version>10.26.1</version>
+                <version>14.6.0</version>
               </dependency>
             </dependencies>
             <configuration>

@@ -90,10 +90,12 @@ class Documents {
 
   private List<Document> fetch(RowQuery<Document> query) {
     Document after = query.after().orElseThrow();
-    return database.sql("""
+    return database.sql(
+        """
         SELECT id, title FROM documents
         WHERE (title, id) > (:title, :id) AND (CAST(:ids AS text[]) IS NULL OR id = ANY(:ids))
-        ORDER BY title, id LIMIT :limit""")
+        ORDER BY title, id LIMIT :limit
+        """)
         .param("title", after.title())
         .param("id", after.id())
         .param("ids", query.ids().map(ids -> ids.toArray(String[]::new)).orElse(null))

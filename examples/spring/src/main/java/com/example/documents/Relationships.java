@@ -55,8 +55,10 @@ class Relationships {
   void add(Ref resource, String relation, Ref subject) {
     // `wait` reports a refused addition only to a transaction that wrote the row, so a repeated request rewrites it.
     remove(resource, relation, subject);
-    database.sql("""
-        INSERT INTO portcullis.relationships (resource, relation, subject) VALUES (?, ?, ?) ON CONFLICT DO NOTHING""")
+    database.sql(
+        """
+        INSERT INTO portcullis.relationships (resource, relation, subject) VALUES (?, ?, ?) ON CONFLICT DO NOTHING
+        """)
         .params(resource.toString(), relation, subject.toString()).update();
   }
 

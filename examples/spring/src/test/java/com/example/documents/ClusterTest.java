@@ -63,7 +63,7 @@ class ClusterTest {
     application.getBean(JdbcClient.class)
         .sql("INSERT INTO documents SELECT 'hidden' || n, 'aa' FROM generate_series(1, 5000) AS n").update();
     List<String> ids = Stream.of("d", "b", "a", "b", "c").map(this::create).toList();
-    String plan = ids.get(0);
+    String plan = ids.getFirst();
     assertEquals(401, http.get().uri("/documents/{id}", plan).retrieve().toBodilessEntity().getStatusCode().value());
     assertEquals(401, read("", plan));
     assertEquals(400, call("alice", HttpMethod.GET, "/documents?size=0"));

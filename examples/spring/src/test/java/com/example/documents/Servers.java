@@ -3,8 +3,6 @@ package com.example.documents;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.File;
 import java.io.IOException;
 import java.net.InetAddress;
@@ -24,6 +22,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /** Runs PostgreSQL, a secured cluster of three nodes and {@code portcullis sync}. */
 final class Servers {
@@ -50,7 +50,7 @@ final class Servers {
     final String database = startPostgres();
     until(dev, () -> Files.exists(ready));
     nodes = JSON.readTree(ready.toFile()).get("nodes");
-    variables.put("PORTCULLIS_ENDPOINT", String.join(",", nodes.findValuesAsText("client")));
+    variables.put("PORTCULLIS_ENDPOINT", String.join(",", nodes.findValuesAsString("client")));
     variables.put("PORTCULLIS_CA_FILE", data.resolve("node-1/tls/ca.crt").toString());
     variables.put("PORTCULLIS_API_KEY_FILE", data.resolve("admin.key").toString());
     variables.put("PORTCULLIS_SYNC_DATABASE", "postgresql://postgres@" + database);

@@ -28,6 +28,6 @@ final class ClusterChannel extends Channel {
 
   @Override
   public String authority() {
-    return pool.endpoints.get(0).toString();
+    return pool.endpoints.getFirst().toString();
   }
 }

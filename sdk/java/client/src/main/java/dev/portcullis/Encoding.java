@@ -32,24 +32,23 @@ final class Encoding {
 
   /** Gson would serialize any object by reflection, and so send fields that nobody meant to. */
   private static JsonElement json(Object value) {
-    if (value == null) {
-      return JsonNull.INSTANCE;
-    } else if (value instanceof Boolean flag) {
-      return new JsonPrimitive(flag);
-    } else if (value instanceof Number number && Double.isFinite(number.doubleValue())) {
-      return new JsonPrimitive(number);
-    } else if (value instanceof CharSequence || value instanceof Instant || value instanceof UUID) {
-      return new JsonPrimitive(value.toString());
-    } else if (value instanceof Collection<?> items) {
-      JsonArray array = new JsonArray();
-      items.forEach(item -> array.add(json(item)));
-      return array;
-    } else if (value instanceof Map<?, ?> entries) {
-      JsonObject object = new JsonObject();
-      entries.forEach((key, item) -> object.add(key.toString(), json(item)));
-      return object;
-    }
-    throw new IllegalArgumentException("a caveat context cannot hold this " + value.getClass().getName()
-        + ": give a string, finite number, boolean, Instant, UUID, collection or map");
+    return switch (value) {
+      case null -> JsonNull.INSTANCE;
+      case Boolean flag -> new JsonPrimitive(flag);
+      case Number number when Double.isFinite(number.doubleValue()) -> new JsonPrimitive(number);
+      case CharSequence _, Instant _, UUID _ -> new JsonPrimitive(value.toString());
+      case Collection<?> items -> {
+        JsonArray array = new JsonArray();
+        items.forEach(item -> array.add(json(item)));
+        yield array;
+      }
+      case Map<?, ?> entries -> {
+        JsonObject object = new JsonObject();
+        entries.forEach((key, item) -> object.add(key.toString(), json(item)));
+        yield object;
+      }
+      default -> throw new IllegalArgumentException("a caveat context cannot hold this " + value.getClass().getName()
+          + ": give a string, finite number, boolean, Instant, UUID, collection or map");
+    };
   }
 }

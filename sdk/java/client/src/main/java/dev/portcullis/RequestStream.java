@@ -59,7 +59,7 @@ final class RequestStream<Q, R> extends ClientInterceptors.CheckedForwardingClie
   /** A stream cannot be repeated, so a call that can finds the node. This blocks for at most the client's timeout. */
   private static Node choose(Pool pool, Settings settings, CallOptions options) {
     if (pool.size() == 1) {
-      return pool.order().get(0);
+      return pool.order().getFirst();
     }
     var probe = new FailoverCall<>(pool, settings, CredentialsGrpc.getWhoAmIMethod(),
         CallOptions.DEFAULT.withCallCredentials(options.getCredentials()));
@@ -68,6 +68,6 @@ final class RequestStream<Q, R> extends ClientInterceptors.CheckedForwardingClie
     } catch (StatusRuntimeException expected) {
       // The stream reports its own error.
     }
-    return probe.responder().orElseGet(() -> pool.order().get(0));
+    return probe.responder().orElseGet(() -> pool.order().getFirst());
   }
 }

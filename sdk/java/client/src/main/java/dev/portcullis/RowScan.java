@@ -42,7 +42,7 @@ final class RowScan<R> {
   RowPage<R> run() {
     List<R> earlier = List.of();
     R after = request.after;
-    int limit = Math.min(Math.max(2 * (request.size + 1), BATCH_ROWS_MIN), BATCH_ROWS_MAX);
+    int limit = Math.clamp(2 * (request.size + 1), BATCH_ROWS_MIN, BATCH_ROWS_MAX);
     long scanned = 0;
     while (true) {
       List<R> fetched = fetch(after, limit);

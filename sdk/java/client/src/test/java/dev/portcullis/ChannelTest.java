@@ -42,7 +42,9 @@ class ChannelTest {
 
   @Test
   void allEndpointsAreUsed() throws IOException {
-    try (Recorder a = new Recorder(0); Recorder b = new Recorder(0); Recorder c = new Recorder(0);
+    try (Recorder a = new Recorder(0);
+        Recorder b = new Recorder(0);
+        Recorder c = new Recorder(0);
         Portcullis client = builder(a.endpoint, b.endpoint, c.endpoint).build()) {
       // Unlike a check, a write is never hedged.
       IntStream.range(0, 6).forEach(i -> client.revoke("grant"));
@@ -54,8 +56,9 @@ class ChannelTest {
   void pagesAreMarkedAndInterceptorsAddHeaders() throws IOException {
     Metadata trace = new Metadata();
     trace.put(Settings.header("traceparent"), "span");
-    try (Recorder node = new Recorder(0); Portcullis client =
-        builder(node.endpoint).interceptor(MetadataUtils.newAttachHeadersInterceptor(trace)).build()) {
+    try (Recorder node = new Recorder(0);
+        Portcullis client =
+            builder(node.endpoint).interceptor(MetadataUtils.newAttachHeadersInterceptor(trace)).build()) {
       client.permittedPage(RowPageRequest.<String>builder(ALICE, "view", "document")
           .fetch(query -> List.of("a")).idOf(row -> row).size(1).build());
       client.forTenant("other").checkBatch(List.of(Check.of(ALICE, "view", ALICE)));

@@ -61,7 +61,7 @@ class ClientTest {
     assertEquals(AccessRequest.State.STATE_DENIED, denied.getState());
 
     String id = alice.requestAccess(access).getId();
-    Approval stale = Approval.of(id, lena.requestsToReview().toList().get(0).getPermissionsDigest());
+    Approval stale = Approval.of(id, lena.requestsToReview().toList().getFirst().getPermissionsDigest());
     client.updateRole("support", List.of("document#view", "document#edit"));
     assertEquals("PERMISSIONS_CHANGED",
         assertThrows(PortcullisException.class, () -> lena.approveRequest(stale)).reason());

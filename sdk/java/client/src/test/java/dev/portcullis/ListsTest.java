@@ -23,7 +23,8 @@ import org.junit.jupiter.api.extension.ExtendWith;
 @ExtendWith(PortcullisExtension.class)
 @Timeout(120)
 class ListsTest {
-  static final String SCHEMA = """
+  static final String SCHEMA =
+      """
       caveat is_level(level int) { level >= 3 }
       definition user {}
       definition document {

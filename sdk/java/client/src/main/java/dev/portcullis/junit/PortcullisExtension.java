@@ -31,7 +31,7 @@ public final class PortcullisExtension implements ParameterResolver, AfterEachCa
   public Object resolveParameter(ParameterContext parameter, ExtensionContext context) {
     // A store also returns its parents' values, so the key must be that of this test.
     TestTenant tenant = context.getStore(NAMESPACE)
-        .getOrComputeIfAbsent(context.getUniqueId(), id -> TestNode.shared().newTenant(), TestTenant.class);
+        .computeIfAbsent(context.getUniqueId(), _ -> TestNode.shared().newTenant(), TestTenant.class);
     return parameter.getParameter().getType() == TestTenant.class ? tenant : tenant.client();
   }
 

@@ -18,8 +18,6 @@ import com.authzed.api.v1.SubjectReference;
 import com.authzed.api.v1.WriteRelationshipsRequest;
 import com.authzed.api.v1.WriteSchemaRequest;
 import com.authzed.grpcutil.BearerToken;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.openfga.sdk.api.client.OpenFgaClient;
 import dev.openfga.sdk.api.client.model.ClientCheckRequest;
 import dev.openfga.sdk.api.client.model.ClientListObjectsRequest;
@@ -39,22 +37,28 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /** Writes, checks, lists and revokes through SpiceDB's and OpenFGA's own Java clients. */
 @Timeout(120)
 class ClientsTest {
   private static final ObjectMapper JSON = new ObjectMapper();
-  private static final String SCHEMA = """
+  private static final String SCHEMA =
+      """
       definition user {}
       definition document {
         relation viewer: user
         permission view = viewer
-      }""";
-  private static final String MODEL = """
+      }
+      """;
+  private static final String MODEL =
+      """
       {"schema_version": "1.1", "type_definitions": [
         {"type": "user"},
         {"type": "document", "relations": {"viewer": {"this": {}}},
-         "metadata": {"relations": {"viewer": {"directly_related_user_types": [{"type": "user"}]}}}}]}""";
+         "metadata": {"relations": {"viewer": {"directly_related_user_types": [{"type": "user"}]}}}}]}
+      """;
 
   private static Process dev;
   private static JsonNode node;
@@ -84,7 +88,7 @@ class ClientsTest {
 
   @Test
   void spiceDb() {
-    var channel = Grpc.newChannelBuilder(node.get("client").asText(), InsecureChannelCredentials.create()).build();
+    var channel = Grpc.newChannelBuilder(node.get("client").asString(), InsecureChannelCredentials.create()).build();
     try {
       var key = new BearerToken("key");
       var schemas = SchemaServiceGrpc.newBlockingStub(channel).withCallCredentials(key);
@@ -113,7 +117,7 @@ class ClientsTest {
   @Test
   void openFga() throws Exception {
     var fga = new OpenFgaClient(new ClientConfiguration()
-        .apiUrl("http://" + node.get("http").asText())
+        .apiUrl("http://" + node.get("http").asString())
         .telemetryConfiguration(new TelemetryConfiguration(Map.of())));
     fga.setStoreId(fga.createStore(new CreateStoreRequest().name("java")).get().getId());
     fga.writeAuthorizationModel(JSON.readValue(MODEL, WriteAuthorizationModelRequest.class)).get();

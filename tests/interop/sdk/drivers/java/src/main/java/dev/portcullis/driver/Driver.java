@@ -153,8 +153,7 @@ public final class Driver {
       }, 0, LOAD_PAUSE_MS, TimeUnit.MILLISECONDS);
     }
     Thread.sleep(r.number("duration_ms"));
-    workers.shutdown();
-    workers.awaitTermination(Long.MAX_VALUE, TimeUnit.NANOSECONDS);
+    workers.close();
     return Map.of("allowed", allowed.get(), "denied", denied.get(), "errors", errors);
   }
 
