@@ -23,7 +23,13 @@ pub(crate) fn installed(name: &str, versions: &[u8], install: impl FnOnce(&Path)
 
 /// Whether [`installed`] would find these versions in the cache.
 pub(crate) fn is_installed(name: &str, versions: &[u8]) -> Result<bool> {
-    Ok(std::fs::read(cache::root()?.join(name).join("installed.txt")).is_ok_and(|installed| installed == versions))
+    let folder = cache::root()?.join(name);
+    let has_versions = std::fs::read(folder.join("installed.txt")).is_ok_and(|installed| installed == versions);
+    // An environment keeps the interpreter that created it, which may be too old for today's scripts.
+    let version = |program: &Path| toolchain::output(Command::new(program).arg("--version")).ok();
+    let has_other_python =
+        || folder.join("python").exists() && version(&python(&folder)) != version("python3".as_ref());
+    Ok(has_versions && !has_other_python())
 }
 
 /// Installs a tool from crates.io into the cache, and returns its binary. It is built without optimisation, because it runs briefly.

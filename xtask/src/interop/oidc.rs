@@ -41,6 +41,7 @@ fn with_keycloak(cargo: &Cargo, script: &str) -> Result<()> {
     let folder = installed("keycloak", KEYCLOAK_VERSION.as_bytes(), |folder| {
         let mut maven = Command::new("mvn");
         maven.args(["--quiet", "--batch-mode", "dependency:copy", "-DoutputDirectory=."]).current_dir(folder);
+        maven.arg("--ignore-transitive-repositories");
         maven.arg(format!("-Dartifact=org.keycloak:keycloak-quarkus-dist:{KEYCLOAK_VERSION}:tar.gz"));
         subprocess::finish(maven)?;
         let mut tar = Command::new("tar");
