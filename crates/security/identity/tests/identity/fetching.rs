@@ -263,15 +263,12 @@ fn keys_are_discovered_through_a_proxy_with_the_current_bearer_token() {
     let requests = thread::spawn(move || {
         bodies.map(|body| {
             let (mut stream, mut seen) = (proxy.accept().unwrap().0, Vec::new());
-            for reply in ["HTTP/1.1 200 OK\r\n\r\n".to_owned(), answer("200 OK", "", &body)] {
-                let start = seen.len();
-                while !seen[start..].ends_with(b"\r\n\r\n") {
-                    let mut byte = [0];
-                    stream.read_exact(&mut byte).unwrap();
-                    seen.push(byte[0]);
-                }
-                stream.write_all(reply.as_bytes()).unwrap();
+            while !seen.ends_with(b"\r\n\r\n") {
+                let mut byte = [0];
+                stream.read_exact(&mut byte).unwrap();
+                seen.push(byte[0]);
             }
+            stream.write_all(answer("200 OK", "", &body).as_bytes()).unwrap();
             String::from_utf8(seen).unwrap()
         })
     });
@@ -298,8 +295,7 @@ fn keys_are_discovered_through_a_proxy_with_the_current_bearer_token() {
         (1, "document", Some("second")),
     ];
     for (request, (port, path, token)) in requests.join().unwrap().iter().zip(expected) {
-        assert!(request.starts_with(&format!("CONNECT localhost:{port} ")), "{request}");
-        assert!(request.contains(&format!("GET /{path} ")), "{request}");
+        assert!(request.starts_with(&format!("GET http://localhost:{port}/{path} ")), "{request}");
         assert_eq!(request.split_once("Bearer ").and_then(|(_, rest)| rest.lines().next()), token, "{request}");
     }
 }
