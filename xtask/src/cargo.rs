@@ -90,7 +90,8 @@ impl Cargo {
         let mut command = self.workspace_command("build");
         // Cargo adds the features of dev-dependencies only if it is asked for tests, benchmarks or examples, and without them
         // it would compile most crates again. The workspace has no example targets, so this selects nothing more.
-        command.args(targets).arg("--examples");
+        // Without `portcullis`, it would give a dependency of macros another profile, with the same result.
+        command.args(targets).args(["--examples", "--bin", "portcullis"]);
         subprocess::finish(command)
     }
 
