@@ -56,7 +56,8 @@ async function auditor(t) {
   await dana.getByLabel('Resource').fill('document:budget');
   await dana.getByLabel('From (Asia/Tokyo)').fill('last Tuesday');
   await follow(dana, button(dana, 'Show'));
-  const ivan = dana.locator('.timeline details', { hasText: 'user:ivan' });
+  const ivan = dana.locator('.timeline > details', { hasText: 'user:ivan' });
+  await ivan.getByText('Evaluation steps').first().click();
   assert.match(await ivan.innerText(), /(GMT\+9|JST).*approved by user:bob.*folder:finance is the parent of document:budget/s);
   await t.inspect(dana, 'job-auditor');
   assert.match((await download(dana, link(dana, 'Download CSV'))).text, /^user:ivan,view,document:budget,.*,user:bob,/m);

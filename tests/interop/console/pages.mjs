@@ -71,6 +71,7 @@ async function schema(t, page) {
   await button(page, 'Review changes').click();
   await button(page, 'Write schema').waitFor();
   await t.inspect(page, 'schema-review');
+  await page.getByLabel('I have read the warnings about access').check();
   await button(page, 'Write schema').click();
   await shows(page, 'Wrote the schema');
   assert.match(await t.cli('schema', 'read'), /permission share = owner/);
