@@ -235,9 +235,9 @@ impl<'n> Writes<'n> {
         if !self.node.is_root() && proposal.command().belongs_to_root(tenant) {
             return self.node.shards().write_at_root(write_request, in_force, deadline).await;
         }
-        let waits_for_shards = self.node.is_root()
-            && (*ack, in_force) == (Ack::Everywhere, InForce::InAllShards)
-            && proposal.command().waits_for_shards(tenant);
+        let concerns_shards =
+            self.node.is_root() && in_force == InForce::InAllShards && proposal.command().waits_for_shards(tenant);
+        let waits_for_shards = concerns_shards && *ack == Ack::Everywhere;
         // The leader checks this too, but an older leader could not decode the request.
         if let (Some(_), Some(version)) = (self.node.cluster(), self.node.active_version()) {
             write_request.check_ids(version).map_err(|error| WriteError::Failed(error.to_string()))?;
@@ -259,9 +259,12 @@ impl<'n> Writes<'n> {
         loop {
             let begun = Instant::now();
             match self.attempt(&write_request, deadline).await {
-                Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
+                Attempt::Done(Proposed { reply: Reply { revision, result }, mut acked }) => {
                     if waits_for_shards {
                         self.confirm(&write_request, revision, result.as_ref().err(), deadline).await?;
+                    } else if concerns_shards && self.node.process.is_sharded() {
+                        // It may be visible in the whole root, but the other shards may not have copied it.
+                        acked = Acked::Quorum;
                     }
                     if let Err(Refusal::TenantMissing(_) | Refusal::Shard(shard::Refusal::Moving(_))) = &result
                         && self.node.process.is_sharded()
