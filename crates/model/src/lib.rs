@@ -8,6 +8,7 @@
 
 pub mod limit;
 pub mod parse;
+pub mod unicode;
 
 mod access_request;
 mod access_review;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::schema::Kind;
-use crate::value::{check_size, depth, invalid, is_primary};
+use crate::value::{check_size, depth, invalid, is_primary, lower_case};
 use crate::{Error, ErrorType, Object, items};
 
 /// The maximum length of an indexed value, in bytes.
@@ -41,7 +41,7 @@ impl Document {
 
     /// Returns the email addresses in lower case.
     pub fn emails(&self) -> BTreeSet<String> {
-        self.email_values().map(str::to_lowercase).collect()
+        self.email_values().map(lower_case).collect()
     }
 
     /// Returns the primary email address, or else the first.

@@ -160,9 +160,9 @@ impl Node {
             Self::Within(path, node) if path.is(&["emails"]) => node.keys(kind, true),
             Self::Compare(path, Operator::Equal, Value::String(text)) => {
                 let key = if path.is(if in_emails { &["value"] } else { &["emails", "value"] }) {
-                    Key::Email(text.to_lowercase())
+                    Key::Email(value::lower_case(text))
                 } else if path.is(&[kind.name_attribute()]) {
-                    Key::Name(text.to_lowercase())
+                    Key::Name(value::lower_case(text))
                 } else if path.is(&["externalId"]) {
                     Key::ExternalId(text.clone())
                 } else {
@@ -187,7 +187,7 @@ impl Operator {
             (Value::String(value), Value::String(operand)) => {
                 let is_exact = segment.attribute.is_some_and(|attribute| attribute.is_case_exact);
                 let [value, operand] =
-                    [value, operand].map(|text| if is_exact { text.clone() } else { text.to_lowercase() });
+                    [value, operand].map(|text| if is_exact { text.clone() } else { value::lower_case(text) });
                 match self {
                     Self::Contains => return value.contains(&operand),
                     Self::StartsWith => return value.starts_with(&operand),

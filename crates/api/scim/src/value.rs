@@ -21,6 +21,11 @@ pub(crate) fn depth(value: &Value) -> usize {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "the node that takes a request converts it, and `apply` does not")]
+pub(crate) fn lower_case(text: &str) -> String {
+    text.to_lowercase()
+}
+
 pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
     if bytes > DOCUMENT_BYTES_MAX {
         return Err(invalid(format!("the attributes exceed the limit of {DOCUMENT_BYTES_MAX} bytes: send fewer")));

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use portcullis_model::unicode;
+
 use crate::error::{Error, PatternProblem};
 
 /// A compile error in an expression. Correct the expression and compile it again.
@@ -25,7 +27,7 @@ pub enum ProblemKind {
     /// The expression is deeper than `limit::NESTING_MAX`.
     #[error("the expression is nested more than {max} levels deep: simplify it, or split the caveat")]
     NestedTooDeep { max: usize },
-    #[error("unexpected character `{}`: remove it", .found.escape_debug())]
+    #[error("unexpected character `{}`: remove it", unicode::escape(*.found))]
     UnexpectedCharacter { found: char },
     #[error("unterminated string: add the closing quote")]
     UnterminatedText,

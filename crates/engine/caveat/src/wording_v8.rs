@@ -5,6 +5,8 @@
 //!
 //! INVARIANT: no text in this file changes. The recorded logs in `tests/releases` are replayed to check it.
 
+use portcullis_model::unicode;
+
 use crate::error::{Error, PatternProblem};
 use crate::problem::ProblemKind;
 
@@ -18,7 +20,7 @@ pub(crate) fn problem(kind: &ProblemKind) -> String {
             format!("the expression is nested more than {max} levels deep: simplify it, or split the caveat")
         }
         ProblemKind::UnexpectedCharacter { found } => {
-            format!("`{}` means nothing here: remove it", found.escape_debug())
+            format!("`{}` means nothing here: remove it", unicode::escape(*found))
         }
         ProblemKind::UnterminatedText => "this text does not end: close it by the quote that it began with".to_owned(),
         ProblemKind::BadEscape { escape } => {

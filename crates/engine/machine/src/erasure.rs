@@ -14,7 +14,7 @@ pub(crate) mod v9;
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{Context, Object, ObjectKey, TypeName, Value};
+use portcullis_model::{Context, Object, ObjectKey, TypeName, Value, unicode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -103,7 +103,7 @@ impl Erasure {
         text.match_indices(name).any(|(at, _)| {
             let after = &text[at + name.len()..];
             let after = after.strip_prefix(['.', ':', '-', '_', '@', '|', '=', '+', '%']).unwrap_or(after);
-            !text[..at].ends_with(|last: char| last.is_alphanumeric() || last == '_')
+            !text[..at].ends_with(|last: char| unicode::is_alphanumeric(last) || last == '_')
                 && !after.starts_with(|next: char| next.is_ascii_alphanumeric())
         })
     }
@@ -111,7 +111,7 @@ impl Erasure {
     /// Keys are joined with any punctuation, as when an import appends the number of a batch.
     fn is_in_key(&self, key: &str) -> bool {
         let name = self.texts.0.as_str();
-        key.match_indices(name).any(|(at, _)| !key[at + name.len()..].starts_with(char::is_alphanumeric))
+        key.match_indices(name).any(|(at, _)| !key[at + name.len()..].starts_with(unicode::is_alphanumeric))
     }
 
     fn is_in_value(&self, value: &Value) -> bool {
@@ -278,6 +278,13 @@ mod tests {
         assert_eq!(["user:al.smith", "user:al-x", "user:al@example.com", "superuser:al"].map(is_mentioned), [false; 4]);
         let claims: Context = r#"{"note":["left:\nuser:al"]}"#.parse().unwrap();
         assert!(erasure("user:al").is_in_value(&Value::Map(claims.fields().clone())));
+    }
+
+    #[test]
+    fn a_letter_that_is_newer_than_unicode_17_ends_a_name() {
+        let erasure = erasure("user:al");
+        assert!(erasure.is_mentioned("\u{558}user:al") && erasure.is_in_key("user:al\u{558}"));
+        assert!(!erasure.is_mentioned("éuser:al") && !erasure.is_in_key("user:alé"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use portcullis_caveat::Edition;
-use portcullis_model::NameError;
+use portcullis_model::{NameError, unicode};
 
 use crate::excerpt::Excerpt;
 use crate::{limit, phrases_v8, wording_v8};
@@ -38,7 +38,7 @@ pub enum ProblemKind {
     /// The text is longer than `limit::TEXT_BYTES_MAX` and was not parsed.
     #[error("the schema is {length} bytes long: the maximum is {max}")]
     TextTooLong { length: usize, max: usize },
-    #[error("unexpected character `{}`: remove it", .found.escape_debug())]
+    #[error("unexpected character `{}`: remove it", unicode::escape(*.found))]
     UnexpectedCharacter { found: char },
     #[error("unterminated comment: close it with `*/`")]
     UnterminatedComment,

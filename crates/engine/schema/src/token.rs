@@ -1,5 +1,7 @@
 //! The lexer.
 
+use portcullis_model::unicode;
+
 use crate::excerpt::Diagnostics;
 use crate::location::Location;
 use crate::problem::ProblemKind;
@@ -146,8 +148,8 @@ impl<'t> Tokens<'t> {
 
 /// Accepts any Unicode letter, so that a non-ASCII one is reported as an invalid name and not as an unexpected
 /// character.
-fn is_letter(letter: char) -> bool {
-    letter == '_' || letter.is_alphanumeric()
+pub(crate) fn is_letter(letter: char) -> bool {
+    letter == '_' || unicode::is_alphanumeric(letter)
 }
 
 /// Returns the length of a single-line string literal.

@@ -6,7 +6,7 @@
 //! INVARIANT: no text in this file changes. The recorded logs in `tests/releases` are replayed to check it.
 
 use portcullis_caveat::Edition;
-use portcullis_model::NameError;
+use portcullis_model::{NameError, unicode};
 
 use crate::problem::{ProblemKind, Problems};
 
@@ -27,7 +27,7 @@ fn problem(kind: &ProblemKind) -> String {
     match kind {
         ProblemKind::TextTooLong { length, max } => format!("the schema is {length} bytes long: the most is {max}"),
         ProblemKind::UnexpectedCharacter { found } => {
-            format!("`{}` means nothing here: remove it", found.escape_debug())
+            format!("`{}` means nothing here: remove it", unicode::escape(*found))
         }
         ProblemKind::UnterminatedComment => "this comment does not end: close it by `*/`".to_owned(),
         ProblemKind::Unexpected { found, expected } => format!("found {found}, expected {expected}"),

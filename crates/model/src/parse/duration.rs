@@ -25,7 +25,7 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
         Some(designators) => from_iso_8601(&designators.to_ascii_uppercase()).ok_or_else(malformed)?,
         None => trimmed.to_owned(),
     };
-    if spelled.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+    if spelled.split(|letter: char| !is_unit_letter(letter)).any(|unit| unit == "M") {
         return Err(DurationError::MinutesOrMonths(text.to_owned()));
     }
     let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
@@ -45,12 +45,17 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
 pub(crate) fn plain_duration(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut seconds = 0_u64;
-    while let Some(unit) = rest.find(char::is_alphabetic) {
-        let end = rest[unit..].find(|letter: char| !letter.is_alphabetic()).map_or(rest.len(), |length| unit + length);
+    while let Some(unit) = rest.find(is_unit_letter) {
+        let end = rest[unit..].find(|letter: char| !is_unit_letter(letter)).map_or(rest.len(), |length| unit + length);
         seconds = seconds.checked_add(humantime::parse_duration(&rest[..end]).ok()?.as_secs())?.checked_add(1)?;
         rest = &rest[end..];
     }
     humantime::parse_duration(text).ok()
+}
+
+/// Returns whether `humantime` reads a character as part of a unit.
+fn is_unit_letter(letter: char) -> bool {
+    letter.is_ascii_alphabetic() || letter == 'µ'
 }
 
 /// Rewrites what follows the `P` as numbers with units. `M` before the `T` stays, because `P30M` is a common slip for `PT30M`.

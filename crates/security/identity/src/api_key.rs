@@ -261,7 +261,7 @@ mod tests {
             (&good[..69], "the API key has 69 characters"),
             (&format!("{good} "), "the API key has 71 characters"),
             (&good.replacen("pcl_a", "pcl_A", 1), "the id of the API key is malformed"),
-            (&good.to_lowercase(), "the API key `aes"),
+            (&good.to_ascii_lowercase(), "the API key `aes"),
             (&other, "the API key `aes"),
         ] {
             let refused = ApiKey::parse(text).unwrap_err().to_string();

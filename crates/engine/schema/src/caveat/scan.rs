@@ -1,5 +1,7 @@
 //! Scans CEL, without parsing it, to find where a caveat body ends.
 
+use crate::token::is_letter;
+
 /// A lexical fragment of CEL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fragment {
@@ -61,10 +63,6 @@ impl Iterator for Fragments<'_> {
         self.at += length;
         Some((start, fragment))
     }
-}
-
-fn is_letter(letter: char) -> bool {
-    letter == '_' || letter.is_alphanumeric()
 }
 
 /// Returns the length of a string literal. An unterminated one runs to the end of the line or, if triple-quoted, of the
