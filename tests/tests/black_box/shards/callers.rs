@@ -48,6 +48,20 @@ async fn no_node_accepts_a_caller_once_its_revocation_has_returned() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_quorum_write_of_a_right_does_not_claim_to_have_reached_the_shards() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    sharded.cluster.kill(HOST)?;
+    // The root has one member, so most of these are visible there before they are answered.
+    for number in 0..20 {
+        let options = Some(v1::WriteOptions { ack: v1::Ack::Quorum.into(), ..<_>::default() });
+        let grant = v1::CreateGrantRequest { options, ..right(&format!("service:{number}"), "reader", "acme") };
+        let position = sharded.cluster.client(ROOT).create_grant(grant).await?.position.unwrap_or_default();
+        assert_eq!(position.acked(), v1::Ack::Quorum);
+    }
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_shard_works_without_the_root_and_across_its_own_restart() -> anyhow::Result<()> {
     let mut sharded = Sharded::start(3, 0, &[]).await?;
     let leaked = sharded.holder("service:web", "reader").await?;
