@@ -6,6 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use nix::sys::signal::{self, Signal};
+use nix::unistd::Pid;
 use portcullis_client::{Client, Credential, Options, Trust, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::schedule::{self, Reservation};
@@ -79,6 +81,12 @@ impl Fleet {
         Ok(())
     }
 
+    /// Asks a node to stop, and does not wait for it.
+    pub(crate) fn terminate(&self, name: char) -> anyhow::Result<()> {
+        let process = self.processes.get(&name).context("the node is not running")?;
+        Ok(signal::kill(Pid::from_raw(process.id().try_into()?), Signal::SIGTERM)?)
+    }
+
     /// Kills a node and deletes its data folder.
     pub(crate) fn wipe(&mut self, name: char) -> anyhow::Result<()> {
         self.kill(name)?;
@@ -113,6 +121,15 @@ impl Fleet {
     pub(crate) async fn until_done(&self, host: u8, line: &str) -> anyhow::Result<()> {
         let done = wait::until_true(line, WAIT_TIMEOUT, async || Ok(self.run(host, line).await?.status == Some(0)));
         done.await.with_context(|| self.logs())
+    }
+
+    /// Repeats `cluster init` until it has taken effect. An attempt that timed out may have been applied.
+    pub(crate) async fn until_initialised(&self, host: u8) -> anyhow::Result<()> {
+        let initialised = wait::until_true("the cluster to be initialised", WAIT_TIMEOUT, async || {
+            let ran = self.run(host, "cluster init").await?;
+            Ok(ran.status == Some(0) || ran.stderr.contains("already initialised"))
+        });
+        initialised.await.with_context(|| self.logs())
     }
 
     /// Waits for a text in the log of a node's latest start.

@@ -13,7 +13,7 @@ fn name(id: u64) -> char {
 async fn a_single_node_the_leader_and_all_nodes_at_once_move() -> anyhow::Result<()> {
     let mut fleet = Fleet::new().await?;
     fleet.start('a', 9, "--node-id 1")?;
-    fleet.until_done(9, "cluster init").await?;
+    fleet.until_initialised(9).await?;
     fleet.until_voters(&[9]).await?;
     fleet.start('a', 1, "--node-id 1")?;
     fleet.until_voters(&[1]).await?;

@@ -18,6 +18,7 @@ use crate::scim::Provider;
 use crate::shared_signals::{ISSUER, key_set, signed};
 use crate::shell::run_in;
 
+mod archive;
 mod bans;
 mod every_method;
 mod isolation;
@@ -62,7 +63,7 @@ enum Layout {
 impl Fixture {
     /// Returns `None` for a binary without failpoints.
     async fn start(layout: Layout, tenant: &'static str) -> Result<Option<Self>> {
-        if !run_in(&[], &["version"]).await?.done().contains("test build") {
+        if !has_failpoints().await? {
             return Ok(None);
         }
         let folder = tempfile::tempdir()?;
@@ -248,6 +249,10 @@ impl Fixture {
         assert_eq!(self.decisions("stays").await?, [v1::Decision::Allow; 3]);
         self.cluster.finish()
     }
+}
+
+async fn has_failpoints() -> Result<bool> {
+    Ok(run_in(&[], &["version"]).await?.done().contains("test build"))
 }
 
 async fn removals_return(layout: Layout) -> Result<()> {

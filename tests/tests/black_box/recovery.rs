@@ -26,7 +26,7 @@ pub(crate) async fn must(fleet: &Fleet, host: u8, line: &str) -> anyhow::Result<
 /// Starts node `a` as a cluster in which each of the users has a grant with its name.
 pub(crate) async fn found(fleet: &mut Fleet, flags: &str, users: &[&str]) -> anyhow::Result<()> {
     fleet.start('a', 1, flags)?;
-    fleet.until_done(1, "cluster init").await?;
+    fleet.until_initialised(1).await?;
     grant(fleet, users).await
 }
 

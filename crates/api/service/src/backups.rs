@@ -17,7 +17,7 @@ use portcullis_backup::archive::Archive;
 use portcullis_backup::{Depth, Recipients, Store, StoreError, Totals, WriteError, catalog};
 use portcullis_machine::since;
 use portcullis_model::{Revision, Timestamp};
-use portcullis_node::{Alarm, Node, ShardIdentity, ViewError};
+use portcullis_node::{Alarm, Freshness, Node, ShardIdentity, ViewError};
 use portcullis_wire::{self as wire, v1};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -35,6 +35,10 @@ const STREAMS_MAX: usize = 2;
 const OVERDUE_AFTER: Duration = Duration::from_mins(1);
 /// The lag of the change archive above which the status reports a problem.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
+/// The least lag of an archive that may lack a change. Zero means that it is complete.
+const ARCHIVE_LAG_MIN: Duration = Duration::from_millis(1);
+/// How long the status waits for this node to apply the acknowledged writes. It must also answer without a majority.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node's backup settings. Clones share the limits on streams of backups and tenant exports.
 #[derive(Clone, Debug)]
@@ -275,19 +279,18 @@ async fn archive_progress(
     let head = in_background(move || archive.head())?;
     let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };
     let head = head?.unwrap_or_default().revision;
-    let visible = node.visible();
-    let mut after = head;
-    while after < visible {
-        // A batch may be empty although more changes follow.
-        let (waiting, reached) = node.watches().changes(after).await?;
-        if let Some(first) = waiting.front() {
-            // Only an archive that is complete has no lag.
-            let lag_ms = u64::try_from(node.wall().reading.0 - first.at.0).unwrap_or_default().max(1);
-            return Ok(Some((head, Duration::from_millis(lag_ms))));
+    // A follower may not have received the latest writes yet.
+    let patience = deadline.min(tokio::time::Instant::now() + CATCH_UP_TIMEOUT);
+    let is_caught_up = node.reads().source(Freshness::Linearizable, patience).await.is_ok();
+    let lag = match node.history().first_change_after(head).await? {
+        Some(at) => {
+            let lag_ms = u64::try_from(node.wall().reading.0 - at.0).unwrap_or_default();
+            Duration::from_millis(lag_ms).max(ARCHIVE_LAG_MIN)
         }
-        after = reached;
-    }
-    Ok(Some((head, Duration::ZERO)))
+        None if is_caught_up => Duration::ZERO,
+        None => ARCHIVE_LAG_MIN,
+    };
+    Ok(Some((head, lag)))
 }
 
 fn describe(cluster_id: String, revision: u64, created_at: Timestamp) -> v1::Backup {

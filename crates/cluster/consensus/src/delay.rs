@@ -10,12 +10,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_lease::Fault;
 use portcullis_machine::{Extent, Touch, WriteSet};
-use portcullis_model::TenantId;
+use portcullis_model::{TenantId, Timestamp};
 use tokio::time::Instant;
 
 use crate::error::ReadError;
 use crate::group::Group;
 use crate::leases::{Pending, ReadWatermark};
+use crate::snapshot::spawn_blocking;
+use crate::state_machine::envelope;
 
 /// An entry that has been in `apply` for this long delays the others.
 pub(crate) const SLOW: Duration = Duration::from_millis(10);
@@ -132,6 +134,14 @@ impl Group {
         (view.mark().base + 1..=view.mark().visible.min(self.leases.committed_index()))
             .take_while(|index| view.entry(*index).is_some_and(|entry| !is_barrier(entry)))
             .last()
+    }
+
+    /// Returns the leader's time in the first command that is committed and not yet published. Its write may have been acknowledged.
+    pub async fn oldest_unapplied(&self) -> Option<Timestamp> {
+        let view = self.newest();
+        let command = (view.mark().base + 1..=self.leases.committed_index())
+            .find_map(|index| view.entry(index).and_then(Pending::command))?;
+        spawn_blocking(move || Some(Timestamp(envelope(&command).ok()?.stamp.reading_ms))).await?
     }
 
     /// Waits until an entry is delayed. It must run beside a wait for the entry's publication.

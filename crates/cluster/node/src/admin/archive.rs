@@ -22,14 +22,21 @@ impl History<'_> {
         blocking(move || Ok(reader.segment(cluster, after.max(reader.pruned()?), SEGMENT)?)).await
     }
 
-    /// Returns the time of the oldest visible change that the archive is not known to have.
+    /// Returns the time of the oldest change that the archive is not known to have.
     pub async fn oldest_unarchived(self) -> Result<Option<Timestamp>, ViewError> {
-        let reader = self.node.reader.clone();
+        self.first_change_after(self.archived().unwrap_or_default()).await
+    }
+
+    /// Returns the time of the first change after a revision. That includes a write that this node has not applied yet, because one
+    /// behind another tenant's long command is acknowledged earlier.
+    pub async fn first_change_after(self, revision: Revision) -> Result<Option<Timestamp>, ViewError> {
+        // In this order, an entry that is applied meanwhile is not missed.
+        let unapplied = self.node.group.oldest_unapplied().await;
         let visible = self.node.visible();
+        let reader = self.node.reader.clone();
         blocking(move || {
-            let after = reader.archived()?.unwrap_or_default().max(reader.pruned()?);
-            let first = reader.changes(after, visible, ReadLimits { records: 1, bytes: 0 })?;
-            Ok(first.records.first().map(|record| record.change.at))
+            let first = reader.changes(revision.max(reader.pruned()?), visible, ReadLimits { records: 1, bytes: 0 })?;
+            Ok(first.records.first().map(|record| record.change.at).or(unapplied))
         })
         .await
     }
