@@ -2,8 +2,6 @@
 //!
 //! They were produced by calling the named function of Rust 1.95 on every character.
 
-#![expect(clippy::unreadable_literal, reason = "code points are written without separators")]
-
 /// The characters that `char::is_alphanumeric` accepts.
 pub(super) const ALPHANUMERIC: &[u32] = &[
     0x30, 0x3A, 0x41, 0x5B, 0x61, 0x7B, 0xAA, 0xAB, 0xB2, 0xB4, 0xB5, 0xB6, 0xB9, 0xBB, 0xBC, 0xBF, 0xC0, 0xD7, 0xD8,
