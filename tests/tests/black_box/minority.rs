@@ -122,7 +122,8 @@ async fn assert_cut_off(client: &Client) -> anyhow::Result<()> {
             assert_eq!(answer.decision(), v1::Decision::Allow);
             Ok(false)
         }
-        Err(_) => Ok(true),
+        // On a busy machine, the client may give up while the lease still holds.
+        Err(error) => Ok(error.reason() == "NOT_FRESH"),
     })
     .await?;
     for _ in 0..QUESTIONS {
