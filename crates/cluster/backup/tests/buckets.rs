@@ -149,11 +149,24 @@ fn the_credentials_file_is_read_for_each_request() {
 
 #[test]
 fn a_proxy_is_used() {
-    let Some(mock) = Mock::start(&[S3, KEYS, "HTTPS_PROXY=http://MOCK"]) else { return };
+    let Some(mock) = Mock::start(&[S3, KEYS, "HTTPS_PROXY=http://a:b%40c@MOCK NO_PROXY=127.1."]) else { return };
     Store::open("s3://bucket").unwrap().put("a", b"").unwrap();
-    // Only a request to a proxy has a whole URL.
-    let path = mock.state().seen[0].path.clone();
-    assert!(path.starts_with("http://") && path.ends_with("/bucket/a"), "{path}");
+    let request = &mock.state().seen[0];
+    assert_eq!((&*request.method, &*request.headers["proxy-authorization"]), ("CONNECT", "Basic YTpiQGM="));
+}
+
+#[test]
+fn a_prefix_of_the_address_bypasses_the_proxy() {
+    let Some(mock) = Mock::start(&[S3, KEYS, "HTTPS_PROXY=http://MOCK no_proxy=other,127.0."]) else { return };
+    Store::open("s3://bucket").unwrap().put("a", b"").unwrap();
+    assert_eq!(mock.state().seen[0].path, "/bucket/a");
+}
+
+#[test]
+fn a_socks_proxy_is_not_used() {
+    let Some(mock) = Mock::start(&[S3, KEYS, "ALL_PROXY=socks5://MOCK"]) else { return };
+    Store::open("s3://bucket").unwrap().put("a", b"").unwrap();
+    assert_eq!(mock.state().seen[0].path, "/bucket/a");
 }
 
 #[test]
@@ -342,6 +355,11 @@ impl Mock {
         let mut input = BufReader::new(stream);
         let lines: Vec<_> = input.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
         let request = Request::parse(&lines);
+        if request.method == "CONNECT" {
+            self.state().seen.push(request);
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+            return self.serve(stream);
+        }
         let mut body = vec![0; request.headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
         input.read_exact(&mut body).unwrap();
         let mut state = self.state();
