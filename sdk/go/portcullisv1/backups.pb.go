@@ -306,7 +306,7 @@ type GetBackupStatusResponse struct {
 	Problems []string `protobuf:"bytes,6,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The revision up to which changes are archived; 0 without an archive.
 	ArchivedRevision uint64 `protobuf:"varint,7,opt,name=archived_revision,json=archivedRevision,proto3" json:"archived_revision,omitempty"`
-	// The age of the oldest change that is not archived. Unset if changes are not archived, or the archive cannot be read.
+	// The age of the oldest change that is not archived. Unset if changes are not archived, or `problems` says why it is unknown.
 	ArchiveLag    *durationpb.Duration `protobuf:"bytes,8,opt,name=archive_lag,json=archiveLag,proto3" json:"archive_lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,6 +4,7 @@ mod losses;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
@@ -76,6 +77,30 @@ async fn damage_is_refused(archive: &Path, source: &str, target: &Path) -> anyho
     offline(&format!("{restore} --to 99999")).await?.assert_refused(&["after the archive"]);
     offline(&format!("{restore} --archive {}", archive.display())).await?.assert_refused(&["does not exist"]);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_does_not_know_the_lag() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let backups = folder.path().display().to_string();
+    let mut cluster = Cluster::start_with(2, &["--backup-to", &backups, "--archive-changes"]).await?;
+    let client = cluster.node(2).client_within(Duration::from_secs(4))?;
+    let status = async || client.get_backup_status(<_>::default()).await.ok();
+    let is_complete =
+        async || Ok(status().await.is_some_and(|it| it.problems.is_empty() && it.archive_lag == Some(<_>::default())));
+    wait::until_true("a complete archive", WAIT_TIMEOUT, is_complete).await?;
+
+    // Node 2 cannot tell this from a partition behind which revocations go on.
+    cluster.kill(1)?;
+    let unknown = wait::until("the lease to end", WAIT_TIMEOUT, async || {
+        Ok(status().await.filter(|status| status.archive_lag != Some(<_>::default())))
+    })
+    .await?;
+    assert_eq!(unknown.archive_lag, None);
+    assert!(unknown.problems.iter().any(|it| it.contains("lag of the change archive is unknown")), "{unknown:?}");
+    cluster.restart(1).await?;
+    wait::until_true("a complete archive again", WAIT_TIMEOUT, is_complete).await?;
+    cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,10 +35,10 @@ const STREAMS_MAX: usize = 2;
 const OVERDUE_AFTER: Duration = Duration::from_mins(1);
 /// The lag of the change archive above which the status reports a problem.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
-/// The least lag of an archive that may lack a change. Zero means that it is complete.
+/// The least lag of an archive that lacks a change. Zero means that it is complete.
 const ARCHIVE_LAG_MIN: Duration = Duration::from_millis(1);
-/// How long the status waits for this node to apply the acknowledged writes. It must also answer without a majority.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the status waits for this node to apply the acknowledged writes. That outlasts an election.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node's backup settings. Clones share the limits on streams of backups and tenant exports.
 #[derive(Clone, Debug)]
@@ -248,6 +248,8 @@ impl Service {
 enum ArchiveError {
     #[error("`{location}` was not read in time")]
     Timeout { location: String },
+    #[error("the lag of the change archive is unknown, because this node may lack the latest writes: ask another node")]
+    Unconfirmed,
     #[error(transparent)]
     Spawn(#[from] Error),
     #[error(transparent)]
@@ -279,16 +281,22 @@ async fn archive_progress(
     let head = in_background(move || archive.head())?;
     let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };
     let head = head?.unwrap_or_default().revision;
-    // A follower may not have received the latest writes yet.
-    let patience = deadline.min(tokio::time::Instant::now() + CATCH_UP_TIMEOUT);
-    let is_caught_up = node.reads().source(Freshness::Linearizable, patience).await.is_ok();
-    let lag = match node.history().first_change_after(head).await? {
+    let mut oldest = node.history().first_change_after(head).await?;
+    let mut is_caught_up = false;
+    if oldest.is_none() {
+        // A follower may not have received the latest writes yet. Without a majority, the status must still answer in time.
+        let now = tokio::time::Instant::now();
+        let patience = CATCH_UP_TIMEOUT.min(deadline.duration_since(now) / 2);
+        is_caught_up = node.reads().source(Freshness::Linearizable, now + patience).await.is_ok();
+        oldest = node.history().first_change_after(head).await?;
+    }
+    let lag = match oldest {
         Some(at) => {
             let lag_ms = u64::try_from(node.wall().reading.0 - at.0).unwrap_or_default();
             Duration::from_millis(lag_ms).max(ARCHIVE_LAG_MIN)
         }
         None if is_caught_up => Duration::ZERO,
-        None => ARCHIVE_LAG_MIN,
+        None => return Err(ArchiveError::Unconfirmed),
     };
     Ok(Some((head, lag)))
 }
