@@ -1,6 +1,7 @@
 //! Keeps the replicas of a process in line with the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -158,7 +159,7 @@ pub(crate) fn folder(data_dir: &Path, group: GroupId) -> PathBuf {
 /// Returns the shards other than the root that have a folder.
 fn stored_shards(data_dir: &Path) -> std::io::Result<BTreeSet<GroupId>> {
     let entries = match std::fs::read_dir(data_dir.join(FOLDER)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
         entries => entries?,
     };
     let mut shards = BTreeSet::new();
@@ -443,7 +444,15 @@ async fn delete(root: &Node, shard: GroupId) {
         return;
     }
     let shard = root.process.directory().name_of(shard).to_owned();
-    match tokio::fs::remove_dir_all(&folder).await {
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
+    let mut removed = tokio::fs::remove_dir_all(&folder).await;
+    // A database that is still open may add a file meanwhile, and a node that is removed from the cluster gets no later attempt.
+    while removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::DirectoryNotEmpty) && Instant::now() < deadline
+    {
+        tokio::time::sleep(CLOSE_POLL).await;
+        removed = tokio::fs::remove_dir_all(&folder).await;
+    }
+    match removed {
         Ok(()) => tracing::info!(shard, "deleted the data of a shard that this node has left"),
         Err(error) => tracing::warn!(%error, shard, "cannot delete the data of a shard yet"),
     }
