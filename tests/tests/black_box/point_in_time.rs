@@ -97,6 +97,7 @@ async fn a_node_that_is_cut_off_does_not_know_the_lag() -> anyhow::Result<()> {
     })
     .await?;
     assert_eq!(unknown.archive_lag, None);
+    assert!(unknown.archived_revision > 0, "{unknown:?}");
     assert!(unknown.problems.iter().any(|it| it.contains("lag of the change archive is unknown")), "{unknown:?}");
     cluster.restart(1).await?;
     wait::until_true("a complete archive again", WAIT_TIMEOUT, is_complete).await?;

@@ -39,6 +39,8 @@ const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
 const ARCHIVE_LAG_MIN: Duration = Duration::from_millis(1);
 /// How long the status waits for this node to apply the acknowledged writes. That outlasts an election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const LAG_UNKNOWN: &str =
+    "the lag of the change archive is unknown, because this node may lack the latest writes: ask another node";
 
 /// A node's backup settings. Clones share the limits on streams of backups and tenant exports.
 #[derive(Clone, Debug)]
@@ -195,8 +197,12 @@ impl Service {
             problems.push(problem.to_string());
             None
         });
-        if archive.is_some_and(|(_, lag)| lag > ARCHIVE_LAG_MAX) {
-            problems.push("the change archive is more than a minute behind".to_owned());
+        match archive {
+            Some((_, None)) => problems.push(LAG_UNKNOWN.to_owned()),
+            Some((_, Some(lag))) if lag > ARCHIVE_LAG_MAX => {
+                problems.push("the change archive is more than a minute behind".to_owned());
+            }
+            Some(_) | None => {}
         }
         let listed = listed.unwrap_or_default();
         Ok(v1::GetBackupStatusResponse {
@@ -211,7 +217,7 @@ impl Service {
             }),
             problems,
             archived_revision: archive.map_or(0, |(head, _)| head.0),
-            archive_lag: archive.and_then(|(_, lag)| lag.try_into().ok()),
+            archive_lag: archive.and_then(|(_, lag)| lag?.try_into().ok()),
         })
     }
 }
@@ -248,8 +254,6 @@ impl Service {
 enum ArchiveError {
     #[error("`{location}` was not read in time")]
     Timeout { location: String },
-    #[error("the lag of the change archive is unknown, because this node may lack the latest writes: ask another node")]
-    Unconfirmed,
     #[error(transparent)]
     Spawn(#[from] Error),
     #[error(transparent)]
@@ -270,12 +274,12 @@ fn failures(members: &[portcullis_node::MemberStatus]) -> Vec<String> {
         .collect()
 }
 
-/// Returns the end of the change archive and the age of the first change after it, if this node archives changes.
+/// Returns the end of the change archive and its lag, if this node archives changes. A node that is cut off may not know the lag.
 async fn archive_progress(
     node: &Node,
     archive: Option<Archive>,
     deadline: tokio::time::Instant,
-) -> Result<Option<(Revision, Duration)>, ArchiveError> {
+) -> Result<Option<(Revision, Option<Duration>)>, ArchiveError> {
     let Some(archive) = archive else { return Ok(None) };
     let late = ArchiveError::Timeout { location: archive.location() };
     let head = in_background(move || archive.head())?;
@@ -293,10 +297,10 @@ async fn archive_progress(
     let lag = match oldest {
         Some(at) => {
             let lag_ms = u64::try_from(node.wall().reading.0 - at.0).unwrap_or_default();
-            Duration::from_millis(lag_ms).max(ARCHIVE_LAG_MIN)
+            Some(Duration::from_millis(lag_ms).max(ARCHIVE_LAG_MIN))
         }
-        None if is_caught_up => Duration::ZERO,
-        None => return Err(ArchiveError::Unconfirmed),
+        None if is_caught_up => Some(Duration::ZERO),
+        None => None,
     };
     Ok(Some((head, lag)))
 }
