@@ -56,13 +56,10 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
     Ok(book.join("site/index.html"))
 }
 
-/// Finds the pages that the index leaves out, except those that only point to a new path.
+/// Finds the pages that the index leaves out.
 pub(crate) fn check_index(tree: &Tree) -> Vec<Finding> {
     let summary = summary(tree);
-    let pages = tree
-        .markdown()
-        .filter(|(path, text)| path.starts_with("docs/") && !text.starts_with("# Moved\n"))
-        .map(|(path, _)| path);
+    let pages = tree.markdown().filter(|(path, _)| path.starts_with("docs/")).map(|(path, _)| path);
     let missing = pages.filter(|path| !summary.contains(&format!("]({path})")));
     missing.map(|path| Finding::file(path, format!("the page is not in the index: add it to `{INDEX}`"))).collect()
 }

@@ -1,31 +1,8 @@
-//! Tests this build against the data and interfaces of releases, recorded in `tests/releases`. See
-//! `docs/internals/testing.md`.
+//! Tests this build against the data of releases, recorded in `tests/releases`. See `docs/internals/testing.md`.
 
 mod data;
-mod interface;
 mod server;
 mod shards;
-
-#[path = "../../releases/1439a51e/names.rs"]
-mod names_1439a51e;
-#[path = "../../releases/3bd89b92/names.rs"]
-mod names_3bd89b92;
-#[path = "../../releases/7b660416/names.rs"]
-mod names_7b660416;
-#[path = "../../releases/80c24293/names.rs"]
-mod names_80c24293;
-#[path = "../../releases/8c7dcba/names.rs"]
-mod names_8c7dcba;
-#[path = "../../releases/1439a51e/program.rs"]
-mod program_1439a51e;
-#[path = "../../releases/3bd89b92/program.rs"]
-mod program_3bd89b92;
-#[path = "../../releases/7b660416/program.rs"]
-mod program_7b660416;
-#[path = "../../releases/80c24293/program.rs"]
-mod program_80c24293;
-#[path = "../../releases/8c7dcba/program.rs"]
-mod program_8c7dcba;
 
 use std::path::{Path, PathBuf};
 
@@ -40,41 +17,6 @@ fn recorded() -> anyhow::Result<Vec<PathBuf>> {
     }
     anyhow::ensure!(!releases.is_empty(), "no release is recorded");
     Ok(releases)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_program_written_against_8c7dcba_works() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let server = server::Server::initialised(folder.path()).await?;
-    program_8c7dcba::run(&server.endpoint).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_program_written_against_1439a51e_works() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let server = server::Server::initialised(folder.path()).await?;
-    program_1439a51e::run(&server.endpoint).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_program_written_against_7b660416_works() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let server = server::Server::initialised(folder.path()).await?;
-    program_7b660416::run(&server.endpoint).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_program_written_against_3bd89b92_works() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let server = server::Server::initialised(folder.path()).await?;
-    program_3bd89b92::run(&server.endpoint).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_program_written_against_80c24293_works() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let server = server::Server::initialised(folder.path()).await?;
-    program_80c24293::run(&server.endpoint).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

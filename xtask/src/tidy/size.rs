@@ -15,7 +15,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 
 fn check_against(tree: &Tree, oversize: &[(&str, usize)]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (path, text) in tree.rust().filter(|(path, _)| !is_recorded(path)) {
+    for (path, text) in tree.rust() {
         let lines = code_lines(text);
         let listed = oversize.iter().find(|(listed, _)| *listed == path).map(|(_, lines)| *lines);
         let limit = listed.unwrap_or(CODE_LINES_MAX);
@@ -30,11 +30,6 @@ fn check_against(tree: &Tree, oversize: &[(&str, usize)]) -> Vec<Finding> {
     let gone = oversize.iter().filter(|(path, _)| tree.text(path).is_none());
     findings.extend(gone.map(|(path, _)| Finding::file(path, "does not exist; remove it from xtask/src/tidy/size.rs")));
     findings
-}
-
-/// Returns whether `record.py` generated the file from a release's libraries. Nobody edits it, and it is as long as they are.
-fn is_recorded(path: &str) -> bool {
-    path.starts_with("tests/releases/") && path.ends_with("/names.rs")
 }
 
 fn code_lines(text: &str) -> usize {

@@ -64,10 +64,6 @@ impl Server {
         succeeded.with_context(|| format!("{last}\n{log}"))
     }
 
-    pub(super) async fn get(&self, path: &str) -> anyhow::Result<String> {
-        self.http("GET", path, "").await
-    }
-
     /// Returns the response to an HTTP request, with its head.
     pub(super) async fn http(&self, method: &str, path: &str, json: &str) -> anyhow::Result<String> {
         let mut stream = TcpStream::connect(&self.http).await?;
