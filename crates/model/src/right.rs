@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use crate::{Object, Permission, PermissionName, PermissionPattern, RoleId, TenantId, TypeName};
 
 /// A permission that an API call may require.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Right {
     /// Run checks and lookups.
     Check,
@@ -35,6 +36,16 @@ pub enum Right {
     Witness,
     /// Set the risk scores of subjects, and nothing else.
     Score,
+    /// Manage users and groups through SCIM.
+    Provision,
+    /// Deliver Shared Signals events.
+    Signal,
+    /// Supply relationships that are valid for one check or lookup.
+    Contextualize,
+    /// Report the progress of grants in the targets of a broker.
+    Mirror,
+    /// Write the roles whose ids begin with `custom/` and, with `grant`, grant them.
+    DefineRoles,
 }
 
 /// A role that every cluster has, in the tenant `system`. It cannot be changed or deleted.
@@ -56,39 +67,11 @@ pub enum BuiltInRole {
 
 impl Right {
     /// All rights.
-    pub const ALL: [Self; 13] = [
-        Self::Check,
-        Self::Read,
-        Self::Write,
-        Self::Define,
-        Self::Grant,
-        Self::Revoke,
-        Self::Review,
-        Self::Audit,
-        Self::Administer,
-        Self::Impersonate,
-        Self::Escalate,
-        Self::Witness,
-        Self::Score,
-    ];
+    pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
 
     /// Returns the name of the corresponding permission on the type `tenant`.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Check => "check",
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Define => "define",
-            Self::Grant => "grant",
-            Self::Revoke => "revoke",
-            Self::Review => "review",
-            Self::Audit => "audit",
-            Self::Administer => "administer",
-            Self::Impersonate => "impersonate",
-            Self::Escalate => "escalate",
-            Self::Witness => "witness",
-            Self::Score => "score",
-        }
+        self.into()
     }
 
     /// Returns the corresponding permission name.
@@ -133,7 +116,7 @@ impl BuiltInRole {
     /// Returns the rights that the role includes.
     pub fn rights(self) -> &'static [Right] {
         match self {
-            Self::Admin => &Right::ALL,
+            Self::Admin => Right::ALL,
             Self::Granter => &[Right::Check, Right::Read, Right::Grant, Right::Revoke],
             Self::Reviewer => &[Right::Check, Right::Read, Right::Review],
             Self::Auditor => &[Right::Check, Right::Read, Right::Audit],

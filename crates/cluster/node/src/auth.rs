@@ -2,5 +2,4 @@
 
 pub(crate) mod credential_status;
 pub(crate) mod refused_calls;
-pub(crate) mod right;
 pub(crate) mod rights;

@@ -39,13 +39,13 @@ pub use admin::rebuild::{Contents, Rebuild, RebuildError};
 pub use admin::recovery::Recovery;
 pub use admin::split::Withheld;
 pub use auth::refused_calls::RefusedCall;
-pub use auth::right::Right;
 pub use auth::rights::{Admission, CachedAdmission, Credential, Holding, Party, Request, RightsError};
 pub use config::{ClockSync, Config, Databases};
 pub use entropy::{Entropy, SystemEntropy};
 pub use node::{Lease, MemberStatus, Node};
 pub use portcullis_consensus::Part;
 pub use portcullis_model::Contextual;
+pub use portcullis_model::Right;
 pub use portcullis_storage::ROOT_GROUP;
 pub use portcullis_storage::pool::{Pool, PoolLimits};
 pub use portcullis_storage::state::{

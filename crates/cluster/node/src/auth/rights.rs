@@ -21,14 +21,13 @@ use portcullis_eval::{self as eval, Bounds, Budget, KeyBinding, Query, Scratch, 
 use portcullis_lease::{Fault, Faults};
 use portcullis_machine::{Precondition, key_object, since};
 use portcullis_model::{
-    Actor, Clock, Context, GrantId, KeyId, Object, Permission, PermissionName, RelationName, Revision, RoleId, Subject,
-    TenantId, Timestamp, Verified,
+    Actor, Clock, Context, GrantId, KeyId, Object, Permission, PermissionName, RelationName, Revision, Right, RoleId,
+    Subject, TenantId, Timestamp, Verified,
 };
 use tokio::time::Instant;
 
 pub use self::credential::{Credential, Party};
 pub use self::error::RightsError;
-use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::check::{CheckError, eval_context};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};

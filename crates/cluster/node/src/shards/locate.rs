@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use portcullis_machine::shard::moves::{Stage, Transit};
-use portcullis_model::{GroupId, Object, Revision, SubjectFilter, TenantId, Timestamp, Token, TupleFilter, Which};
+use portcullis_model::{
+    GroupId, Object, Revision, Right, SubjectFilter, TenantId, Timestamp, Token, TupleFilter, Which,
+};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::resident::Resident;
 use portcullis_storage::state::ServeState;
@@ -14,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{CallScope, ShardError};
-use crate::auth::right::Right;
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::read::list::Source;

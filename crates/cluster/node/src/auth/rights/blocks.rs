@@ -11,12 +11,11 @@ use futures::future::{BoxFuture, try_join_all};
 use portcullis_machine::command::Adds;
 use portcullis_machine::elevation::{Elevation, Extension, RequestAccess};
 use portcullis_machine::{Command, key_object, key_of_secret};
-use portcullis_model::{Actor, GroupId, Object, Revision, Subject, TenantId, limit};
+use portcullis_model::{Actor, GroupId, Object, Revision, Right, Subject, TenantId, limit};
 use tokio::time::Instant;
 
 use super::suspension::key_of;
 use super::{Admission, RightsError};
-use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::list::Source;
 use crate::read::view::ViewError;

@@ -1,8 +1,7 @@
 //! The reasons for which a caller is not admitted.
 
-use portcullis_model::{KeyId, Object, TenantId};
+use portcullis_model::{KeyId, Object, Right, TenantId};
 
-use crate::auth::right::Right;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
 use crate::read::view::ViewError;

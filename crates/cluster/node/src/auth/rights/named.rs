@@ -5,11 +5,10 @@ use std::cell::Cell;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_eval::{self as eval, Bounds, Budget};
-use portcullis_model::{Permission, PermissionName, Subject, TenantId};
+use portcullis_model::{Permission, PermissionName, Right, Subject, TenantId};
 use tokio::time::Instant;
 
 use super::{Admission, Authorizer, Credential, NEVER};
-use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::check::CheckError;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};

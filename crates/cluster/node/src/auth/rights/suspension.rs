@@ -7,12 +7,11 @@ use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{self as eval, Bounds, Budget};
 use portcullis_machine::{NotSuspended, Precondition, key_object, since};
-use portcullis_model::{Actor, Contextual, KeyId, Object, Subject, TenantId, Timestamp, Verified};
+use portcullis_model::{Actor, Contextual, KeyId, Object, Right, Subject, TenantId, Timestamp, Verified};
 use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Party, Request, RightsError};
 use crate::CallScope;
-use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::check::CheckError;
 use crate::read::contextual;
