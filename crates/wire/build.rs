@@ -1,6 +1,9 @@
 //! Generates the messages and services from `proto/` without protoc. Also generates the services of `authzed.api.v1`
 //! from `descriptors/`. Their messages come from a crate that has neither services nor descriptors.
 
+#[path = "build/native.rs"]
+mod native;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -20,10 +23,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     files.sort();
-    let descriptors = protox::compile(&files, [root])?;
+    let mut compiler = protox::Compiler::new([root])?;
+    compiler.include_source_info(true).include_imports(true).open_files(&files)?;
+    let descriptors = compiler.file_descriptor_set();
     let out = Path::new(&env::var("OUT_DIR")?).join("descriptors.bin");
-    fs::write(out, descriptors.encode_to_vec())?;
-    let mut methods = typed_methods(&descriptors, "portcullis.v1", "crate::v1")?;
+    // `descriptors` lacks the custom options, because prost drops extensions.
+    fs::write(out, compiler.encode_file_descriptor_set())?;
+    let mut methods = typed_methods(&descriptors, native::PACKAGE, "crate::v1")?;
+    methods += &native::requests(&compiler.descriptor_pool())?;
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
     for name in growing_types(&descriptors) {
@@ -74,7 +81,12 @@ fn typed_methods(descriptors: &FileDescriptorSet, package: &str, module: &str) -
                 "/// `{path}`.\npub const fn {}() -> Method<{request}, {response}> {{",
                 snake(rpc.name())
             )?;
-            writeln!(source, "Method::new({path:?})\n}}")?;
+            let layout = if package == native::PACKAGE {
+                format!("Some(&{})", native::layout_name(rpc.input_type()))
+            } else {
+                "None".to_owned()
+            };
+            writeln!(source, "Method::new({path:?}, {layout})\n}}")?;
             paths.push(path);
         }
         writeln!(source, "}}")?;

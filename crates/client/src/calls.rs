@@ -4,8 +4,8 @@
 //! idempotency key if the caller gave none, so that they can be retried safely. Futures are boxed so that they are
 //! compiled once here instead of in every calling crate.
 //!
-//! A write that is declared with `remove` is retried for longer: see [`Client::with_removal_timeout`]. One that is
-//! declared with `once` has no stored outcome, and is not repeated if it may have been applied.
+//! The method's class in its `.proto` file decides how a call is retried. A removal is retried for longer: see
+//! [`Client::with_removal_timeout`]. An unrepeatable write is not repeated if it may have been applied.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl Client {
         /// # Ok(())
         /// # }
         /// ```
-        check: Authorization, CheckRequest => CheckResponse, decide, tenant
+        check: Authorization, CheckRequest => CheckResponse, tenant
     );
     method!(
         /// Checks many permissions at one revision.
@@ -72,7 +72,7 @@ impl Client {
         ///
         /// `TOO_MANY` if the batch is too large, and [`Error::TooOld`] if the response is late. A check that cannot be
         /// evaluated sets `error_reason` in its own result. Also the [common errors](Error#common-errors).
-        batch_check: Authorization, BatchCheckRequest => BatchCheckResponse, decide, tenant
+        batch_check: Authorization, BatchCheckRequest => BatchCheckResponse, tenant
     );
     method!(
         /// Lists the permissions that a subject has on a resource.
@@ -81,7 +81,7 @@ impl Client {
         ///
         /// The [evaluation errors](Error#evaluation-errors), such as `DEPTH_EXCEEDED`. Also the
         /// [common errors](Error#common-errors).
-        lookup_permissions: Authorization, LookupPermissionsRequest => LookupPermissionsResponse, decide, tenant
+        lookup_permissions: Authorization, LookupPermissionsRequest => LookupPermissionsResponse, tenant
     );
     method!(
         /// Lists the subjects that had a permission on a resource during a time range, with the intervals and reasons.
@@ -100,7 +100,7 @@ impl Client {
         ///
         /// `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other
         /// [evaluation errors](Error#evaluation-errors). Also the [common errors](Error#common-errors).
-        explain: Authorization, ExplainRequest => ExplainResponse, decide, tenant
+        explain: Authorization, ExplainRequest => ExplainResponse, tenant
     );
     method!(
         /// Creates, touches and deletes relationships.
@@ -125,7 +125,7 @@ impl Client {
         /// # }
         /// ```
         write_relationships: Relationships,
-        WriteRelationshipsRequest => WriteRelationshipsResponse, write_or_remove, tenant, key
+        WriteRelationshipsRequest => WriteRelationshipsResponse, tenant, retry crate::write::retry_of_updates
     );
     method!(
         /// Deletes every relationship that matches a filter.
@@ -134,8 +134,7 @@ impl Client {
         ///
         /// `FILTER_TOO_WIDE` if too many match, and `TYPE_NOT_FOUND`, `RELATION_NOT_FOUND` or `SCHEMA_REQUIRED` if the
         /// filter does not fit the schema. Also the [common errors](Error#common-errors).
-        delete_relationships: Relationships,
-        DeleteRelationshipsRequest => DeleteRelationshipsResponse, remove, tenant, key
+        delete_relationships: Relationships, DeleteRelationshipsRequest => DeleteRelationshipsResponse, tenant
     );
     method!(
         /// Lists relationships.
@@ -144,7 +143,7 @@ impl Client {
         ///
         /// `REVISION_NOT_RETAINED` if the requested revision is older than the retained history. Also the
         /// [common errors](Error#common-errors).
-        read_relationships: Relationships, ReadRelationshipsRequest => ReadRelationshipsResponse, call, tenant
+        read_relationships: Relationships, ReadRelationshipsRequest => ReadRelationshipsResponse, tenant
     );
     method!(
         /// Says whether each update would give access, take it away, or may do both. Writes nothing.
@@ -152,7 +151,7 @@ impl Client {
         /// # Errors
         ///
         /// The [common errors](Error#common-errors).
-        classify_updates: Relationships, ClassifyUpdatesRequest => ClassifyUpdatesResponse, call, tenant
+        classify_updates: Relationships, ClassifyUpdatesRequest => ClassifyUpdatesResponse, tenant
     );
     method!(
         /// Returns a precondition that holds until the same name is acquired again.
@@ -161,8 +160,7 @@ impl Client {
         ///
         /// `TOO_MANY` if the tenant has too many names, and `ROLE_EXISTS` if the name's role is not empty. Also the
         /// [common errors](Error#common-errors).
-        acquire_fencing_token: Relationships,
-        AcquireFencingTokenRequest => AcquireFencingTokenResponse, write, tenant, key
+        acquire_fencing_token: Relationships, AcquireFencingTokenRequest => AcquireFencingTokenResponse, tenant
     );
     method!(
         /// Streams all matching relationships at one revision.
@@ -180,7 +178,7 @@ impl Client {
         ///
         /// `SCHEMA_INVALID` if it does not compile, `SCHEMA_IN_USE` if it disallows stored relationships or locks, and
         /// `SCHEMA_OF_SYSTEM` in the tenant `system`. Also the [common errors](Error#common-errors).
-        write_schema: Schemas, WriteSchemaRequest => WriteSchemaResponse, remove, tenant, key
+        write_schema: Schemas, WriteSchemaRequest => WriteSchemaResponse, tenant
     );
     method!(
         /// Returns the schema of a tenant.
@@ -188,7 +186,7 @@ impl Client {
         /// # Errors
         ///
         /// `SCHEMA_NOT_FOUND` if the tenant has none. Also the [common errors](Error#common-errors).
-        read_schema: Schemas, ReadSchemaRequest => ReadSchemaResponse, call, tenant
+        read_schema: Schemas, ReadSchemaRequest => ReadSchemaResponse, tenant
     );
     method!(
         /// Tests a draft of the schema against the stored relationships, and optionally a check with it. Changes nothing.
@@ -196,7 +194,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::write_schema`] and, with a check, the [evaluation errors](Error#evaluation-errors).
-        validate_schema: Schemas, ValidateSchemaRequest => ValidateSchemaResponse, call, tenant
+        validate_schema: Schemas, ValidateSchemaRequest => ValidateSchemaResponse, tenant
     );
     method!(
         /// Creates a role.
@@ -205,7 +203,7 @@ impl Client {
         ///
         /// `ROLE_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ROLE_ELEVATED_ONLY`, `INHERITANCE_CYCLE` or
         /// `INHERITANCE_TOO_DEEP` if a role cannot be inherited. Also the [common errors](Error#common-errors).
-        create_role: Roles, CreateRoleRequest => CreateRoleResponse, write, tenant, key
+        create_role: Roles, CreateRoleRequest => CreateRoleResponse, tenant
     );
     method!(
         /// Returns a role.
@@ -213,7 +211,7 @@ impl Client {
         /// # Errors
         ///
         /// `ROLE_NOT_FOUND` if the role does not exist. Also the [common errors](Error#common-errors).
-        get_role: Roles, GetRoleRequest => GetRoleResponse, call, tenant
+        get_role: Roles, GetRoleRequest => GetRoleResponse, tenant
     );
     method!(
         /// Lists roles.
@@ -221,7 +219,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_roles: Roles, ListRolesRequest => ListRolesResponse, call, tenant
+        list_roles: Roles, ListRolesRequest => ListRolesResponse, tenant
     );
     method!(
         /// Replaces a role's permissions and inherited roles.
@@ -230,7 +228,7 @@ impl Client {
         ///
         /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `ROLES_SEPARATED` if the change breaks a separation of duties, and the
         /// inheritance errors of [`Client::create_role`]. Also the [common errors](Error#common-errors).
-        update_role: Roles, UpdateRoleRequest => UpdateRoleResponse, remove, tenant, key
+        update_role: Roles, UpdateRoleRequest => UpdateRoleResponse, tenant
     );
     method!(
         /// Changes some fields of a role.
@@ -239,7 +237,7 @@ impl Client {
         ///
         /// `NOT_IN_ROLE` if it removes an item that the role does not list directly, and those of
         /// [`Client::update_role`].
-        edit_role: Roles, EditRoleRequest => EditRoleResponse, remove, tenant, key
+        edit_role: Roles, EditRoleRequest => EditRoleResponse, tenant
     );
     method!(
         /// Deletes a role.
@@ -248,7 +246,7 @@ impl Client {
         ///
         /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, or `ROLE_IN_USE` while live grants or other roles use it. Also the
         /// [common errors](Error#common-errors).
-        delete_role: Roles, DeleteRoleRequest => DeleteRoleResponse, remove, tenant, key
+        delete_role: Roles, DeleteRoleRequest => DeleteRoleResponse, tenant
     );
     method!(
         /// Grants a role.
@@ -258,7 +256,7 @@ impl Client {
         /// `ROLE_NOT_FOUND` or `GRANT_EXISTS`; `ENDS_BEFORE_START` or `ENDS_IN_THE_PAST` for an invalid end;
         /// `ROLE_ELEVATED_ONLY`, `ROLES_SEPARATED`, `NOT_FOR_GROUPS` or `CONTRACT_ENDED` if policy forbids it. Also the
         /// [common errors](Error#common-errors).
-        create_grant: Grants, CreateGrantRequest => CreateGrantResponse, write, tenant, key
+        create_grant: Grants, CreateGrantRequest => CreateGrantResponse, tenant
     );
     method!(
         /// Returns a grant.
@@ -266,7 +264,7 @@ impl Client {
         /// # Errors
         ///
         /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
-        get_grant: Grants, GetGrantRequest => GetGrantResponse, call, tenant
+        get_grant: Grants, GetGrantRequest => GetGrantResponse, tenant
     );
     method!(
         /// Lists grants.
@@ -274,7 +272,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_grants: Grants, ListGrantsRequest => ListGrantsResponse, call, tenant
+        list_grants: Grants, ListGrantsRequest => ListGrantsResponse, tenant
     );
     method!(
         /// Revokes grants. After the call returns, no node returns ALLOW because of them.
@@ -283,7 +281,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND` if one of them never existed, and `TOO_MANY` if there are too many IDs. Also the
         /// [common errors](Error#common-errors).
-        revoke_grants: Grants, RevokeGrantsRequest => RevokeGrantsResponse, remove, tenant, key
+        revoke_grants: Grants, RevokeGrantsRequest => RevokeGrantsResponse, tenant
     );
     method!(
         /// Revokes every live grant that matches a filter.
@@ -292,8 +290,7 @@ impl Client {
         ///
         /// `FILTER_TOO_WIDE` if more grants match than one call may revoke. Also the
         /// [common errors](Error#common-errors).
-        revoke_grants_by_filter: Grants,
-        RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, remove, tenant, key
+        revoke_grants_by_filter: Grants, RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, tenant
     );
     method!(
         /// Extends a grant that was obtained through an access request.
@@ -303,7 +300,7 @@ impl Client {
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it is not renewable,
         /// `RENEWED_OUT` at its maximum duration, and `RENEWAL_PENDING` while a renewal awaits review. Also the
         /// [common errors](Error#common-errors).
-        renew_grant: Grants, RenewGrantRequest => RenewGrantResponse, write, tenant, key
+        renew_grant: Grants, RenewGrantRequest => RenewGrantResponse, tenant
     );
     method!(
         /// Sends a keep-alive for a grant on behalf of its holder.
@@ -312,7 +309,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it takes no keep-alives. Also
         /// the [common errors](Error#common-errors).
-        keep_grant_alive: Grants, KeepGrantAliveRequest => KeepGrantAliveResponse, write, tenant, key
+        keep_grant_alive: Grants, KeepGrantAliveRequest => KeepGrantAliveResponse, tenant
     );
     method!(
         /// Relinquishes a grant.
@@ -321,7 +318,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, or `NOT_HOLDER` if the caller is not a party to the grant. Also the
         /// [common errors](Error#common-errors).
-        relinquish_grant: Grants, RelinquishGrantRequest => RelinquishGrantResponse, remove, tenant, key
+        relinquish_grant: Grants, RelinquishGrantRequest => RelinquishGrantResponse, tenant
     );
     method!(
         /// Consumes one use of a grant.
@@ -330,7 +327,7 @@ impl Client {
         ///
         /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if the grant has no use limit or
         /// has not started. Also the [common errors](Error#common-errors).
-        consume_grant: Grants, ConsumeGrantRequest => ConsumeGrantResponse, write, tenant, key
+        consume_grant: Grants, ConsumeGrantRequest => ConsumeGrantResponse, tenant
     );
     method!(
         /// Creates an entitlement, which defines who may request a role.
@@ -339,7 +336,7 @@ impl Client {
         ///
         /// `ENTITLEMENT_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID` for
         /// an invalid definition. Also the [common errors](Error#common-errors).
-        create_entitlement: Entitlements, CreateEntitlementRequest => CreateEntitlementResponse, write, tenant, key
+        create_entitlement: Entitlements, CreateEntitlementRequest => CreateEntitlementResponse, tenant
     );
     method!(
         /// Returns an entitlement.
@@ -347,7 +344,7 @@ impl Client {
         /// # Errors
         ///
         /// `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist. Also the [common errors](Error#common-errors).
-        get_entitlement: Entitlements, GetEntitlementRequest => GetEntitlementResponse, call, tenant
+        get_entitlement: Entitlements, GetEntitlementRequest => GetEntitlementResponse, tenant
     );
     method!(
         /// Lists entitlements.
@@ -355,7 +352,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_entitlements: Entitlements, ListEntitlementsRequest => ListEntitlementsResponse, call, tenant
+        list_entitlements: Entitlements, ListEntitlementsRequest => ListEntitlementsResponse, tenant
     );
     method!(
         /// Replaces an entitlement.
@@ -364,7 +361,7 @@ impl Client {
         ///
         /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
         /// for an invalid definition. Also the [common errors](Error#common-errors).
-        update_entitlement: Entitlements, UpdateEntitlementRequest => UpdateEntitlementResponse, remove, tenant, key
+        update_entitlement: Entitlements, UpdateEntitlementRequest => UpdateEntitlementResponse, tenant
     );
     method!(
         /// Changes the named fields of an entitlement.
@@ -373,7 +370,7 @@ impl Client {
         ///
         /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
         /// for an invalid definition. Also the [common errors](Error#common-errors).
-        edit_entitlement: Entitlements, EditEntitlementRequest => EditEntitlementResponse, remove, tenant, key
+        edit_entitlement: Entitlements, EditEntitlementRequest => EditEntitlementResponse, tenant
     );
     method!(
         /// Deletes an entitlement.
@@ -381,7 +378,7 @@ impl Client {
         /// # Errors
         ///
         /// `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist. Also the [common errors](Error#common-errors).
-        delete_entitlement: Entitlements, DeleteEntitlementRequest => DeleteEntitlementResponse, remove, tenant, key
+        delete_entitlement: Entitlements, DeleteEntitlementRequest => DeleteEntitlementResponse, tenant
     );
     method!(
         /// Registers a subject as external.
@@ -390,8 +387,7 @@ impl Client {
         ///
         /// `EXTERNAL_EXISTS`, `SPONSOR_INVALID`, or `ENDS_IN_THE_PAST` if the contract has already ended. Also the
         /// [common errors](Error#common-errors).
-        create_external_subject: ExternalSubjects,
-        CreateExternalSubjectRequest => CreateExternalSubjectResponse, write, tenant, key
+        create_external_subject: ExternalSubjects, CreateExternalSubjectRequest => CreateExternalSubjectResponse, tenant
     );
     method!(
         /// Returns an external subject.
@@ -400,7 +396,7 @@ impl Client {
         ///
         /// `EXTERNAL_NOT_FOUND` if the subject is not registered as external. Also the
         /// [common errors](Error#common-errors).
-        get_external_subject: ExternalSubjects, GetExternalSubjectRequest => GetExternalSubjectResponse, call, tenant
+        get_external_subject: ExternalSubjects, GetExternalSubjectRequest => GetExternalSubjectResponse, tenant
     );
     method!(
         /// Lists external subjects.
@@ -408,8 +404,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_external_subjects: ExternalSubjects,
-        ListExternalSubjectsRequest => ListExternalSubjectsResponse, call, tenant
+        list_external_subjects: ExternalSubjects, ListExternalSubjectsRequest => ListExternalSubjectsResponse, tenant
     );
     method!(
         /// Changes the end of an external subject's contract.
@@ -418,8 +413,7 @@ impl Client {
         ///
         /// `EXTERNAL_NOT_FOUND`, `ENDS_IN_THE_PAST`, or `OWN_RESTRICTION` if the caller extends its own contract. Also
         /// the [common errors](Error#common-errors).
-        update_external_subject: ExternalSubjects,
-        UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, remove, tenant, key
+        update_external_subject: ExternalSubjects, UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, tenant
     );
     method!(
         /// Removes a subject's registration as external.
@@ -428,8 +422,7 @@ impl Client {
         ///
         /// `EXTERNAL_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_external_subject: ExternalSubjects,
-        DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, remove, tenant, key
+        delete_external_subject: ExternalSubjects, DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, tenant
     );
     method!(
         /// Creates a separation-of-duties rule for roles.
@@ -439,7 +432,7 @@ impl Client {
         /// `SEPARATION_EXISTS` or `ROLE_NOT_FOUND`; `SEPARATION_INVALID` if it allows all of its roles or none;
         /// `ROLES_SEPARATED` or `NOT_FOR_GROUPS` if existing grants break it. Also the
         /// [common errors](Error#common-errors).
-        create_separation: Separations, CreateSeparationRequest => CreateSeparationResponse, write, tenant, key
+        create_separation: Separations, CreateSeparationRequest => CreateSeparationResponse, tenant
     );
     method!(
         /// Lists separation-of-duties rules.
@@ -447,7 +440,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_separations: Separations, ListSeparationsRequest => ListSeparationsResponse, call, tenant
+        list_separations: Separations, ListSeparationsRequest => ListSeparationsResponse, tenant
     );
     method!(
         /// Deletes a separation-of-duties rule.
@@ -456,7 +449,7 @@ impl Client {
         ///
         /// `SEPARATION_NOT_FOUND`, or `OWN_RESTRICTION` if the rule restricts the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_separation: Separations, DeleteSeparationRequest => DeleteSeparationResponse, remove, tenant, key
+        delete_separation: Separations, DeleteSeparationRequest => DeleteSeparationResponse, tenant
     );
     method!(
         /// Requests a role.
@@ -466,8 +459,7 @@ impl Client {
         /// `ENTITLEMENT_NOT_FOUND`, `REQUEST_EXISTS`, `LOCKED`, or the rule of the entitlement that is not met, such as
         /// `NOT_ENTITLED`, `SCOPE_TOO_WIDE`, `DURATION_OUT_OF_RANGE` or `REASON_REQUIRED`. Also the
         /// [common errors](Error#common-errors).
-        create_access_request: AccessRequests,
-        CreateAccessRequestRequest => CreateAccessRequestResponse, write, tenant, key
+        create_access_request: AccessRequests, CreateAccessRequestRequest => CreateAccessRequestResponse, tenant
     );
     method!(
         /// Requests a role whose grant lapses without keep-alives.
@@ -476,7 +468,7 @@ impl Client {
         ///
         /// Those of [`Client::create_access_request`].
         create_access_request_with_keep_alive: AccessRequests,
-        CreateAccessRequestWithKeepAliveRequest => CreateAccessRequestResponse, write, tenant, key
+        CreateAccessRequestWithKeepAliveRequest => CreateAccessRequestResponse, tenant
     );
     method!(
         /// Records a broker's report on a target.
@@ -484,7 +476,7 @@ impl Client {
         /// # Errors
         ///
         /// `TOO_MANY` if the report exceeds a limit. Also the [common errors](Error#common-errors).
-        report_target: Targets, ReportTargetRequest => ReportTargetResponse, write, tenant, key
+        report_target: Targets, ReportTargetRequest => ReportTargetResponse, tenant
     );
     method!(
         /// Lists the targets of brokers.
@@ -492,7 +484,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_targets: Targets, ListTargetsRequest => ListTargetsResponse, call, tenant
+        list_targets: Targets, ListTargetsRequest => ListTargetsResponse, tenant
     );
     method!(
         /// Deletes the record of a target.
@@ -500,7 +492,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        delete_target: Targets, DeleteTargetRequest => DeleteTargetResponse, remove, tenant, key
+        delete_target: Targets, DeleteTargetRequest => DeleteTargetResponse, tenant
     );
     method!(
         /// Lists the grants that may be present in a target.
@@ -508,7 +500,7 @@ impl Client {
         /// # Errors
         ///
         /// `TARGET_NOT_FOUND` if no broker has reported the target. Also the [common errors](Error#common-errors).
-        list_target_grants: Targets, ListTargetGrantsRequest => ListTargetGrantsResponse, call, tenant
+        list_target_grants: Targets, ListTargetGrantsRequest => ListTargetGrantsResponse, tenant
     );
     method!(
         /// Returns the state of a grant in each target that mirrors it.
@@ -516,7 +508,7 @@ impl Client {
         /// # Errors
         ///
         /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
-        get_grant_targets: Targets, GetGrantTargetsRequest => GetGrantTargetsResponse, call, tenant
+        get_grant_targets: Targets, GetGrantTargetsRequest => GetGrantTargetsResponse, tenant
     );
     method!(
         /// Returns an access request.
@@ -525,7 +517,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND` if the request does not exist, or the caller may not see it. Also the
         /// [common errors](Error#common-errors).
-        get_access_request: AccessRequests, GetAccessRequestRequest => GetAccessRequestResponse, call, tenant
+        get_access_request: AccessRequests, GetAccessRequestRequest => GetAccessRequestResponse, tenant
     );
     method!(
         /// Lists access requests.
@@ -533,7 +525,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_access_requests: AccessRequests, ListAccessRequestsRequest => ListAccessRequestsResponse, call, tenant
+        list_access_requests: AccessRequests, ListAccessRequestsRequest => ListAccessRequestsResponse, tenant
     );
     method!(
         /// Takes back the caller's review of an open access request.
@@ -542,7 +534,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, `LOCKED`, or `NOT_REVIEWED` if the caller has no review of it. Also
         /// the [common errors](Error#common-errors).
-        retract_review: AccessRequests, RetractReviewRequest => RetractReviewResponse, remove, tenant, key
+        retract_review: AccessRequests, RetractReviewRequest => RetractReviewResponse, tenant
     );
     method!(
         /// Approves or denies an access request. To approve only what was shown, use [`Client::approve_access_request`].
@@ -552,8 +544,7 @@ impl Client {
         /// `REQUEST_NOT_FOUND`; `REQUEST_CLOSED`, `REQUEST_EXPIRED` or `ENTITLEMENT_CHANGED` if it is too late;
         /// `NOT_REVIEWER`, `OWN_REQUEST`, `REVIEWED_ALREADY` or `LOCKED` if the caller may not review it. Also the
         /// [common errors](Error#common-errors).
-        review_access_request: AccessRequests,
-        ReviewAccessRequestRequest => ReviewAccessRequestResponse, remove, tenant, key
+        review_access_request: AccessRequests, ReviewAccessRequestRequest => ReviewAccessRequestResponse, tenant
     );
     method!(
         /// Withdraws the caller's own access request.
@@ -562,8 +553,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, or `NOT_REQUESTER` if the caller is neither its requester nor its
         /// recipient. Also the [common errors](Error#common-errors).
-        withdraw_access_request: AccessRequests,
-        WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, remove, tenant, key
+        withdraw_access_request: AccessRequests, WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, tenant
     );
     method!(
         /// Cancels another subject's access request.
@@ -572,8 +562,7 @@ impl Client {
         ///
         /// `REQUEST_NOT_FOUND`, or `REQUEST_CLOSED` if it is no longer pending. Also the
         /// [common errors](Error#common-errors).
-        cancel_access_request: AccessRequests,
-        CancelAccessRequestRequest => CancelAccessRequestResponse, remove, tenant, key
+        cancel_access_request: AccessRequests, CancelAccessRequestRequest => CancelAccessRequestResponse, tenant
     );
     method!(
         /// Starts an access review, in which reviewers decide which grants to keep.
@@ -582,7 +571,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_EXISTS`, `REVIEWERS_INVALID` or `DUE_OUT_OF_RANGE`; `NOTHING_TO_REVIEW` or `FILTER_TOO_WIDE`
         /// if the filter matches no grant or too many. Also the [common errors](Error#common-errors).
-        create_access_review: AccessReviews, CreateAccessReviewRequest => CreateAccessReviewResponse, write, tenant, key
+        create_access_review: AccessReviews, CreateAccessReviewRequest => CreateAccessReviewResponse, tenant
     );
     method!(
         /// Returns an access review, with its grants.
@@ -591,7 +580,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_NOT_FOUND` if the access review does not exist. Also the
         /// [common errors](Error#common-errors).
-        get_access_review: AccessReviews, GetAccessReviewRequest => GetAccessReviewResponse, call, tenant
+        get_access_review: AccessReviews, GetAccessReviewRequest => GetAccessReviewResponse, tenant
     );
     method!(
         /// Lists access reviews.
@@ -599,7 +588,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_access_reviews: AccessReviews, ListAccessReviewsRequest => ListAccessReviewsResponse, call, tenant
+        list_access_reviews: AccessReviews, ListAccessReviewsRequest => ListAccessReviewsResponse, tenant
     );
     method!(
         /// Certifies or revokes grants in an access review.
@@ -609,8 +598,7 @@ impl Client {
         /// `ACCESS_REVIEW_NOT_FOUND`, `ACCESS_REVIEW_CLOSED`, `ACCESS_REVIEW_DUE` or `NOT_REVIEWER`; `OWN_GRANT`,
         /// `GRANT_NOT_REVIEWED`, `GRANT_ENDED` or `DECIDED_ALREADY` for one of the grants. Also the
         /// [common errors](Error#common-errors).
-        decide_access_review: AccessReviews,
-        DecideAccessReviewRequest => DecideAccessReviewResponse, remove, tenant, key
+        decide_access_review: AccessReviews, DecideAccessReviewRequest => DecideAccessReviewResponse, tenant
     );
     method!(
         /// Completes an access review before it is due.
@@ -619,8 +607,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled. Also the
         /// [common errors](Error#common-errors).
-        complete_access_review: AccessReviews,
-        CompleteAccessReviewRequest => CompleteAccessReviewResponse, remove, tenant, key
+        complete_access_review: AccessReviews, CompleteAccessReviewRequest => CompleteAccessReviewResponse, tenant
     );
     method!(
         /// Cancels an access review.
@@ -629,7 +616,7 @@ impl Client {
         ///
         /// `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled. Also the
         /// [common errors](Error#common-errors).
-        cancel_access_review: AccessReviews, CancelAccessReviewRequest => CancelAccessReviewResponse, write, tenant, key
+        cancel_access_review: AccessReviews, CancelAccessReviewRequest => CancelAccessReviewResponse, tenant
     );
     method!(
         /// Locks a subject or an object. After the call returns, no node returns ALLOW for a check that the lock
@@ -640,7 +627,7 @@ impl Client {
         /// `LOCK_EXISTS`, `TOO_MANY_LOCKS` or `ENDS_IN_THE_PAST`; `LOCK_ON_GRANTS` if the target is computed from
         /// grants, and `LAST_ADMINISTRATOR` if it would lock out every administrator. Also the
         /// [common errors](Error#common-errors).
-        create_lock: Locks, CreateLockRequest => CreateLockResponse, remove, tenant, key
+        create_lock: Locks, CreateLockRequest => CreateLockResponse, tenant
     );
     method!(
         /// Returns a lock.
@@ -648,7 +635,7 @@ impl Client {
         /// # Errors
         ///
         /// `LOCK_NOT_FOUND` if the lock does not exist or has expired. Also the [common errors](Error#common-errors).
-        get_lock: Locks, GetLockRequest => GetLockResponse, call, tenant
+        get_lock: Locks, GetLockRequest => GetLockResponse, tenant
     );
     method!(
         /// Says what a lock, a deactivation or a block on a name covers, and which other names may have been meant.
@@ -656,7 +643,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_coverage: Locks, GetCoverageRequest => GetCoverageResponse, call, tenant
+        get_coverage: Locks, GetCoverageRequest => GetCoverageResponse, tenant
     );
     method!(
         /// Lists locks.
@@ -664,7 +651,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_locks: Locks, ListLocksRequest => ListLocksResponse, call, tenant
+        list_locks: Locks, ListLocksRequest => ListLocksResponse, tenant
     );
     method!(
         /// Deletes a lock before it expires.
@@ -673,7 +660,7 @@ impl Client {
         ///
         /// `LOCK_NOT_FOUND`, or `OWN_RESTRICTION` if the lock covers the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_lock: Locks, DeleteLockRequest => DeleteLockResponse, remove, tenant, key
+        delete_lock: Locks, DeleteLockRequest => DeleteLockResponse, tenant
     );
     method!(
         /// Deactivates a subject and ends its grants, relationships, requests, approvals and rights. Call it again while the
@@ -683,7 +670,7 @@ impl Client {
         ///
         /// `PERMISSION_DENIED` if the subject is the caller, and `LAST_ADMINISTRATOR` if the cluster would be left
         /// without an administrator. Also the [common errors](Error#common-errors).
-        offboard_subject: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, remove, tenant, key
+        offboard_subject: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, tenant
     );
     method!(
         /// Like [`offboard_subject`](Self::offboard_subject), and keeps every link through which a ban or a later lock can reach
@@ -692,7 +679,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of `offboard_subject`, and a refusal before cluster version 13.
-        offboard_subject_keeping_links: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, remove, tenant, key
+        offboard_subject_keeping_links: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, tenant
     );
     method!(
         /// Deactivates a subject. After the call returns, no node returns ALLOW for it in the tenant.
@@ -701,7 +688,7 @@ impl Client {
         ///
         /// `LAST_ADMINISTRATOR` if the cluster would be left without an administrator. Also the
         /// [common errors](Error#common-errors).
-        deactivate_subject: Offboarding, DeactivateSubjectRequest => DeactivateSubjectResponse, remove, tenant, key
+        deactivate_subject: Offboarding, DeactivateSubjectRequest => DeactivateSubjectResponse, tenant
     );
     method!(
         /// Lifts a subject's deactivation.
@@ -710,7 +697,7 @@ impl Client {
         ///
         /// `DEACTIVATION_NOT_FOUND`, `OWN_RESTRICTION` if the subject is the caller, or `SCIM_USER_INACTIVE` while it
         /// is inactive in the identity provider. Also the [common errors](Error#common-errors).
-        reactivate_subject: Offboarding, ReactivateSubjectRequest => ReactivateSubjectResponse, write, tenant, key
+        reactivate_subject: Offboarding, ReactivateSubjectRequest => ReactivateSubjectResponse, tenant
     );
     method!(
         /// Returns a subject's deactivation.
@@ -718,7 +705,7 @@ impl Client {
         /// # Errors
         ///
         /// `DEACTIVATION_NOT_FOUND` if the subject is not deactivated. Also the [common errors](Error#common-errors).
-        get_deactivation: Offboarding, GetDeactivationRequest => GetDeactivationResponse, call, tenant
+        get_deactivation: Offboarding, GetDeactivationRequest => GetDeactivationResponse, tenant
     );
     method!(
         /// Enables, changes or disables SCIM.
@@ -726,7 +713,7 @@ impl Client {
         /// # Errors
         ///
         /// `PROVIDER_OF_SYSTEM` in the tenant `system`. Also the [common errors](Error#common-errors).
-        set_scim: IdentityProviders, SetScimRequest => SetScimResponse, remove, tenant, key
+        set_scim: IdentityProviders, SetScimRequest => SetScimResponse, tenant
     );
     method!(
         /// Returns the SCIM settings.
@@ -734,7 +721,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_scim: IdentityProviders, GetScimRequest => GetScimResponse, call, tenant
+        get_scim: IdentityProviders, GetScimRequest => GetScimResponse, tenant
     );
     method!(
         /// Creates or replaces a transmitter of security events.
@@ -743,7 +730,7 @@ impl Client {
         ///
         /// `PROVIDER_OF_SYSTEM` in the tenant `system`, and `TOO_MANY` at the limit of transmitters. Also the
         /// [common errors](Error#common-errors).
-        set_transmitter: IdentityProviders, SetTransmitterRequest => SetTransmitterResponse, remove, tenant, key
+        set_transmitter: IdentityProviders, SetTransmitterRequest => SetTransmitterResponse, tenant
     );
     method!(
         /// Deletes a transmitter.
@@ -751,7 +738,7 @@ impl Client {
         /// # Errors
         ///
         /// `TRANSMITTER_NOT_FOUND` if the transmitter does not exist. Also the [common errors](Error#common-errors).
-        delete_transmitter: IdentityProviders, DeleteTransmitterRequest => DeleteTransmitterResponse, remove, tenant, key
+        delete_transmitter: IdentityProviders, DeleteTransmitterRequest => DeleteTransmitterResponse, tenant
     );
     method!(
         /// Lists transmitters.
@@ -759,7 +746,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_transmitters: IdentityProviders, ListTransmittersRequest => ListTransmittersResponse, call, tenant
+        list_transmitters: IdentityProviders, ListTransmittersRequest => ListTransmittersResponse, tenant
     );
     method!(
         /// Lists deactivations.
@@ -767,7 +754,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_deactivations: Offboarding, ListDeactivationsRequest => ListDeactivationsResponse, call, tenant
+        list_deactivations: Offboarding, ListDeactivationsRequest => ListDeactivationsResponse, tenant
     );
     method!(
         /// Sets a subject's risk score. After the call returns, no node uses the previous score.
@@ -776,7 +763,7 @@ impl Client {
         ///
         /// `OWN_RESTRICTION` if the caller lowers its own score, or sets its own first one. Also the
         /// [common errors](Error#common-errors).
-        set_risk_score: RiskScores, SetRiskScoreRequest => SetRiskScoreResponse, remove, tenant, key
+        set_risk_score: RiskScores, SetRiskScoreRequest => SetRiskScoreResponse, tenant
     );
     method!(
         /// Returns the risk score of a subject.
@@ -784,7 +771,7 @@ impl Client {
         /// # Errors
         ///
         /// `RISK_SCORE_NOT_FOUND` if the subject has none. Also the [common errors](Error#common-errors).
-        get_risk_score: RiskScores, GetRiskScoreRequest => GetRiskScoreResponse, call, tenant
+        get_risk_score: RiskScores, GetRiskScoreRequest => GetRiskScoreResponse, tenant
     );
     method!(
         /// Lists risk scores.
@@ -792,7 +779,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_risk_scores: RiskScores, ListRiskScoresRequest => ListRiskScoresResponse, call, tenant
+        list_risk_scores: RiskScores, ListRiskScoresRequest => ListRiskScoresResponse, tenant
     );
     method!(
         /// Deletes the risk score of a subject.
@@ -801,7 +788,7 @@ impl Client {
         ///
         /// `RISK_SCORE_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller. Also the
         /// [common errors](Error#common-errors).
-        delete_risk_score: RiskScores, DeleteRiskScoreRequest => DeleteRiskScoreResponse, remove, tenant, key
+        delete_risk_score: RiskScores, DeleteRiskScoreRequest => DeleteRiskScoreResponse, tenant
     );
     method!(
         /// Writes and deletes route rules. After the call returns, no node allows a request by the previous rules.
@@ -810,7 +797,7 @@ impl Client {
         ///
         /// `ROUTE_NOT_FOUND` if a rule to delete does not exist, `ROUTE_CONFLICT` if two would have the same host,
         /// method and path, and `TOO_MANY` at the limit of rules. Also the [common errors](Error#common-errors).
-        write_routes: Routes, WriteRoutesRequest => WriteRoutesResponse, remove, tenant, key
+        write_routes: Routes, WriteRoutesRequest => WriteRoutesResponse, tenant
     );
     method!(
         /// Changes a tenant's schema, roles, entitlements, separations and route rules at one revision, or not at all.
@@ -819,7 +806,7 @@ impl Client {
         ///
         /// `CONFIGURATION_CHANGED` if the digest differs, the errors of the single methods, and the
         /// [common errors](Error#common-errors).
-        apply_configuration: Tenants, ApplyConfigurationRequest => ApplyConfigurationResponse, remove, tenant, key
+        apply_configuration: Tenants, ApplyConfigurationRequest => ApplyConfigurationResponse, tenant
     );
     method!(
         /// Returns the digest of a tenant's configuration, for [`Client::apply_configuration`].
@@ -827,7 +814,7 @@ impl Client {
         /// # Errors
         ///
         /// The [common errors](Error#common-errors).
-        get_configuration_digest: Tenants, GetConfigurationDigestRequest => GetConfigurationDigestResponse, call, tenant
+        get_configuration_digest: Tenants, GetConfigurationDigestRequest => GetConfigurationDigestResponse, tenant
     );
     method!(
         /// Streams who would gain or lose access through a call of [`Client::apply_configuration`], and changes nothing.
@@ -843,7 +830,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_routes: Routes, ListRoutesRequest => ListRoutesResponse, call, tenant
+        list_routes: Routes, ListRoutesRequest => ListRoutesResponse, tenant
     );
     method!(
         /// Creates a tenant.
@@ -851,7 +838,7 @@ impl Client {
         /// # Errors
         ///
         /// `TENANT_EXISTS` if the ID is taken. Also the [common errors](Error#common-errors).
-        create_tenant: Tenants, CreateTenantRequest => CreateTenantResponse, write, key
+        create_tenant: Tenants, CreateTenantRequest => CreateTenantResponse
     );
     method!(
         /// Lists tenants.
@@ -859,7 +846,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_tenants: Tenants, ListTenantsRequest => ListTenantsResponse, call
+        list_tenants: Tenants, ListTenantsRequest => ListTenantsResponse
     );
     method!(
         /// Returns a tenant with its quotas and usage.
@@ -867,7 +854,7 @@ impl Client {
         /// # Errors
         ///
         /// `TENANT_NOT_FOUND` if the tenant does not exist. Also the [common errors](Error#common-errors).
-        get_tenant: Tenants, GetTenantRequest => GetTenantResponse, call
+        get_tenant: Tenants, GetTenantRequest => GetTenantResponse
     );
     method!(
         /// Changes a tenant's quotas.
@@ -876,7 +863,7 @@ impl Client {
         ///
         /// `TENANT_NOT_FOUND`, or `QUOTA_OF_SYSTEM` for the tenant `system`. Also the
         /// [common errors](Error#common-errors).
-        configure_tenant: Tenants, ConfigureTenantRequest => ConfigureTenantResponse, write, key
+        configure_tenant: Tenants, ConfigureTenantRequest => ConfigureTenantResponse
     );
     method!(
         /// Deletes a tenant and everything in it.
@@ -885,7 +872,7 @@ impl Client {
         ///
         /// `TENANT_NOT_FOUND`, or `TENANT_BUILT_IN` for `default` and `system`. Also the
         /// [common errors](Error#common-errors).
-        delete_tenant: Tenants, DeleteTenantRequest => DeleteTenantResponse, remove, key
+        delete_tenant: Tenants, DeleteTenantRequest => DeleteTenantResponse
     );
     method!(
         /// Streams all of a tenant's data at one revision.
@@ -904,7 +891,7 @@ impl Client {
         /// `TENANT_EXISTS` if the tenant is not empty, `TENANT_IMPORTING` during another import, `IMPORT_OUT_OF_STEP`
         /// if the records do not continue this one, and `IMPORT_INVALID` for a bad record. Also the
         /// [common errors](Error#common-errors).
-        import_tenant: Tenants, ImportTenantRequest => ImportTenantResponse, call
+        import_tenant: Tenants, ImportTenantRequest => ImportTenantResponse
     );
     method!(
         /// Initializes a new cluster on the called node.
@@ -913,7 +900,7 @@ impl Client {
         ///
         /// `ALREADY_INITIALISED` if the node already belongs to a cluster. Also the
         /// [common errors](Error#common-errors).
-        init: Cluster, InitRequest => InitResponse, once
+        init: Cluster, InitRequest => InitResponse
     );
     method!(
         /// Returns the cluster status as one node sees it.
@@ -921,7 +908,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        status: Cluster, StatusRequest => StatusResponse, call
+        status: Cluster, StatusRequest => StatusResponse
     );
     method!(
         /// Joins a node to the cluster.
@@ -930,7 +917,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.
         /// Also the [common errors](Error#common-errors).
-        join: Cluster, JoinRequest => JoinResponse, call
+        join: Cluster, JoinRequest => JoinResponse
     );
     method!(
         /// Adds a node as a learner.
@@ -939,7 +926,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        add_node: Cluster, AddNodeRequest => AddNodeResponse, call
+        add_node: Cluster, AddNodeRequest => AddNodeResponse
     );
     method!(
         /// Promotes a learner to a voter.
@@ -948,7 +935,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        promote_node: Cluster, PromoteNodeRequest => PromoteNodeResponse, call
+        promote_node: Cluster, PromoteNodeRequest => PromoteNodeResponse
     );
     method!(
         /// Changes the addresses or the region of a node.
@@ -957,7 +944,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        update_node: Cluster, UpdateNodeRequest => UpdateNodeResponse, once
+        update_node: Cluster, UpdateNodeRequest => UpdateNodeResponse
     );
     method!(
         /// Removes a node permanently.
@@ -966,7 +953,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        remove_node: Cluster, RemoveNodeRequest => RemoveNodeResponse, call
+        remove_node: Cluster, RemoveNodeRequest => RemoveNodeResponse
     );
     method!(
         /// Transfers leadership to another voter.
@@ -975,7 +962,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
         /// [common errors](Error#common-errors).
-        transfer_leader: Cluster, TransferLeaderRequest => TransferLeaderResponse, once_without_target
+        transfer_leader: Cluster, TransferLeaderRequest => TransferLeaderResponse, retry crate::write::retry_of_transfer
     );
     method!(
         /// Streams a backup file. Unlike other streams, it has no time limit.
@@ -993,7 +980,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_backup_status: Backups, GetBackupStatusRequest => GetBackupStatusResponse, call
+        get_backup_status: Backups, GetBackupStatusRequest => GetBackupStatusResponse
     );
     method!(
         /// Returns each member's replication progress as the leader sees it.
@@ -1001,7 +988,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_replication_status: Cluster, GetReplicationStatusRequest => GetReplicationStatusResponse, call
+        get_replication_status: Cluster, GetReplicationStatusRequest => GetReplicationStatusResponse
     );
     method!(
         /// Returns the members that are still loading their data.
@@ -1009,7 +996,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_load_progress: Cluster, GetLoadProgressRequest => GetLoadProgressResponse, call
+        get_load_progress: Cluster, GetLoadProgressRequest => GetLoadProgressResponse
     );
     method!(
         /// Returns the hash of a node's state at a revision.
@@ -1018,7 +1005,7 @@ impl Client {
         ///
         /// `STATE_HASH_NOT_KEPT` if the node no longer retains that hash, or has not reached the revision. Also the
         /// [common errors](Error#common-errors).
-        state_hash: Cluster, StateHashRequest => StateHashResponse, call
+        state_hash: Cluster, StateHashRequest => StateHashResponse
     );
     method!(
         /// Returns the read lease configuration.
@@ -1026,7 +1013,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_lease_config: Cluster, GetLeaseConfigRequest => GetLeaseConfigResponse, call
+        get_lease_config: Cluster, GetLeaseConfigRequest => GetLeaseConfigResponse
     );
     method!(
         /// Changes the read lease configuration.
@@ -1035,7 +1022,7 @@ impl Client {
         ///
         /// `LEASE_CONFIG_INVALID` if a value is out of range, and `LEASE_ROSTER_INVALID` if the roster is empty or
         /// names an unknown or removed node. Also the [common errors](Error#common-errors).
-        set_lease_config: Cluster, SetLeaseConfigRequest => SetLeaseConfigResponse, write, key
+        set_lease_config: Cluster, SetLeaseConfigRequest => SetLeaseConfigResponse
     );
     method!(
         /// Returns the preferred leader regions.
@@ -1043,7 +1030,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_leader_preference: Cluster, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse, call
+        get_leader_preference: Cluster, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse
     );
     method!(
         /// Sets the preferred leader regions.
@@ -1052,7 +1039,7 @@ impl Client {
         ///
         /// `TOO_MANY` for too many regions, and `CLUSTER_CHANGE_REFUSED` if the cluster version is too old. Also the
         /// [common errors](Error#common-errors).
-        set_leader_preference: Cluster, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
+        set_leader_preference: Cluster, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse
     );
     method!(
         /// Resets the log's time to the confirmed time, and lists the items that started or expired early.
@@ -1061,7 +1048,7 @@ impl Client {
         ///
         /// `CLUSTER_CHANGE_REFUSED` if a reset is not possible, for example because the cluster version is too old.
         /// Also the [common errors](Error#common-errors).
-        reset_time: Cluster, ResetTimeRequest => ResetTimeResponse, write, key
+        reset_time: Cluster, ResetTimeRequest => ResetTimeResponse
     );
 
     method!(
@@ -1071,7 +1058,7 @@ impl Client {
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, `JOIN_TOKEN_EXPIRY_INVALID` if the lifetime is out of range, and
         /// `TOO_MANY` at the limit of tokens. Also the [common errors](Error#common-errors).
-        create_join_token: Cluster, CreateJoinTokenRequest => CreateJoinTokenResponse, once
+        create_join_token: Cluster, CreateJoinTokenRequest => CreateJoinTokenResponse
     );
     method!(
         /// Lists join tokens.
@@ -1079,7 +1066,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_join_tokens: Cluster, ListJoinTokensRequest => ListJoinTokensResponse, call
+        list_join_tokens: Cluster, ListJoinTokensRequest => ListJoinTokensResponse
     );
     method!(
         /// Revokes a join token.
@@ -1087,7 +1074,7 @@ impl Client {
         /// # Errors
         ///
         /// `JOIN_TOKEN_NOT_FOUND` if the token does not exist. Also the [common errors](Error#common-errors).
-        revoke_join_token: Cluster, RevokeJoinTokenRequest => RevokeJoinTokenResponse, remove, key
+        revoke_join_token: Cluster, RevokeJoinTokenRequest => RevokeJoinTokenResponse
     );
     method!(
         /// Rotates the certificate authority that signs node certificates. It is not repeated after a lost response.
@@ -1096,7 +1083,7 @@ impl Client {
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
         /// Also the [common errors](Error#common-errors).
-        rotate_authority: Cluster, RotateAuthorityRequest => RotateAuthorityResponse, once
+        rotate_authority: Cluster, RotateAuthorityRequest => RotateAuthorityResponse
     );
     method!(
         /// Rotates to a certificate authority of the caller's. It is not repeated after a lost response.
@@ -1104,7 +1091,7 @@ impl Client {
         /// # Errors
         ///
         /// `INVALID_FIELD` if `pem` is not a usable authority, and those of [`Client::rotate_authority`].
-        import_authority: Cluster, ImportAuthorityRequest => ImportAuthorityResponse, once
+        import_authority: Cluster, ImportAuthorityRequest => ImportAuthorityResponse
     );
     method!(
         /// Lists the trusted certificate authorities.
@@ -1112,7 +1099,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_authorities: Cluster, ListAuthoritiesRequest => ListAuthoritiesResponse, call
+        list_authorities: Cluster, ListAuthoritiesRequest => ListAuthoritiesResponse
     );
     method!(
         /// Removes a certificate authority from the trust bundle.
@@ -1121,7 +1108,7 @@ impl Client {
         ///
         /// `AUTHORITY_NOT_FOUND`, or `AUTHORITY_IN_USE` for the signing authority. Also the
         /// [common errors](Error#common-errors).
-        drop_authority: Cluster, DropAuthorityRequest => DropAuthorityResponse, remove, key
+        drop_authority: Cluster, DropAuthorityRequest => DropAuthorityResponse
     );
 
     method!(
@@ -1130,7 +1117,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        create_api_key: Credentials, CreateApiKeyRequest => CreateApiKeyResponse, once
+        create_api_key: Credentials, CreateApiKeyRequest => CreateApiKeyResponse
     );
     method!(
         /// Like [`Client::create_api_key`], for a key whose calls go to a given tenant when they name none.
@@ -1138,7 +1125,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        create_tenant_api_key: Credentials, CreateTenantApiKeyRequest => CreateApiKeyResponse, once
+        create_tenant_api_key: Credentials, CreateTenantApiKeyRequest => CreateApiKeyResponse
     );
     method!(
         /// Lists valid API keys.
@@ -1146,7 +1133,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_api_keys: Credentials, ListApiKeysRequest => ListApiKeysResponse, call
+        list_api_keys: Credentials, ListApiKeysRequest => ListApiKeysResponse
     );
     method!(
         /// Adds a second secret to an API key. It is not repeated after a lost response.
@@ -1155,7 +1142,7 @@ impl Client {
         ///
         /// `API_KEY_NOT_FOUND` if the key has no valid secret, and `TOO_MANY_SECRETS` if it already has two. Also the
         /// [common errors](Error#common-errors).
-        rotate_api_key: Credentials, RotateApiKeyRequest => RotateApiKeyResponse, once
+        rotate_api_key: Credentials, RotateApiKeyRequest => RotateApiKeyResponse
     );
     method!(
         /// Revokes an API key. After the call returns, no node accepts the key.
@@ -1164,7 +1151,7 @@ impl Client {
         ///
         /// `API_KEY_NOT_FOUND`, or `LAST_ADMINISTRATOR` if the cluster would be left without an administrator. Also the
         /// [common errors](Error#common-errors).
-        revoke_api_key: Credentials, RevokeApiKeyRequest => RevokeApiKeyResponse, remove, key
+        revoke_api_key: Credentials, RevokeApiKeyRequest => RevokeApiKeyResponse
     );
     method!(
         /// Invalidates a caller's certificates and tokens issued before a given time.
@@ -1173,7 +1160,7 @@ impl Client {
         ///
         /// `NOT_BEFORE_AHEAD` if the time is in the future, and `OWN_RESTRICTION` if the caller moves its own time
         /// back. Also the [common errors](Error#common-errors).
-        set_not_before: Credentials, SetNotBeforeRequest => SetNotBeforeResponse, remove, key
+        set_not_before: Credentials, SetNotBeforeRequest => SetNotBeforeResponse
     );
     method!(
         /// Returns the caller's identity and permissions.
@@ -1181,7 +1168,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        who_am_i: Credentials, WhoAmIRequest => WhoAmIResponse, call, tenant
+        who_am_i: Credentials, WhoAmIRequest => WhoAmIResponse, tenant
     );
     method!(
         /// Returns the API key with which this client calls, if it uses one.
@@ -1190,7 +1177,7 @@ impl Client {
         ///
         /// `API_KEY_NOT_FOUND` if the key was not created through the API key methods. Also the
         /// [common errors](Error#common-errors).
-        get_current_api_key: Credentials, GetCurrentApiKeyRequest => GetCurrentApiKeyResponse, call
+        get_current_api_key: Credentials, GetCurrentApiKeyRequest => GetCurrentApiKeyResponse
     );
 
     method!(
@@ -1201,7 +1188,7 @@ impl Client {
         ///
         /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
         /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_webhook: Webhooks, CreateWebhookRequest => CreateWebhookResponse, once, tenant
+        create_webhook: Webhooks, CreateWebhookRequest => CreateWebhookResponse, tenant
     );
     method!(
         /// Creates a webhook that posts events to a Slack incoming webhook. It is not repeated after a lost response.
@@ -1210,7 +1197,7 @@ impl Client {
         ///
         /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
         /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_slack_webhook: Webhooks, CreateSlackWebhookRequest => CreateWebhookResponse, once, tenant
+        create_slack_webhook: Webhooks, CreateSlackWebhookRequest => CreateWebhookResponse, tenant
     );
     method!(
         /// Returns a webhook.
@@ -1218,7 +1205,7 @@ impl Client {
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
-        get_webhook: Webhooks, GetWebhookRequest => GetWebhookResponse, call, tenant
+        get_webhook: Webhooks, GetWebhookRequest => GetWebhookResponse, tenant
     );
     method!(
         /// Lists the webhooks of a tenant.
@@ -1226,7 +1213,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_webhooks: Webhooks, ListWebhooksRequest => ListWebhooksResponse, call, tenant
+        list_webhooks: Webhooks, ListWebhooksRequest => ListWebhooksResponse, tenant
     );
     method!(
         /// Deletes a webhook, which stops its deliveries.
@@ -1234,7 +1221,7 @@ impl Client {
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
-        delete_webhook: Webhooks, DeleteWebhookRequest => DeleteWebhookResponse, remove, tenant, key
+        delete_webhook: Webhooks, DeleteWebhookRequest => DeleteWebhookResponse, tenant
     );
     method!(
         /// Sends a test event and returns the result of the delivery.
@@ -1243,7 +1230,7 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. A failed delivery is reported in the response. Also the
         /// [common errors](Error#common-errors).
-        test_webhook: Webhooks, TestWebhookRequest => TestWebhookResponse, once, tenant
+        test_webhook: Webhooks, TestWebhookRequest => TestWebhookResponse, tenant
     );
     method!(
         /// Lists a webhook's dead letters: the events whose delivery was abandoned.
@@ -1251,7 +1238,7 @@ impl Client {
         /// # Errors
         ///
         /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
-        list_dead_letters: Webhooks, ListDeadLettersRequest => ListDeadLettersResponse, call, tenant
+        list_dead_letters: Webhooks, ListDeadLettersRequest => ListDeadLettersResponse, tenant
     );
     method!(
         /// Replaces a webhook's secret without losing events. It is not repeated after a lost response.
@@ -1260,7 +1247,7 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND`, or `WEBHOOK_URL_FORBIDDEN` if a new Slack URL is not allowed. Also the
         /// [common errors](Error#common-errors).
-        rotate_webhook_secret: Webhooks, RotateWebhookSecretRequest => RotateWebhookSecretResponse, once, tenant
+        rotate_webhook_secret: Webhooks, RotateWebhookSecretRequest => RotateWebhookSecretResponse, tenant
     );
     method!(
         /// Redelivers dead letters.
@@ -1269,6 +1256,6 @@ impl Client {
         ///
         /// `WEBHOOK_NOT_FOUND`, or `DEAD_LETTER_NOT_FOUND` if a revision has no retained dead letter. Also the
         /// [common errors](Error#common-errors).
-        redeliver_events: Webhooks, RedeliverEventsRequest => RedeliverEventsResponse, write, tenant, key
+        redeliver_events: Webhooks, RedeliverEventsRequest => RedeliverEventsResponse, tenant
     );
 }

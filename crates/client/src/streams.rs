@@ -11,7 +11,7 @@ use crate::calls::{Messages, STREAM_TIMEOUT};
 use crate::client::Client;
 use crate::error::{Error, Kind};
 use crate::failover::Policy;
-use crate::rpc::open_stream;
+use crate::rpc::Target;
 use crate::watch::is_resumable;
 
 /// How often a lookup is resumed without receiving a message.
@@ -61,12 +61,17 @@ impl Client {
         method: Method<One<M>, Many<R>>,
         message: M,
     ) -> BoxFuture<'static, Result<Messages<R>, Error>> {
-        let messages = self.stream_encoded(method.path, rpc::encode(&message));
-        Box::pin(async move { Ok(rpc::decode_stream(messages.await?, |status| Error::answered(&status))) })
+        let message = rpc::encode(&message);
+        let messages = self.stream_encoded(Target::new(method.path, method.layout, &message), message);
+        let decode = |message: &[u8]| rpc::decode(message).map_err(|status| Error::answered(&status));
+        Box::pin(async move { Ok(rpc::decode_stream(messages.await?, decode)) })
     }
 
-    fn stream_encoded(self, path: &'static str, message: Bytes) -> BoxFuture<'static, Result<Messages<Bytes>, Error>> {
-        let open = move |channel, request| open_stream(channel, path, request);
+    fn stream_encoded(self, target: Target, message: Bytes) -> BoxFuture<'static, Result<Messages<Bytes>, Error>> {
+        let open = move |channel, request| {
+            let target = target.clone();
+            async move { target.open_stream(channel, request).await }
+        };
         let policy = Policy { lasting: Some(STREAM_TIMEOUT), ..Policy::UNARY };
         Box::pin(async move {
             let (mut node, mut messages) = self.call_with(&message, &open, policy).await?;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use portcullis_wire::v1::WriteRelationshipsRequest;
 use portcullis_wire::v1::relationship_update::Operation;
+use portcullis_wire::v1::{TransferLeaderRequest, WriteRelationshipsRequest};
 use tonic::transport::Channel;
 use tonic::{ConnectError, Request, Response, Status};
 
@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::diagnosis::{ConnectionProblem, LastProblem};
 use crate::error::{Error, Kind, is_connect_error};
 use crate::failover::Policy;
-use crate::rpc::Retry;
+use crate::rpc::{NODE_TOO_OLD, Retry};
 
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 /// A write to `system` was applied, and some shard may not have it yet.
@@ -84,13 +84,18 @@ impl Client {
 }
 
 /// A write of relationships is a removal if any is deleted, or is touched with a caveat or an expiration.
-pub(crate) fn retry_of(message: &WriteRelationshipsRequest) -> Retry {
+pub(crate) fn retry_of_updates(message: &WriteRelationshipsRequest, declared: Retry) -> Retry {
     let is_removal = message.updates.iter().any(|update| match update.operation() {
         Operation::Delete => true,
         Operation::Touch => update.relationship.ends_with(']'),
         Operation::Create | Operation::Unspecified => false,
     });
-    if is_removal { Retry::Removal } else { Retry::Write }
+    if is_removal { Retry::Removal } else { declared }
+}
+
+/// A second transfer to any voter could hand the leadership back, but one to a named voter changes nothing.
+pub(crate) fn retry_of_transfer(message: &TransferLeaderRequest, declared: Retry) -> Retry {
+    if message.to == 0 { declared } else { Retry::Plain }
 }
 
 /// Returns whether the attempt was never sent or was rejected by a node.
@@ -106,11 +111,11 @@ pub(crate) fn changed_nothing(status: &Status) -> bool {
 
 /// Returns the error for a write of which some attempt may have been applied.
 fn after_uncertain_attempt(last: Error, policy: Policy) -> Error {
-    // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load and permissions are
-    // checked before that.
+    // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load, permissions and the
+    // node's version are checked before that.
     let stands = match last.kind() {
         Kind::Invalid | Kind::NotFound | Kind::AlreadyExists | Kind::Internal => true,
-        Kind::Refused => !matches!(last.reason(), "PERMISSION_DENIED" | "UNAUTHENTICATED"),
+        Kind::Refused => !matches!(last.reason(), "PERMISSION_DENIED" | "UNAUTHENTICATED" | NODE_TOO_OLD),
         Kind::TooMuch | Kind::Unavailable => matches!(last.reason(), OUTCOME_UNKNOWN | SHARD_UNCONFIRMED),
     };
     if stands {

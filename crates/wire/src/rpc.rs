@@ -5,6 +5,8 @@
 //!
 //! This module serves the workspace's own client and server, and has no stable API.
 
+mod layout;
+
 use std::marker::PhantomData;
 
 use futures::stream::{self, BoxStream, StreamExt};
@@ -13,19 +15,47 @@ use prost::bytes::{Buf, BufMut};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
+use crate::v1::{MethodClass, WriteOptions};
+use layout::{Field, Kind};
+
+pub use layout::Layout;
 pub use prost::bytes::Bytes;
+
+/// Follows the path of a call that sets a field with the option `since`. A node that would ignore the field knows no such path, and
+/// answers `UNIMPLEMENTED` before it acts. Unlike the checks of headers, this also holds at a node that the call is forwarded to.
+pub const STRICT_SUFFIX: &str = ".strict";
+
+/// Returns the path of the method that a call's path selects.
+pub fn method_path(path: &str) -> &str {
+    path.strip_suffix(STRICT_SUFFIX).unwrap_or(path)
+}
+
+/// The request of a method of `portcullis.v1`, with the options that the method declares.
+pub trait NativeRequest {
+    /// The method's `method_class`, which is never `Unspecified`.
+    const CLASS: MethodClass;
+    /// The method's `is_decision`.
+    const IS_DECISION: bool;
+
+    /// Returns the request's `options`, if its type has them. Sets them if they are unset.
+    fn write_options(&mut self) -> Option<&mut WriteOptions> {
+        None
+    }
+}
 
 /// An RPC. `Request` and `Response` are each [`One`] or [`Many`].
 pub struct Method<Request, Response> {
     /// The HTTP path, as `/package.Service/Method`.
     pub path: &'static str,
+    /// The fields of the request, for a native method. The other APIs ignore unknown fields, as their own servers do.
+    pub layout: Option<&'static Layout>,
     messages: PhantomData<fn(Request) -> Response>,
 }
 
 impl<Request, Response> Method<Request, Response> {
     /// Declares the RPC at `path`.
-    pub const fn new(path: &'static str) -> Self {
-        Self { path, messages: PhantomData }
+    pub const fn new(path: &'static str, layout: Option<&'static Layout>) -> Self {
+        Self { path, layout, messages: PhantomData }
     }
 }
 
@@ -52,7 +82,7 @@ pub fn encode(message: &impl Message) -> Bytes {
 }
 
 /// Decodes a message, and fails as tonic does.
-pub fn decode<T: Message + Default>(bytes: Bytes) -> Result<T, Status> {
+pub fn decode<T: Message + Default>(bytes: &[u8]) -> Result<T, Status> {
     T::decode(bytes).map_err(|problem| malformed(&problem))
 }
 
@@ -61,16 +91,13 @@ fn malformed(problem: &prost::DecodeError) -> Status {
 }
 
 /// Decodes the messages of a stream, which ends after the first error.
-pub fn decode_stream<T: Message + Default + 'static, E: Send + 'static>(
+pub fn decode_stream<T: Send + 'static, E: Send + 'static>(
     messages: BoxStream<'static, Result<Bytes, E>>,
-    error: fn(Status) -> E,
+    decode: impl Fn(&[u8]) -> Result<T, E> + Copy + Send + 'static,
 ) -> BoxStream<'static, Result<T, E>> {
     let next = move |mut messages: BoxStream<'static, Result<Bytes, E>>| async move {
         let Some(bytes) = messages.next().await else { return Ok(None) };
-        match decode(bytes?) {
-            Ok(message) => Ok(Some((message, messages))),
-            Err(status) => Err(error(status)),
-        }
+        Ok(Some((decode(&bytes?)?, messages)))
     };
     // Unlike tonic's streams, `try_unfold` is not specified to tolerate a poll after its end.
     stream::try_unfold(messages, next).fuse().boxed()
@@ -125,8 +152,8 @@ mod tests {
     fn a_stream_ends_at_its_first_malformed_message() {
         let request = GetLockRequest { id: "stolen".to_owned(), ..Default::default() };
         let messages = [encode(&request), Bytes::from_static(&[0xff]), encode(&request)];
-        let decoded =
-            decode_stream::<GetLockRequest, _>(stream::iter(messages.map(Ok)).boxed(), |status| status.code());
+        let decode = |bytes: &[u8]| decode::<GetLockRequest>(bytes).map_err(|status| status.code());
+        let decoded = decode_stream(stream::iter(messages.map(Ok)).boxed(), decode);
         assert_eq!(block_on(decoded.collect::<Vec<_>>()), [Ok(request), Err(tonic::Code::Internal)]);
     }
 }

@@ -103,6 +103,6 @@ async fn a_write_that_may_remove_access_rejects_quorum_ack() -> anyhow::Result<(
     assert_eq!(client.write_relationships(adds).await?.created, 1);
     let unknown = Some(v1::WriteOptions { ack: 7, ..v1::WriteOptions::default() });
     let error = client.create_grant(v1::CreateGrantRequest { options: unknown, ..may_view("a", "b") }).await;
-    assert!(error.expect_err("there is no such value").to_string().contains("unknown value `7`"));
+    assert!(error.expect_err("there is no such value").to_string().contains("`7` is not a value of"));
     cluster.finish()
 }

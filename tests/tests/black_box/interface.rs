@@ -44,12 +44,12 @@ async fn invalid_calls(client: &Client) -> Vec<(Error, [&'static str; 2])> {
     let end = |seconds, nanos| Until::End(portcullis_wire::Timestamp { seconds, nanos });
     let mut refused = Vec::new();
     // Unknown and unspecified enum values.
-    for (operation, says) in [(NO_SUCH, "`99` is not a valid operation"), (0, "`0` is not a valid operation")] {
+    for (operation, says) in [(NO_SUCH, "`99` is not a value of"), (0, "`0` is not a valid operation")] {
         refused.push((client.write_relationships(write(operation)).await.unwrap_err(), [says, "updates[0].operation"]));
     }
     let ack = grant_with(v1::WriteOptions { ack: NO_SUCH, ..v1::WriteOptions::default() });
-    refused.push((client.create_grant(ack).await.unwrap_err(), ["unknown value `99`", "options.ack"]));
-    for (expectation, says) in [(NO_SUCH, "`99` is not a valid expectation"), (0, "`0` is not a valid expectation")] {
+    refused.push((client.create_grant(ack).await.unwrap_err(), ["`99` is not a value of", "options.ack"]));
+    for (expectation, says) in [(NO_SUCH, "`99` is not a value of"), (0, "`0` is not a valid expectation")] {
         let target = Some(Target::Role("viewer".to_owned()));
         let precondition = v1::Precondition { target, expectation, revision: 0 };
         let options = v1::WriteOptions { preconditions: vec![precondition], ..v1::WriteOptions::default() };

@@ -147,6 +147,7 @@ mod tls;
 mod tls_migration;
 mod traces;
 mod undo;
+mod unknown_fields;
 mod validation;
 mod verify;
 mod versions;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use portcullis_client::Client;
+use portcullis_wire::v1::MethodClass;
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status};
@@ -96,6 +97,12 @@ impl Method {
         }
         Ok(response)
     }
+}
+
+/// Returns the class that a native method declares.
+pub(crate) fn class_of(method: &MethodDescriptor) -> MethodClass {
+    let option = method.parent_pool().get_extension_by_name("portcullis.v1.method_class").unwrap();
+    MethodClass::try_from(method.options().get_extension(&option).as_enum_number().unwrap()).unwrap()
 }
 
 /// A codec that passes encoded messages through.

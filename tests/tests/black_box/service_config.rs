@@ -1,30 +1,22 @@
-//! `examples/service-config.json` retries exactly the reads, and the writes that an idempotency key makes safe to repeat.
+//! `examples/service-config.json` retries exactly the reads, and the writes that are safe to repeat.
 //!
 //! `UPDATE_REFERENCE=1 cargo xtask test --black-box service_config::` rewrites its list of methods.
 
 use std::path::Path;
 
 use anyhow::Context;
+use portcullis_wire::v1::MethodClass;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
-/// How the names of reads begin.
-const READS: &str =
-    "BatchCheck Check Classify Explain Export Get List Lookup Prove Read Report StateHash Status Validate Watch WhoAmI";
-/// Writes whose retry cannot return the first result, such as a new secret.
-const NOT_REPEATABLE: &str = "CreateApiKey CreateJoinToken CreateSlackWebhook CreateWebhook EraseSubject EraseSubjects ImportAuthority PruneAuditLog RotateApiKey RotateAuthority RotateSigningKey";
+use crate::methods::class_of;
 
+/// gRPC can retry a stream of requests only while all of it fits its buffer.
 fn is_retried(method: &MethodDescriptor) -> bool {
-    let options = method.input().get_field_by_name("options").map(|field| field.kind());
-    if options.is_some_and(|kind| kind.as_message().is_some_and(|message| message.name() == "WriteOptions")) {
-        let returns_secret = method.output().fields().any(|field| matches!(field.name(), "secret" | "key"));
-        !method.is_client_streaming() && !returns_secret && NOT_REPEATABLE.split(' ').all(|name| name != method.name())
-    } else {
-        READS.split(' ').any(|prefix| method.name().starts_with(prefix))
-    }
+    class_of(method) != MethodClass::UnrepeatableWrite && !method.is_client_streaming()
 }
 
 #[test]
-fn the_service_config_retries_reads_and_keyed_writes() -> anyhow::Result<()> {
+fn the_service_config_retries_reads_and_repeatable_writes() -> anyhow::Result<()> {
     let mut lines = Vec::new();
     let pool = DescriptorPool::decode(portcullis_wire::DESCRIPTORS)?;
     for service in pool.services().filter(|service| service.package_name() == "portcullis.v1") {

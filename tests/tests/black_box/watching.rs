@@ -325,7 +325,11 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
         (since(&ahead), "NOT_FRESH", "was not visible here by the deadline"),
         (tenant("nobody"), "TENANT_NOT_FOUND", "tenant `nobody` does not exist"),
         (tenant("a!b"), "INVALID_FIELD", "tenant: "),
-        (v1::WatchRequest { kinds: vec![99], ..none() }, "INVALID_FIELD", "kinds[0]: `99` is not a valid change kind"),
+        (
+            v1::WatchRequest { kinds: vec![99], ..none() },
+            "INVALID_FIELD",
+            "kinds: `99` is not a value of `portcullis.v1.ChangeKind`",
+        ),
         (v1::WatchRequest { object_types: vec!["A".to_owned()], ..none() }, "INVALID_FIELD", "object_types[0]"),
         (v1::WatchRequest { object_types: vec![String::new(); 101], ..none() }, "INVALID_FIELD", "the limit of 100"),
         (every(0, 1_000_000), "INVALID_FIELD", "1 ms is out of range"),

@@ -34,7 +34,7 @@ pub fn ext_authz_method() -> MethodName {
 
 pub(crate) fn add_to(routes: Routes, service: &Service) -> Routes {
     let mut methods = Router::new(service.clone());
-    add_method!(methods, Method::<One<CheckRequest>, One<CheckResponse>>::new(PATH), |service, request| {
+    add_method!(methods, Method::<One<CheckRequest>, One<CheckResponse>>::new(PATH, None), |service, request| {
         respond(service, request).await.map(grpc_response)
     });
     methods.add_to(routes, &[PATH])

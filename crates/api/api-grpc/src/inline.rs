@@ -21,7 +21,7 @@ use portcullis_wire::{Message, rpc};
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
-use crate::status;
+use crate::{router, status};
 
 /// The result of an inline method.
 pub(crate) type Answered<'a> = BoxFuture<'a, Result<Guarded<Encoded>, Status>>;
@@ -35,13 +35,18 @@ impl InlineMethod for Check {
     }
 
     fn call(&self, request: InlineRequest) -> Answered<'_> {
-        Box::pin(async move { self.0.check(decoded(request)?).await.map(encoded).map_err(status::of) })
+        Box::pin(async move {
+            let InlineRequest { headers, connection, message } = request;
+            let message = router::decode(rpc::Authorization::check().layout, &message).map_err(status::of)?;
+            self.0.check(Request { headers, connection, message }).await.map(encoded).map_err(status::of)
+        })
     }
 }
 
+/// Decodes a request of another API than the native one, and ignores unknown fields.
 pub(crate) fn decoded<T: Message + Default>(request: InlineRequest) -> Result<Request<T>, Status> {
     let InlineRequest { headers, connection, message } = request;
-    Ok(Request { headers, connection, message: rpc::decode(message)? })
+    Ok(Request { headers, connection, message: rpc::decode(&message)? })
 }
 
 pub(crate) fn encoded<T: Message>(response: Guarded<T>) -> Guarded<Encoded> {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_model::limit;
-use portcullis_service::{Request, Streamed};
+use portcullis_service::{Error, Request, Streamed, error};
 use portcullis_transport::{decide_until_current, may_send_response};
 use portcullis_wire::Message;
-use portcullis_wire::rpc::{self, Bytes, BytesCodec, Many, Method, One};
+use portcullis_wire::rpc::{self, Bytes, BytesCodec, Layout, Many, Method, One};
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::server::Grpc;
@@ -98,7 +98,7 @@ impl<S: Send + Sync + 'static> Router<S> {
     fn serve(&self, request: http::Request<Body>) -> BoxFuture<'_, http::Response<Body>> {
         let state = &self.state;
         let mut grpc = Grpc::new(BytesCodec).max_decoding_message_size(limit::MESSAGE_BYTES_MAX);
-        match self.handlers.get(request.uri().path()) {
+        match self.handlers.get(rpc::method_path(request.uri().path())) {
             Some(&Handler::Unary(handler)) => {
                 let method = tower::service_fn(move |request| {
                     let request = converted::<Bytes>(request);
@@ -124,18 +124,29 @@ fn converted<T>(request: tonic::Request<T>) -> Request<T> {
 }
 
 pub(crate) fn decoded<T: Message + Default, R>(
-    _: Method<One<T>, R>,
+    method: Method<One<T>, R>,
     Request { headers, connection, message }: Request<Bytes>,
 ) -> Result<Request<T>, Status> {
-    Ok(Request { headers, connection, message: rpc::decode(message)? })
+    Ok(Request { headers, connection, message: decode(method.layout, &message).map_err(status::of)? })
 }
 
 pub(crate) fn decoded_stream<T: Message + Default + 'static, R>(
-    _: Method<Many<T>, R>,
+    method: Method<Many<T>, R>,
     Request { headers, connection, message }: Request<Streaming<Bytes>>,
 ) -> Request<Streamed<T>> {
     let messages = message.map_err(status::not_received).boxed();
-    Request { headers, connection, message: Streamed::new(rpc::decode_stream(messages, status::not_received)) }
+    let layout = method.layout;
+    let messages = rpc::decode_stream(messages, move |message| decode(layout, message));
+    Request { headers, connection, message: Streamed::new(messages) }
+}
+
+/// Decodes a request message. With a layout, refuses a field that this node does not know, which may narrow or guard the call.
+pub(crate) fn decode<T: Message + Default>(layout: Option<&Layout>, message: &[u8]) -> Result<T, Error> {
+    let decoded = rpc::decode(message).map_err(status::not_received)?;
+    if let Some(layout) = layout {
+        layout.refuse_unknown(message).map_err(|unknown| error::invalid(&unknown.field, &unknown.problem))?;
+    }
+    Ok(decoded)
 }
 
 /// Encodes a response. Its extensions, which hold its guards, stay with it.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use foldhash::HashMap;
 use http::HeaderMap;
 use portcullis_node::span::{Span, Value};
-use portcullis_wire::MethodName;
+use portcullis_wire::{MethodName, rpc};
 use tonic::Code;
 
 const REQUESTS: &str = "portcullis_rpc_requests_total";
@@ -125,7 +125,7 @@ impl Methods {
     }
 
     fn find(&self, path: &str) -> &Method {
-        self.by_path.get(path).unwrap_or(&self.unknown)
+        self.by_path.get(rpc::method_path(path)).unwrap_or(&self.unknown)
     }
 
     fn render(&self) -> String {
@@ -204,7 +204,7 @@ mod tests {
         let methods = Methods::new(vec![name("Used"), name("Unused")]);
         for (path, code, took_us) in [
             ("/a.B/Used", Code::Ok, 50),
-            ("/a.B/Used", Code::Ok, 51),
+            ("/a.B/Used.strict", Code::Ok, 51),
             ("/a.B/Used", Code::Unauthenticated, 60_000_000),
             ("/a.B/Invented", Code::Unimplemented, 1),
         ] {

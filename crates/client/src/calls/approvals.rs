@@ -13,7 +13,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::get_access_request`].
-        get_approval_status: AccessRequests, GetAccessRequestRequest => GetApprovalStatusResponse, call, tenant
+        get_approval_status: AccessRequests, GetAccessRequestRequest => GetApprovalStatusResponse, tenant
     );
     method!(
         /// Returns the permissions that the role of a pending request has gained since the request was made.
@@ -21,7 +21,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::get_access_request`].
-        get_gained_permissions: AccessRequests, GetAccessRequestRequest => GetGainedPermissionsResponse, call, tenant
+        get_gained_permissions: AccessRequests, GetAccessRequestRequest => GetGainedPermissionsResponse, tenant
     );
     method!(
         /// Lists access requests, each as [`Client::get_approval_status`] returns it.
@@ -29,7 +29,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_approval_statuses: AccessRequests, ListAccessRequestsRequest => ListApprovalStatusesResponse, call, tenant
+        list_approval_statuses: AccessRequests, ListAccessRequestsRequest => ListApprovalStatusesResponse, tenant
     );
     method!(
         /// Approves an access request for the permissions that the approver was shown.
@@ -38,7 +38,6 @@ impl Client {
         ///
         /// `PERMISSIONS_CHANGED` if the role has other permissions now, and those of [`Client::review_access_request`]. A
         /// duration that is longer than the request's is invalid.
-        approve_access_request: AccessRequests,
-        ApproveAccessRequestRequest => ReviewAccessRequestResponse, remove, tenant, key
+        approve_access_request: AccessRequests, ApproveAccessRequestRequest => ReviewAccessRequestResponse, tenant
     );
 }

@@ -14,7 +14,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        get_tree_head: Audit, GetTreeHeadRequest => GetTreeHeadResponse, call
+        get_tree_head: Audit, GetTreeHeadRequest => GetTreeHeadResponse
     );
     method!(
         /// Streams audit log leaves in order, followed by the signed tree head.
@@ -58,7 +58,7 @@ impl Client {
         ///
         /// `LEAF_NOT_FOUND` or `TREE_SMALLER` if the log has not reached the index or the size. Also the
         /// [common errors](Error#common-errors).
-        prove_inclusion: Audit, ProveInclusionRequest => ProveInclusionResponse, call
+        prove_inclusion: Audit, ProveInclusionRequest => ProveInclusionResponse
     );
     method!(
         /// Returns a proof that the audit log was only appended to between two sizes.
@@ -67,7 +67,7 @@ impl Client {
         ///
         /// `TREE_SMALLER` if the log has not reached a size, and `INVALID_FIELD` if the sizes are in the wrong order.
         /// Also the [common errors](Error#common-errors).
-        prove_consistency: Audit, ProveConsistencyRequest => ProveConsistencyResponse, call
+        prove_consistency: Audit, ProveConsistencyRequest => ProveConsistencyResponse
     );
     method!(
         /// Lists the keys that have signed audit log heads.
@@ -75,7 +75,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_signing_keys: Audit, ListSigningKeysRequest => ListSigningKeysResponse, call
+        list_signing_keys: Audit, ListSigningKeysRequest => ListSigningKeysResponse
     );
     method!(
         /// Rotates the key that signs audit log heads. It is not repeated after a lost response.
@@ -83,7 +83,7 @@ impl Client {
         /// # Errors
         ///
         /// `TOO_MANY` at the limit of signing keys. Also the [common errors](Error#common-errors).
-        rotate_signing_key: Audit, RotateSigningKeyRequest => RotateSigningKeyResponse, once
+        rotate_signing_key: Audit, RotateSigningKeyRequest => RotateSigningKeyResponse
     );
     method!(
         /// Takes the next step of pruning the audit log.
@@ -92,7 +92,7 @@ impl Client {
         ///
         /// `NOT_PRUNABLE` unless the export covers the leaves and their records are pruned. Also the
         /// [common errors](Error#common-errors).
-        prune_audit_log: Audit, PruneAuditLogRequest => PruneAuditLogResponse, once
+        prune_audit_log: Audit, PruneAuditLogRequest => PruneAuditLogResponse
     );
     method!(
         /// Like [`Self::erase_subject`], for several subjects that share the scans.
@@ -100,7 +100,7 @@ impl Client {
         /// # Errors
         ///
         /// `SUBJECT_IN_USE` if any of them still has data. Also the [common errors](Error#common-errors).
-        erase_subjects: Audit, EraseSubjectsRequest => EraseSubjectResponse, once
+        erase_subjects: Audit, EraseSubjectsRequest => EraseSubjectResponse
     );
     method!(
         /// Erases the next batch of personal data of a subject that has no remaining access.
@@ -109,7 +109,7 @@ impl Client {
         ///
         /// `SUBJECT_IN_USE` while the subject is still in use. The message lists the uses. Also the
         /// [common errors](Error#common-errors).
-        erase_subject: Audit, EraseSubjectRequest => EraseSubjectResponse, once
+        erase_subject: Audit, EraseSubjectRequest => EraseSubjectResponse
     );
     method!(
         /// Searches some of the leaves for a name that an erasure cannot remove.
@@ -117,7 +117,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_leaves_with_name: Audit, ListLeavesWithNameRequest => ListLeavesWithNameResponse, call
+        list_leaves_with_name: Audit, ListLeavesWithNameRequest => ListLeavesWithNameResponse
     );
     method!(
         /// Stores the head of another audit log. The call is idempotent.
@@ -127,7 +127,7 @@ impl Client {
         /// `LOG_FORKED` if the head contradicts the last witnessed one, `WITNESSED_HEAD_MOVED` if the proof does not
         /// start there, and `WITNESSED_KEY_MISSING` if that head's signing key is not given. Also the
         /// [common errors](Error#common-errors).
-        witness_head: Audit, WitnessHeadRequest => WitnessHeadResponse, write
+        witness_head: Audit, WitnessHeadRequest => WitnessHeadResponse
     );
     method!(
         /// Lists the latest witnessed heads of other audit logs.
@@ -135,7 +135,7 @@ impl Client {
         /// # Errors
         ///
         /// Only the [common errors](Error#common-errors).
-        list_witnessed_heads: Audit, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse, call
+        list_witnessed_heads: Audit, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse
     );
 
     method!(

@@ -14,7 +14,7 @@ impl Client {
         /// # Errors
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of [`Client::check`].
-        check_contextual: ContextualAuthorization, CheckContextualRequest => CheckResponse, decide, tenant
+        check_contextual: ContextualAuthorization, CheckContextualRequest => CheckResponse, tenant
     );
     method!(
         /// Like [`Client::batch_check`], with relationships that hold for this call only.
@@ -23,8 +23,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::batch_check`].
-        batch_check_contextual: ContextualAuthorization,
-        BatchCheckContextualRequest => BatchCheckResponse, decide, tenant
+        batch_check_contextual: ContextualAuthorization, BatchCheckContextualRequest => BatchCheckResponse, tenant
     );
     method!(
         /// Like [`Client::lookup_permissions`], with relationships that hold for this call only.
@@ -34,7 +33,7 @@ impl Client {
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::lookup_permissions`].
         lookup_permissions_contextual: ContextualAuthorization,
-        LookupPermissionsContextualRequest => LookupPermissionsResponse, decide, tenant
+        LookupPermissionsContextualRequest => LookupPermissionsResponse, tenant
     );
     method!(
         /// Like [`Client::explain`], with relationships that hold for this call only.
@@ -43,7 +42,7 @@ impl Client {
         ///
         /// `CONTEXTUAL_RELATIONSHIP_INVALID` if the tenant could not store one of them, and those of
         /// [`Client::explain`].
-        explain_contextual: ContextualAuthorization, ExplainContextualRequest => ExplainResponse, decide, tenant
+        explain_contextual: ContextualAuthorization, ExplainContextualRequest => ExplainResponse, tenant
     );
     method!(
         /// Like [`Client::lookup_resources`], with relationships that hold for this call only.

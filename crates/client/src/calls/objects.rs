@@ -13,7 +13,7 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::write_relationships`], and `FILTER_TOO_WIDE` if too many would be deleted.
-        replace_subjects: Relationships, ReplaceSubjectsRequest => ReplaceSubjectsResponse, remove, tenant, key
+        replace_subjects: Relationships, ReplaceSubjectsRequest => ReplaceSubjectsResponse, tenant
     );
     method!(
         /// Atomically deletes every relationship, and revokes every grant, that names an object on either side.
@@ -22,6 +22,6 @@ impl Client {
         ///
         /// `FILTER_TOO_WIDE` if there are too many, and `TYPE_NOT_FOUND` if there are none and the schema lacks the type.
         /// Also the [common errors](Error#common-errors).
-        delete_object: Relationships, DeleteObjectRequest => DeleteObjectResponse, remove, tenant, key
+        delete_object: Relationships, DeleteObjectRequest => DeleteObjectResponse, tenant
     );
 }

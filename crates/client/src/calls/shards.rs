@@ -14,7 +14,7 @@ impl Client {
         ///
         /// `SHARD_EXISTS` if the name has other nodes or regions, `SHARD_INVALID` for a bad name, `SHARD_MEMBERSHIP` for an
         /// unknown node, and `SHARD_FORMING` if one of its nodes does not answer. Also the [common errors](Error#common-errors).
-        create_shard: Shards, CreateShardRequest => CreateShardResponse, call
+        create_shard: Shards, CreateShardRequest => CreateShardResponse
     );
     method!(
         /// Lists all shards, beginning with the root, and all nodes.
@@ -22,7 +22,7 @@ impl Client {
         /// # Errors
         ///
         /// The [common errors](Error#common-errors).
-        list_shards: Shards, ListShardsRequest => ListShardsResponse, call
+        list_shards: Shards, ListShardsRequest => ListShardsResponse
     );
     method!(
         /// Returns the state of a shard as its own nodes report it.
@@ -30,7 +30,7 @@ impl Client {
         /// # Errors
         ///
         /// `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`. Also the [common errors](Error#common-errors).
-        get_shard_status: Shards, GetShardStatusRequest => GetShardStatusResponse, call
+        get_shard_status: Shards, GetShardStatusRequest => GetShardStatusResponse
     );
     method!(
         /// Deletes a shard with its audit log.
@@ -38,7 +38,7 @@ impl Client {
         /// # Errors
         ///
         /// `SHARD_NOT_FOUND`, or `SHARD_NOT_EMPTY` if it has tenants. Also the [common errors](Error#common-errors).
-        delete_shard: Shards, DeleteShardRequest => DeleteShardResponse, once
+        delete_shard: Shards, DeleteShardRequest => DeleteShardResponse
     );
     method!(
         /// Adds a node to a shard, or makes a learner a voter. A repetition finishes an interrupted addition.
@@ -47,7 +47,7 @@ impl Client {
         ///
         /// `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_MEMBERSHIP` if the node is unknown, was removed from
         /// the shard, or has not caught up. Also the [common errors](Error#common-errors).
-        add_shard_node: Shards, AddShardNodeRequest => AddShardNodeResponse, call
+        add_shard_node: Shards, AddShardNodeRequest => AddShardNodeResponse
     );
     method!(
         /// Removes a node from a shard for good. A repetition finishes an interrupted removal.
@@ -56,7 +56,7 @@ impl Client {
         ///
         /// `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_INVALID` for the only voter, and `SHARD_MEMBERSHIP`
         /// if the shard would lose its majority. Also the [common errors](Error#common-errors).
-        remove_shard_node: Shards, RemoveShardNodeRequest => RemoveShardNodeResponse, call
+        remove_shard_node: Shards, RemoveShardNodeRequest => RemoveShardNodeResponse
     );
     method!(
         /// Refuses all calls of a subject or an API key in one shard. It works while the root is unreachable.
@@ -65,7 +65,7 @@ impl Client {
         ///
         /// `SHARD_NOT_FOUND` or `API_KEY_NOT_FOUND`; `SHARD_INVALID` for the root, and `LAST_ADMINISTRATOR` if no administrator
         /// could remove the block. Also the [common errors](Error#common-errors).
-        block_caller: Shards, BlockCallerRequest => BlockCallerResponse, remove, key
+        block_caller: Shards, BlockCallerRequest => BlockCallerResponse
     );
     method!(
         /// Removes a block, if there is one.
@@ -73,7 +73,7 @@ impl Client {
         /// # Errors
         ///
         /// `SHARD_NOT_FOUND`, or `SHARD_INVALID` for the root. Also the [common errors](Error#common-errors).
-        unblock_caller: Shards, UnblockCallerRequest => UnblockCallerResponse, write, key
+        unblock_caller: Shards, UnblockCallerRequest => UnblockCallerResponse
     );
     method!(
         /// Creates a tenant in a shard, or in the least loaded shard of a region.
@@ -82,7 +82,7 @@ impl Client {
         ///
         /// `TENANT_EXISTS`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_UNCONFIRMED` if the name is taken now and the shard has
         /// yet to create the tenant. Also the [common errors](Error#common-errors).
-        place_tenant: Shards, PlaceTenantRequest => PlaceTenantResponse, write, key
+        place_tenant: Shards, PlaceTenantRequest => PlaceTenantResponse
     );
     method!(
         /// Returns the shards of up to 1,000 tenants, and omits those that do not exist.
@@ -90,7 +90,7 @@ impl Client {
         /// # Errors
         ///
         /// The [common errors](Error#common-errors).
-        locate_tenants: Shards, LocateTenantsRequest => LocateTenantsResponse, call
+        locate_tenants: Shards, LocateTenantsRequest => LocateTenantsResponse
     );
     method!(
         /// Starts moving a tenant to another shard. [`Client::get_tenant_move`] shows when the move is complete.
@@ -99,7 +99,7 @@ impl Client {
         ///
         /// `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and `MOVE_UNFINISHED`
         /// during another move of the tenant. Also the [common errors](Error#common-errors).
-        move_tenant: Shards, MoveTenantRequest => MoveTenantResponse, once
+        move_tenant: Shards, MoveTenantRequest => MoveTenantResponse
     );
     method!(
         /// Asks that a tenant's move be cancelled. [`Client::get_tenant_move`] shows whether it was.
@@ -107,7 +107,7 @@ impl Client {
         /// # Errors
         ///
         /// `MOVE_NOT_FOUND`, and the [common errors](Error#common-errors).
-        cancel_tenant_move: Shards, CancelTenantMoveRequest => CancelTenantMoveResponse, once
+        cancel_tenant_move: Shards, CancelTenantMoveRequest => CancelTenantMoveResponse
     );
     method!(
         /// Returns the last move of a tenant.
@@ -115,7 +115,7 @@ impl Client {
         /// # Errors
         ///
         /// The [common errors](Error#common-errors).
-        get_tenant_move: Shards, GetTenantMoveRequest => GetTenantMoveResponse, call
+        get_tenant_move: Shards, GetTenantMoveRequest => GetTenantMoveResponse
     );
     method!(
         /// Joins a node to the cluster without making it a member of the root shard.
@@ -123,6 +123,6 @@ impl Client {
         /// # Errors
         ///
         /// Those of [`Client::join`].
-        join_without_root: Shards, JoinRequest => JoinResponse, call
+        join_without_root: Shards, JoinRequest => JoinResponse
     );
 }

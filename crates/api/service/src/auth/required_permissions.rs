@@ -8,6 +8,7 @@ use http::HeaderMap;
 use portcullis_model::TenantId;
 use portcullis_node::Right;
 use portcullis_wire::authzed::v1 as authzed;
+use portcullis_wire::rpc::NativeRequest;
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::{AS, RequiredPermissions};
@@ -28,11 +29,7 @@ pub trait RequiresPermissions: Send + Sync {
     fn home(&self) -> Home<'_>;
 
     /// Returns whether the call certainly changes nothing.
-    fn is_read(&self) -> bool {
-        let rights = self.rights();
-        let reads = |right: &Right| matches!(right, Right::Check | Right::Read | Right::Contextualize | Right::Audit);
-        !rights.is_empty() && rights.iter().all(reads)
-    }
+    fn is_read(&self) -> bool;
 
     /// Returns the Rust name of the message type.
     fn type_name(&self) -> &'static str {
@@ -55,16 +52,33 @@ pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Rig
     }
 }
 
+fn is_declared_read<T: NativeRequest>(_: &T) -> bool {
+    T::CLASS == v1::MethodClass::Read
+}
+
+/// Recognizes a read of another API, whose methods declare no class.
+fn needs_only_reading(message: &impl RequiresPermissions) -> bool {
+    let rights = message.rights();
+    let reads = |right: &Right| matches!(right, Right::Check | Right::Read | Right::Contextualize | Right::Audit);
+    !rights.is_empty() && rights.iter().all(reads)
+}
+
+impl<T: NativeRequest> NativeRequest for Streamed<T> {
+    const CLASS: v1::MethodClass = T::CLASS;
+    const IS_DECISION: bool = T::IS_DECISION;
+}
+
 fn is_set<T: Default + PartialEq>(field: &T) -> bool {
     *field != T::default()
 }
 
 /// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant,
-/// and `$field` is `tenant_field`. After `if`, a field of the request and the rights that replace the others when it is set.
-/// `as read` marks a read whose rights do not show that it is one. After `in`, the function that gives the request's [`Home`], if that is not the shard of its tenant.
+/// `$field` is `tenant_field`, and `$is_read` is `is_read`. After `if`, a field of the request and the rights that replace the
+/// others when it is set. After `in`, the function that gives the request's [`Home`], if that is not the shard of its tenant.
 macro_rules! needs {
     ($over:expr => $($list:tt)+) => { needs! { $over, |_| None => $($list)+ } };
-    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])? $(as $read:ident)? $(in $home:expr)?;)+) => {$(
+    ($over:expr, $field:expr => $($list:tt)+) => { needs! { $over, $field, is_declared_read => $($list)+ } };
+    ($over:expr, $field:expr, $is_read:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])? $(in $home:expr)?;)+) => {$(
         impl RequiresPermissions for $message {
             fn rights(&self) -> &'static [Right] {
                 $(if is_set(&self.$flag) {
@@ -83,9 +97,9 @@ macro_rules! needs {
                 field(self)
             }
 
-            $(fn is_read(&self) -> bool {
-                stringify!($read) == "read"
-            })?
+            fn is_read(&self) -> bool {
+                $is_read(self)
+            }
 
             fn home(&self) -> Home<'_> {
                 let given: &[fn(&Self) -> Home<'_>] = &[$($home)?];
@@ -97,7 +111,6 @@ macro_rules! needs {
 
 needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut message.tenant) =>
     v1::CheckRequest: [Check];
-    crate::CheckRouteRequest: [Check];
     v1::BatchCheckRequest: [Check];
     v1::WatchCheckRequest: [Check];
     v1::LookupPermissionsRequest: [Check];
@@ -113,7 +126,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ExplainContextualRequest: [Check, Contextualize, Read];
     v1::LookupResourcesContextualRequest: [Check, Contextualize];
     v1::LookupSubjectsContextualRequest: [Check, Contextualize];
-    crate::DelegatedCheck: [Check, Contextualize];
 
     v1::WriteRelationshipsRequest: [Write];
     v1::DeleteRelationshipsRequest: [Write];
@@ -134,7 +146,7 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::WriteSchemaRequest: [Define, Escalate];
     v1::ReadSchemaRequest: [Read];
-    v1::ValidateSchemaRequest: [Define, Escalate] if item [Check, Read, Define, Escalate] as read;
+    v1::ValidateSchemaRequest: [Define, Escalate] if item [Check, Read, Define, Escalate];
 
     // A rule decides which permission a request needs, and deleting one may expose a laxer one.
     v1::WriteRoutesRequest: [Define, Escalate];
@@ -145,10 +157,10 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ListAccessChangesRequest: [Read];
 
     // The required rights depend on the grants, so `grants/delegation.rs` checks them.
-    v1::GetGrantRequest: [] as read;
-    v1::ListGrantsRequest: [] as read;
+    v1::GetGrantRequest: [];
+    v1::ListGrantsRequest: [];
     v1::RevokeGrantsRequest: [];
-    v1::GetGrantTargetsRequest: [] as read;
+    v1::GetGrantTargetsRequest: [];
 
     v1::ReportTargetRequest: [Mirror];
     v1::ListTargetsRequest: [Read];
@@ -200,11 +212,11 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ListExternalSubjectsRequest: [Read];
     v1::GetEntitlementRequest: [Read];
     // Any caller may request access and see its own requests. Eligibility is checked when the request is applied.
-    v1::ListEntitlementsRequest: [] as read;
+    v1::ListEntitlementsRequest: [];
     v1::CreateAccessRequestRequest: [];
     v1::CreateAccessRequestWithKeepAliveRequest: [];
-    v1::GetAccessRequestRequest: [] as read;
-    v1::ListAccessRequestsRequest: [] as read;
+    v1::GetAccessRequestRequest: [];
+    v1::ListAccessRequestsRequest: [];
     v1::WithdrawAccessRequestRequest: [];
     v1::ReviewAccessRequestRequest: [Review];
     v1::ApproveAccessRequestRequest: [Review];
@@ -228,8 +240,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::DeleteTransmitterRequest: [Administer];
     v1::GetScimRequest: [Read];
     v1::ListTransmittersRequest: [Read];
-    crate::ScimRequest: [Provision];
-    crate::SignalRequest: [Signal];
 
     v1::CreateWebhookRequest: [Administer];
     v1::CreateSlackWebhookRequest: [Administer];
@@ -240,6 +250,13 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::GetWebhookRequest: [Read];
     v1::ListWebhooksRequest: [Read];
     v1::ListDeadLettersRequest: [Read];
+}
+
+needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut message.tenant), needs_only_reading =>
+    crate::CheckRouteRequest: [Check];
+    crate::DelegatedCheck: [Check, Contextualize];
+    crate::ScimRequest: [Provision];
+    crate::SignalRequest: [Signal];
 }
 
 // Permissions on a tenant are grants in `system`, and a caller with `grant` on that tenant may create them. Granting
@@ -260,7 +277,7 @@ needs! { |message, _| Cow::Borrowed(&message.id) =>
 // A caller may ask about any tenant, and about another subject only where it may act for it.
 needs! { |message, headers| Cow::Borrowed(if headers.contains_key(AS) { message.tenant.as_str() } else { SYSTEM }),
     |message| Some(&mut message.tenant) =>
-    v1::WhoAmIRequest: [] as read;
+    v1::WhoAmIRequest: [];
 }
 
 needs! { |_, _| Cow::Borrowed(SYSTEM) =>
@@ -281,7 +298,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::TransferLeaderRequest: [Administer] in selected;
     v1::StateHashRequest: [Audit] in selected;
     // A backup holds all data, the audit log and the cluster key.
-    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read] as read in selected;
+    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read] in selected;
     v1::GetBackupStatusRequest: [Read] in selected;
     // The audit log covers all tenants.
     v1::GetTreeHeadRequest: [Audit] in selected;
@@ -297,7 +314,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     // Submitting another cluster's tree heads needs no read access to this one. Witnessed heads are visible to every
     // caller.
     v1::WitnessHeadRequest: [Witness];
-    v1::ListWitnessedHeadsRequest: [] as read;
+    v1::ListWitnessedHeadsRequest: [];
     v1::GetLeaseConfigRequest: [Read] in selected;
     v1::SetLeaseConfigRequest: [Administer] in selected;
     v1::GetLeaderPreferenceRequest: [Read] in selected;
@@ -330,7 +347,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::SetNotBeforeRequest: [Administer];
     v1::ListApiKeysRequest: [Read];
     // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.
-    v1::GetCurrentApiKeyRequest: [] as read in |_| Home::Nearest;
+    v1::GetCurrentApiKeyRequest: [] in |_| Home::Nearest;
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
     // Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.
@@ -348,7 +365,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
 needs! { |_, headers| headers.get(TENANT_HEADER).map_or(Cow::Borrowed(""), |value| {
         // Map a non-ASCII value to an invalid tenant name.
         Cow::Borrowed(value.to_str().unwrap_or("?"))
-    }) =>
+    }), |_| None, needs_only_reading =>
     // A trace contains the schema and stored relationships.
     authzed::CheckPermissionRequest: [Check] if with_tracing [Check, Read];
     authzed::CheckBulkPermissionsRequest: [Check] if with_tracing [Check, Read];

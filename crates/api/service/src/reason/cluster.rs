@@ -131,8 +131,11 @@ reasons! {
     }
     "Requests, overload and availability" {
         INVALID_FIELD: InvalidArgument,
-            "A field is invalid. `BadRequest` names it.",
+            "A field is invalid, or unknown to the node. `BadRequest` names it.",
             "Correct the value.";
+        NODE_TOO_OLD: FailedPrecondition,
+            "The clients give this reason when a node of 0.6.0 or earlier refuses a request that sets a newer field.",
+            "Upgrade all nodes first.";
         DEADLINE_EXCEEDED: DeadlineExceeded,
             "The caller's deadline passed.",
             "Retry with a longer deadline.";

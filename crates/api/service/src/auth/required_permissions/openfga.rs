@@ -7,7 +7,7 @@ use http::HeaderMap;
 use portcullis_node::Right::{self, Administer, Check, Contextualize, Define, Escalate, Read, Write};
 use portcullis_wire::openfga::v1;
 
-use super::{RequiresPermissions, SYSTEM};
+use super::{RequiresPermissions, SYSTEM, needs_only_reading};
 use crate::Home;
 
 /// Each row has a request, the tenant that it needs rights over, those rights, and its home unless that is the same tenant.
@@ -23,6 +23,10 @@ macro_rules! needs {
             fn over<'a>(&'a self, _: &'a HeaderMap) -> Cow<'a, str> {
                 let $it = self;
                 Cow::Borrowed($over)
+            }
+
+            fn is_read(&self) -> bool {
+                needs_only_reading(self)
             }
 
             fn tenant_field(&mut self) -> Option<&mut String> {
