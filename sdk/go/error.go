@@ -45,6 +45,7 @@ const (
 	reasonOutcomeUnknown   = "OUTCOME_UNKNOWN"
 	reasonShardUnconfirmed = "SHARD_UNCONFIRMED"
 	reasonClusterMismatch  = "CLUSTER_MISMATCH"
+	reasonNodeTooOld       = "NODE_TOO_OLD"
 )
 
 const (

@@ -121,6 +121,21 @@ func createKey(ctx context.Context, client *Client) error {
 	return err
 }
 
+func offboard(keepLinks bool) func(context.Context, *Client) error {
+	return func(ctx context.Context, client *Client) error {
+		_, err := pb.NewOffboardingClient(client).OffboardSubject(ctx, &pb.OffboardSubjectRequest{KeepLinks: keepLinks})
+		return err
+	}
+}
+
+// old answers as a node of 0.6.0 does, which serves no strict path.
+func old(stream grpc.ServerStream) error {
+	if method, _ := grpc.MethodFromServerStream(stream); strings.HasSuffix(method, ".strict") {
+		return status.Error(codes.Unimplemented, "")
+	}
+	return stream.SendMsg(&pb.WriteSchemaResponse{})
+}
+
 func within(timeout time.Duration, call func(context.Context, *Client) error) func(context.Context, *Client) error {
 	return func(ctx context.Context, client *Client) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -171,6 +186,9 @@ func TestAttempts(t *testing.T) {
 		{"a removal lasts longer", revoke, []script{noLeader}, "11…", 19000 * ms, 19500 * ms, ErrUnavailable, "NO_LEADER"},
 		{"unless it reaches no node", revoke, []script{nil, nil}, "", 4000 * ms, 4500 * ms, ErrUnavailable, ""},
 		{"an unkeyed write is not repeated", createKey, []script{nil, noLeader, lost, done}, "23", 0, 0, ErrOutcomeUnknown, reasonOutcomeUnknown},
+		{"an old node gets the fields that it knows", offboard(false), []script{old}, "1", 0, 0, nil, ""},
+		{"an old node refuses a recent field", offboard(true), []script{old, done}, "1", 0, 0, ErrRefused, reasonNodeTooOld},
+		{"its refusal settles no earlier attempt", offboard(true), []script{lost, old}, "12", 0, 0, ErrOutcomeUnknown, reasonOutcomeUnknown},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			simulate(t, c.visits, c.scripts, func(t *testing.T, client *Client) {

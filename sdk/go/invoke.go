@@ -22,7 +22,7 @@ var _ grpc.ClientConnInterface = (*Client)(nil)
 //
 //	portcullisv1.NewLocksClient(client).CreateLock(ctx, request)
 //
-// A write that takes no idempotency key, such as one that returns a secret, is not repeated once it may have been applied.
+// An unrepeatable write, such as one that returns a secret, is not repeated once it may have been applied.
 func (c *Client) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	message, tenant, err := prepare(request, c.tenantFor(method))
 	if err != nil {
@@ -32,16 +32,16 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	if !ok {
 		return invalid("the response is a %T, not a Protobuf message", response)
 	}
-	policy := policyOf(method, message)
-	if policy.isWrite && !policy.isUnrepeatable {
+	policy, target := policyOf(method, message), targetOf(method, message)
+	if _, takesKey := message.(writeRequest); takesKey && policy.isWrite && !policy.isUnrepeatable {
 		addIdempotencyKey(message)
 	}
 	passed, resultType := slices.DeleteFunc(slices.Clone(options), isOutput), result.ProtoReflect().Type()
 	last, err := c.run(ctx, policy, tenant, func(ctx context.Context, n *node) reply {
 		r := reply{value: resultType.New().Interface()}
 		outputs := []grpc.CallOption{grpc.Header(&r.header), grpc.Trailer(&r.trailer), grpc.Peer(&r.peer)}
-		if err := n.connection.Invoke(ctx, method, message, r.value, append(outputs, passed...)...); err != nil {
-			r.err = fromGRPC(err)
+		if err := n.connection.Invoke(ctx, target.path, message, r.value, append(outputs, passed...)...); err != nil {
+			r.err = target.explain(fromGRPC(err))
 		}
 		return r
 	})

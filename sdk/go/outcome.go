@@ -19,12 +19,12 @@ func changedNothing(r reply) bool {
 
 // afterUncertainAttempt returns the error of a write of which some attempt may have been applied.
 func afterUncertainAttempt(last *Error) *Error {
-	// A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load and permissions are
-	// checked before that.
+	// A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load, permissions and
+	// the node's version are checked before that.
 	stands := true
 	switch last.category() {
 	case ErrRefused:
-		stands = last.Reason != "PERMISSION_DENIED" && last.Reason != "UNAUTHENTICATED"
+		stands = last.Reason != "PERMISSION_DENIED" && last.Reason != "UNAUTHENTICATED" && last.Reason != reasonNodeTooOld
 	case ErrResourceExhausted, ErrUnavailable:
 		stands = last.Reason == reasonOutcomeUnknown || last.Reason == reasonShardUnconfirmed
 	}

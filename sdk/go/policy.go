@@ -1,11 +1,14 @@
 package portcullis
 
 import (
-	"path"
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	pb "portcullis.invalid/portcullis/portcullisv1"
 )
@@ -15,7 +18,7 @@ type policy struct {
 	// isDecision makes the call hedged, and limits the age of its response.
 	isDecision bool
 	isWrite    bool
-	// isUnrepeatable marks a write without an idempotency key. It goes to another node only if it changed nothing.
+	// isUnrepeatable marks a write that goes to another node only if it changed nothing.
 	isUnrepeatable bool
 	isRemoval      bool
 	isWatch        bool
@@ -25,24 +28,43 @@ func (p policy) retries(err *Error) bool {
 	return err.isRetryable() || p.isWatch && err.isResumable()
 }
 
-// The tables omit the service, because no two services have a method of the same name.
-var (
-	decisions = set("Check", "BatchCheck", "LookupPermissions", "Explain",
-		"CheckContextual", "BatchCheckContextual", "LookupPermissionsContextual", "ExplainContextual")
+// declaration is what a method's Protobuf file says about it.
+type declaration struct {
+	class      pb.MethodClass
+	isDecision bool
+	// isEndless marks a stream that gets no deadline, because gRPC would end it there.
+	isEndless      bool
+	hasRecentField bool
+}
 
-	readPrefixes = []string{"Get", "List", "Read", "Prove"}
-	otherReads   = set("Status", "StateHash", "WhoAmI", "LocateTenants", "ValidateSchema", "ClassifyUpdates")
+// declarations has the methods of the API by their paths.
+var declarations = sync.OnceValue(func() map[string]declaration {
+	all := map[string]declaration{}
+	for _, file := range filesOfAPI() {
+		for i := range file.Services().Len() {
+			service := file.Services().Get(i)
+			for j := range service.Methods().Len() {
+				method := service.Methods().Get(j)
+				all[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = declaration{
+					class:          proto.GetExtension(method.Options(), pb.E_MethodClass).(pb.MethodClass),
+					isDecision:     proto.GetExtension(method.Options(), pb.E_IsDecision).(bool),
+					isEndless:      proto.GetExtension(method.Options(), pb.E_IsEndless).(bool),
+					hasRecentField: hasRecentField(method.Input(), map[protoreflect.FullName]bool{}),
+				}
+			}
+		}
+	}
+	return all
+})
 
-	// These writes have options, but no stored outcome that a repetition could return. Most return a secret.
-	unkeyedWrites = set("CreateApiKey", "RotateApiKey", "CreateJoinToken", "CreateWebhook", "CreateSlackWebhook",
-		"RotateWebhookSecret", "RotateSigningKey", "RotateAuthority", "ImportAuthority", "EraseSubject", "EraseSubjects", "PruneAuditLog")
-
-	removalPrefixes = []string{"Apply", "Delete", "Revoke", "Update", "Edit", "Replace", "Offboard"}
-	otherRemovals   = set("WriteSchema", "WriteRoutes", "RelinquishGrant", "RetractReview", "ReviewAccessRequest",
-		"WithdrawAccessRequest", "CancelAccessRequest", "DecideAccessReview", "CompleteAccessReview", "CreateLock",
-		"DeactivateSubject", "SetScim", "SetTransmitter", "SetRiskScore", "SetNotBefore",
-		"DropAuthority", "BlockCaller", "ApproveAccessRequest")
-)
+func filesOfAPI() []protoreflect.FileDescriptor {
+	var files []protoreflect.FileDescriptor
+	protoregistry.GlobalFiles.RangeFilesByPackage("portcullis.v1", func(file protoreflect.FileDescriptor) bool {
+		files = append(files, file)
+		return true
+	})
+	return files
+}
 
 // writeRequest is a request that can have an idempotency key.
 type writeRequest interface {
@@ -50,17 +72,15 @@ type writeRequest interface {
 	GetOptions() *pb.WriteOptions
 }
 
-// policyOf classifies a unary method. One that it does not recognize is treated as a write that cannot be repeated.
-func policyOf(fullMethod string, request proto.Message) policy {
-	method := path.Base(fullMethod)
-	_, hasOptions := request.(writeRequest)
-	switch {
-	case decisions[method]:
-		return policy{isDecision: true}
-	case hasOptions && !unkeyedWrites[method]:
-		return policy{isWrite: true, isRemoval: otherRemovals[method] || hasPrefix(method, removalPrefixes) || narrowsAccess(request)}
-	case otherReads[method] || hasPrefix(method, readPrefixes):
-		return policy{}
+// policyOf returns the policy of a unary call. A method of another API is treated as a write that cannot be repeated.
+func policyOf(method string, request proto.Message) policy {
+	switch declared := declarations()[method]; declared.class {
+	case pb.MethodClass_METHOD_CLASS_READ:
+		return policy{isDecision: declared.isDecision}
+	case pb.MethodClass_METHOD_CLASS_REPEATABLE_WRITE:
+		return policy{isWrite: true, isRemoval: narrowsAccess(request)}
+	case pb.MethodClass_METHOD_CLASS_REMOVAL:
+		return policy{isWrite: true, isRemoval: true}
 	default:
 		return policy{isWrite: true, isUnrepeatable: true}
 	}
@@ -73,16 +93,4 @@ func narrowsAccess(request proto.Message) bool {
 		return update.GetOperation() == pb.RelationshipUpdate_OPERATION_DELETE ||
 			update.GetOperation() == pb.RelationshipUpdate_OPERATION_TOUCH && strings.HasSuffix(update.GetRelationship(), "]")
 	})
-}
-
-func hasPrefix(method string, prefixes []string) bool {
-	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(method, prefix) })
-}
-
-func set(names ...string) map[string]bool {
-	members := map[string]bool{}
-	for _, name := range names {
-		members[name] = true
-	}
-	return members
 }

@@ -1,69 +1,31 @@
 package portcullis
 
 import (
-	"encoding/json"
-	"errors"
-	"io/fs"
-	"os"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
+
+	pb "portcullis.invalid/portcullis/portcullisv1"
 )
 
-func methods(t *testing.T) map[string]protoreflect.MethodDescriptor {
-	all := map[string]protoreflect.MethodDescriptor{}
-	protoregistry.GlobalFiles.RangeFilesByPackage("portcullis.v1", func(file protoreflect.FileDescriptor) bool {
-		for i := range file.Services().Len() {
-			methods := file.Services().Get(i).Methods()
-			for j := range methods.Len() {
-				name := string(methods.Get(j).Name())
-				if all[name] != nil {
-					t.Errorf("two services have the method %s", name)
-				}
-				all[name] = methods.Get(j)
-			}
-		}
-		return true
-	})
-	return all
-}
-
-func requestOf(method protoreflect.MethodDescriptor) proto.Message {
-	request, _ := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
-	return request.New().Interface()
-}
-
-func TestTheTablesNameExistingMethods(t *testing.T) {
-	all := methods(t)
-	for _, table := range []map[string]bool{decisions, otherReads, unkeyedWrites, otherRemovals, endless} {
-		for name := range table {
-			if all[name] == nil {
-				t.Errorf("there is no method %s", name)
-			}
-		}
-	}
-}
-
-func TestTheClientRepeatsWhatTheServiceConfigRepeats(t *testing.T) {
-	text, err := os.ReadFile("../../examples/service-config.json")
-	if errors.Is(err, fs.ErrNotExist) {
-		t.Skip("the module is outside its repository")
-	}
-	var config struct {
-		MethodConfig []struct{ Name []struct{ Method string } }
-	}
-	if err := json.Unmarshal(text, &config); err != nil {
-		t.Fatal(err)
-	}
-	repeated := set("LocateTenants")
-	for _, name := range config.MethodConfig[0].Name {
-		repeated[name.Method] = true
-	}
-	for name, method := range methods(t) {
-		if !method.IsStreamingClient() && !method.IsStreamingServer() && policyOf(name, requestOf(method)).isUnrepeatable == repeated[name] {
-			t.Errorf("policy.go and examples/service-config.json disagree on whether %s may be repeated", name)
+func TestThePolicyFollowsTheDeclaredClass(t *testing.T) {
+	deletion := &pb.WriteRelationshipsRequest{Updates: []*pb.RelationshipUpdate{{Operation: pb.RelationshipUpdate_OPERATION_DELETE}}}
+	for _, c := range []struct {
+		method   string
+		request  proto.Message
+		expected policy
+	}{
+		{pb.Authorization_Check_FullMethodName, nil, policy{isDecision: true}},
+		{pb.Shards_LocateTenants_FullMethodName, nil, policy{}},
+		{pb.Tenants_ImportTenant_FullMethodName, nil, policy{isWrite: true}},
+		{pb.Relationships_WriteRelationships_FullMethodName, &pb.WriteRelationshipsRequest{}, policy{isWrite: true}},
+		{pb.Relationships_WriteRelationships_FullMethodName, deletion, policy{isWrite: true, isRemoval: true}},
+		{pb.Locks_CreateLock_FullMethodName, nil, policy{isWrite: true, isRemoval: true}},
+		{pb.Credentials_CreateApiKey_FullMethodName, nil, policy{isWrite: true, isUnrepeatable: true}},
+		{"/other.Service/GetThing", nil, policy{isWrite: true, isUnrepeatable: true}},
+	} {
+		if found := policyOf(c.method, c.request); found != c.expected {
+			t.Errorf("%s has the policy %+v", c.method, found)
 		}
 	}
 }

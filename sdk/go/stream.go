@@ -3,7 +3,6 @@ package portcullis
 import (
 	"context"
 	"io"
-	"path"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,9 +18,6 @@ const (
 	streamTimeout = 5 * time.Minute
 	importTimeout = 7 * 24 * time.Hour
 )
-
-// endless has the streams that get no deadline, because gRPC would end them at it.
-var endless = set("Watch", "WatchInParts", "WatchCheck", "StreamCheck")
 
 // NewStream opens a stream for a generated stub, with the client's tenant and credential. Cancel the context to release a
 // stream that you do not read to its end.
@@ -40,7 +36,7 @@ func (c *Client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method st
 }
 
 func streamContext(ctx context.Context, method string, timeout time.Duration) (context.Context, context.CancelFunc) {
-	if _, hasDeadline := ctx.Deadline(); hasDeadline || endless[path.Base(method)] {
+	if _, hasDeadline := ctx.Deadline(); hasDeadline || declarations()[method].isEndless {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, timeout)
@@ -76,10 +72,11 @@ func (s *responseStream) SendMsg(request any) (err error) {
 }
 
 func (s *responseStream) open() error {
+	target := targetOf(s.method, s.request)
 	opened, err := s.client.run(s.ctx, policy{}, s.tenant, func(attemptCtx context.Context, n *node) reply {
 		ctx, cancel, detach := outlive(s.ctx, attemptCtx)
-		r := openResponses(ctx, n.connection, s.method, s.request, s.options)
-		if r.err = detach(r.err); r.err != nil {
+		r := openResponses(ctx, n.connection, target.path, s.request, s.options)
+		if r.err = detach(target.explain(r.err)); r.err != nil {
 			cancel()
 		}
 		return r
@@ -211,7 +208,7 @@ func (c *Client) newRequestStream(ctx context.Context, desc *grpc.StreamDesc, me
 		release()
 		return nil, fromGRPC(err)
 	}
-	return &requestStream{ClientStream: stream, release: release, tenant: c.tenant, isImport: !endless[path.Base(method)]}, nil
+	return &requestStream{ClientStream: stream, release: release, tenant: c.tenant, isImport: !declarations()[method].isEndless}, nil
 }
 
 func (s *requestStream) SendMsg(request any) error {

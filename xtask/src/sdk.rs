@@ -32,7 +32,7 @@ const PYTHON: Package = Package {
 const GO: Package = Package {
     name: "go",
     folder: "sdk/go",
-    inputs: &["proto/", "examples/go/", "examples/service-config.json", "tests/interop/sdk/"],
+    inputs: &["proto/", "examples/go/", "tests/interop/sdk/"],
     probe: &["go", "version"],
     needs: "Go",
 };
@@ -46,7 +46,7 @@ const TYPESCRIPT: Package = Package {
 const JAVA: Package = Package {
     name: "java",
     folder: "sdk/java",
-    inputs: &["proto/", "examples/service-config.json", "tests/interop/sdk/"],
+    inputs: &["proto/", "tests/interop/sdk/"],
     probe: &["mvn", "--batch-mode", "--version"],
     needs: "Java 25 with Maven 3.10",
 };

@@ -13,6 +13,7 @@ from portcullis_client import (
     NotFoundError,
     Outcome,
     OutcomeUnknownError,
+    RefusedError,
     UnavailableError,
     UsageError,
 )
@@ -22,6 +23,8 @@ from portcullis_client.v1 import (
     credentials_pb2,
     credentials_pb2_grpc,
     lookups_pb2,
+    offboarding_pb2,
+    offboarding_pb2_grpc,
     watch_pb2,
 )
 
@@ -43,6 +46,21 @@ def test_an_unknown_decision_is_an_error(connect, fake_node, decision):
     assert client.check_batch([CHECK])[0].outcome is Outcome.ERROR
     with pytest.raises(InternalError, match="1 results for 2"):
         client.check_batch([CHECK, CHECK])
+
+
+def test_an_old_node_refuses_a_field_that_it_would_ignore(connect, fake_node):
+    calls = []
+
+    def offboard(request, _):
+        calls.append(request)
+        return b""
+
+    stub = connect(fake_node("Offboarding", OffboardSubject=offboard)).stub(offboarding_pb2_grpc.OffboardingStub)
+    with pytest.raises(RefusedError, match="keep_links`: upgrade all nodes first") as raised:
+        stub.OffboardSubject(offboarding_pb2.OffboardSubjectRequest(keep_links=True))
+    assert (raised.value.reason, calls) == ("NODE_TOO_OLD", [])
+    stub.OffboardSubject(offboarding_pb2.OffboardSubjectRequest())
+    assert len(calls) == 1
 
 
 def test_a_write_without_a_key_is_not_repeated(connect, fake_node, dead_endpoint):

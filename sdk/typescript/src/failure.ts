@@ -87,11 +87,11 @@ export function changedNothing({ error, unsent }: Failure): boolean {
 
 /** Returns the error for a write of which some attempt may have been applied. */
 export function afterUncertainAttempt(last: PortcullisError): PortcullisError {
-  // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load and permissions are
-  // checked before that.
+  // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load, permissions and
+  // the node's version are checked before that.
   const stands =
     ["invalid", "not_found", "already_exists", "internal"].includes(last.kind) ||
-    (last.kind === "refused" && !["PERMISSION_DENIED", "UNAUTHENTICATED"].includes(last.reason)) ||
+    (last.kind === "refused" && !["PERMISSION_DENIED", "UNAUTHENTICATED", "NODE_TOO_OLD"].includes(last.reason)) ||
     ["OUTCOME_UNKNOWN", "SHARD_UNCONFIRMED"].includes(last.reason);
   if (stands) return last;
   const message =

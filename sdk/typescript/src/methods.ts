@@ -1,66 +1,37 @@
-// How each RPC may be repeated. An RPC that is not known here is treated as a write, which is the safe choice.
+// How each RPC may be repeated. One that declares no class is treated as an unrepeatable write, which is the safe choice.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
-import { isMessage } from "@bufbuild/protobuf";
+import { getOption, isMessage } from "@bufbuild/protobuf";
 import { WriteOptionsSchema } from "./gen/portcullis/v1/common_pb.js";
+import { is_decision, is_endless, method_class, MethodClass } from "./gen/portcullis/v1/options_pb.js";
 import {
   RelationshipUpdate_Operation as Operation,
   WriteRelationshipsRequestSchema,
 } from "./gen/portcullis/v1/relationships_pb.js";
 
-const DECISION = /^(Check|BatchCheck|LookupPermissions|Explain)(Contextual)?$/;
-const READ = /^(Get|List|Read|Prove|Locate)[A-Z]|^(ClassifyUpdates|Status|StateHash|ValidateSchema|WhoAmI)$/;
-const REMOVAL = /^(Apply|Delete|Revoke|Replace|Update|Edit)[A-Z]/;
-const OTHER_REMOVALS = new Set([
-  "ApproveAccessRequest",
-  "BlockCaller",
-  "CancelAccessRequest",
-  "CompleteAccessReview",
-  "CreateLock",
-  "DeactivateSubject",
-  "DecideAccessReview",
-  "DropAuthority",
-  "OffboardSubject",
-  "OffboardSubjectKeepingLinks",
-  "RelinquishGrant",
-  "RetractReview",
-  "ReviewAccessRequest",
-  "SetNotBefore",
-  "SetRiskScore",
-  "SetScim",
-  "SetTransmitter",
-  "WithdrawAccessRequest",
-  "WriteRoutes",
-  "WriteSchema",
-]);
-/** Writes that cannot return their first outcome again, most of them because it has a secret. */
-const WITHOUT_GENERATED_KEY = new Set([
-  "CreateApiKey",
-  "CreateJoinToken",
-  "CreateSlackWebhook",
-  "CreateTenantApiKey",
-  "CreateWebhook",
-  "EraseSubject",
-  "EraseSubjects",
-  "PruneAuditLog",
-  "ImportAuthority",
-  "RotateApiKey",
-  "RotateAuthority",
-  "RotateSigningKey",
-  "RotateWebhookSecret",
-  "WitnessHead",
-]);
+interface Declaration {
+  methodClass: MethodClass;
+  isDecision: boolean;
+  isEndless: boolean;
+}
+
+/** Reading an option decodes it each time. */
+const declarations = new WeakMap<DescMethod, Declaration>();
 
 export function isDecision(method: DescMethod): boolean {
-  return DECISION.test(method.name);
+  return declarationOf(method).isDecision;
 }
 
 export function isWrite(method: DescMethod): boolean {
-  return hasWriteOptions(method) || !(isDecision(method) || READ.test(method.name));
+  return declarationOf(method).methodClass !== MethodClass.READ;
+}
+
+export function isRepeatableWrite(method: DescMethod): boolean {
+  return [MethodClass.REPEATABLE_WRITE, MethodClass.REMOVAL].includes(declarationOf(method).methodClass);
 }
 
 export function takesGeneratedKey(method: DescMethod): boolean {
-  return hasWriteOptions(method) && !WITHOUT_GENERATED_KEY.has(method.name);
+  return hasWriteOptions(method) && isRepeatableWrite(method);
 }
 
 /** Returns whether a write may remove access, and so is repeated for longer. */
@@ -72,7 +43,7 @@ export function isRemoval(method: DescMethod, request: Message): boolean {
         operation === Operation.DELETE || (operation === Operation.TOUCH && relationship.endsWith("]")),
     );
   }
-  return hasWriteOptions(method) && (REMOVAL.test(method.name) || OTHER_REMOVALS.has(method.name));
+  return declarationOf(method).methodClass === MethodClass.REMOVAL;
 }
 
 /** Returns whether an empty `tenant` means the client's. In the audit log, it means all tenants. */
@@ -82,7 +53,20 @@ export function takesTenant(method: DescMethod): boolean {
 
 /** Returns whether nodes apply the deadline only to opening the stream. */
 export function isWatch(method: DescMethod): boolean {
-  return method.name.startsWith("Watch");
+  return method.methodKind === "server_streaming" && declarationOf(method).isEndless;
+}
+
+function declarationOf(method: DescMethod): Declaration {
+  let declaration = declarations.get(method);
+  if (!declaration) {
+    declaration = {
+      methodClass: getOption(method, method_class),
+      isDecision: getOption(method, is_decision),
+      isEndless: getOption(method, is_endless),
+    };
+    declarations.set(method, declaration);
+  }
+  return declaration;
 }
 
 function hasWriteOptions(method: DescMethod): boolean {

@@ -18,9 +18,10 @@ import { type Attempt, type Policy, withFailover } from "./failover.js";
 import { changedNothing, failureOf, isMismatch, isResumable, isRetryable, requireSmall } from "./failure.js";
 import { type WriteOptions, WriteOptionsSchema } from "./gen/portcullis/v1/common_pb.js";
 import { Credentials } from "./gen/portcullis/v1/credentials_pb.js";
-import { isDecision, isRemoval, isWatch, isWrite, takesGeneratedKey, takesTenant } from "./methods.js";
+import { isDecision, isRemoval, isRepeatableWrite, isWatch, isWrite, takesGeneratedKey, takesTenant } from "./methods.js";
 import { credential, duration, type Settings } from "./options.js";
 import { Stream } from "./stream.js";
+import { Target } from "./strict.js";
 import { withTimeout } from "./timeout.js";
 
 /** The default deadline of a response stream other than a watch. */
@@ -55,21 +56,18 @@ export class ClusterTransport implements Transport {
     const request = this.#complete(method, input);
     const policy = { ...this.#policy(request, signal), isHedged: isDecision(method), isWrite: isWrite(method) };
     if (timeoutMs !== undefined) policy.timeoutMs = duration("timeoutMs", timeoutMs);
-    if (policy.isWrite && !takesGeneratedKey(method)) {
+    if (policy.isWrite && !isRepeatableWrite(method)) {
       policy.isRetryable = (failure) => isRetryable(failure) && changedNothing(failure);
     } else if (timeoutMs === undefined && isRemoval(method, request)) {
       policy.removalTimeoutMs = this.settings.removalTimeoutMs;
     }
+    const target = new Target(method, request);
     const headers = await this.#prepare(policy, header);
     const { response, sent } = await withFailover(this.cluster, policy, async ({ node, controller, timeoutMs }) => {
       const sent = { monotonic: performance.now(), wall: Date.now() };
-      const response = await node.calls.unary(
-        method,
-        controller.signal,
-        undefined,
-        this.#stamp(headers, timeoutMs),
-        request,
-      );
+      const response = await node.calls
+        .unary(target.method, controller.signal, undefined, this.#stamp(headers, timeoutMs), request)
+        .catch(target.explain);
       return { header: response.header, response, sent };
     });
     // The monotonic clock stops while the machine is suspended, and the wall clock can be set back.
@@ -110,10 +108,12 @@ export class ClusterTransport implements Transport {
     const policy = this.#policy(request, options.signal);
     policy.timeoutMs = Math.min(policy.timeoutMs, options.timeoutMs ?? Infinity);
     if (isWatch(method)) policy.isRetryable = isResumable;
+    const target = new Target(method, request);
     const headers = await this.#prepare(policy, options.headers);
     const stream = await withFailover(this.cluster, policy, async (attempt) => {
       const deadlineMs = isWatch(method) ? attempt.timeoutMs : (options.timeoutMs ?? STREAM_TIMEOUT_MS);
-      const opened = await this.#send(method, once(request), attempt, this.#stamp(headers, deadlineMs));
+      const stamped = this.#stamp(headers, deadlineMs);
+      const opened = await this.#send(target.method, once(request), attempt, stamped).catch(target.explain);
       // A watch begins with a message at once, whereas a lookup may work for long before its first result.
       if (isWatch(method) && !(await opened.peek())) {
         throw new PortcullisError("unavailable", "the node ended the watch without an error status");

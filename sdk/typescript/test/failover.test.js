@@ -8,6 +8,7 @@ import { Authorization, Decision } from "Portcullis-SDK/v1/authorization";
 import { Credentials } from "Portcullis-SDK/v1/credentials";
 import { Grants } from "Portcullis-SDK/v1/grants";
 import { Lookups } from "Portcullis-SDK/v1/lookups";
+import { Offboarding } from "Portcullis-SDK/v1/offboarding";
 import { Watch } from "Portcullis-SDK/v1/watch";
 import { all, clientFor, fakeNode, never } from "./fixtures.js";
 
@@ -32,6 +33,15 @@ test("an unknown decision is not an allow", async (t) => {
     [false, false],
   );
   await assert.rejects(client.getDecisions([{}]), { kind: "internal" });
+});
+
+test("an old node refuses a field that it would ignore", async (t) => {
+  const offboard = t.mock.fn(() => ({}));
+  const { client } = await serving(t, Offboarding.method.offboardSubject, [offboard]);
+  const refusal = { kind: "refused", reason: "NODE_TOO_OLD", message: /keep_links`: upgrade all nodes first/ };
+  await assert.rejects(client.stub(Offboarding).offboardSubject({ keepLinks: true }), refusal);
+  await client.stub(Offboarding).offboardSubject({ keepLinks: false });
+  assert.equal(offboard.mock.callCount(), 1);
 });
 
 test("a check is hedged long before its attempt would time out", { timeout: 60_000 }, async (t) => {

@@ -22,7 +22,7 @@ class Cursor:
     silence_max: float | None = None
 
     def __init__(self, method: Method, request: Any) -> None:
-        self.method = method
+        self.method = method.for_fields_of(request)
         self.request = request
         self.is_complete = False
         self._resumptions_left = RESUMPTIONS_MAX

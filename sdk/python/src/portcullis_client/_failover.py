@@ -100,6 +100,9 @@ class Call:
     def fail(self, attempt: Attempt, failure: Failure, now: float) -> None:
         """Records a failed attempt. Raises if that ends the call."""
         self._cluster.observe(attempt.node, failure.headers)
+        if failure.is_unimplemented and (field := self._method.recent_field):
+            message = f"the node is too old to know the field `{field}`: upgrade all nodes first"
+            failure = Failure(errors.RefusedError(message, "NODE_TOO_OLD"), failure.headers)
         self._may_have_applied |= self._method.is_write and failure.may_have_applied
         if not failure.is_transient:
             # The extra attempt may be what exceeded the limit, so the other one decides.
@@ -161,9 +164,9 @@ class Call:
 
     def _outcome(self, last: errors.Error) -> errors.Error:
         """Once an attempt may have been applied, a later one that changed nothing does not make the write a failure."""
-        # A refusal by the state machine is the outcome stored under the key. Quotas, load and rights are checked earlier.
+        # A refusal by the state machine is the outcome stored under the key. These come before that.
         is_early = isinstance(last, errors.UnavailableError | errors.ResourceExhaustedError)
-        is_early |= last.reason in ("PERMISSION_DENIED", "UNAUTHENTICATED")
+        is_early |= last.reason in ("PERMISSION_DENIED", "UNAUTHENTICATED", "NODE_TOO_OLD")
         if not self._may_have_applied or not is_early or last.reason in ("OUTCOME_UNKNOWN", "SHARD_UNCONFIRMED"):
             return last
         remedy = "read the state" + (" or retry with the same idempotency key" if self._method.is_keyed else "")

@@ -54,6 +54,7 @@ def require_small(metadata: Iterable[tuple[str, str | bytes]]) -> None:
 class Failure:
     error: errors.Error
     headers: Headers = field(default_factory=dict)
+    is_unimplemented: bool = False
 
     @classmethod
     def parse(cls, code: StatusCode, message: str | None, headers: Headers) -> Self:
@@ -75,7 +76,7 @@ class Failure:
             message = "the endpoint does not serve this call: give a node's client address, or upgrade the node"
         delay = retry.retry_delay.ToNanoseconds() / 1e9 if retry.HasField("retry_delay") else None
         message = message or f"the endpoint answered with the gRPC status {code.name} and no message"
-        return cls(error_class(message, info.reason, info.metadata, delay), headers)
+        return cls(error_class(message, info.reason, info.metadata, delay), headers, code is StatusCode.UNIMPLEMENTED)
 
     @property
     def is_mismatch(self) -> bool:

@@ -7,28 +7,12 @@ from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
 
+from .v1 import options_pb2
 from .v1.relationships_pb2 import RelationshipUpdate, WriteRelationshipsRequest
 
-DECISIONS = ("BatchCheck", "Check", "Explain", "LookupPermissions")
-READS = (*DECISIONS, "Export", "Get", "List", "Locate", "Lookup", "Prove", "Read", "Report", "StateHash", "Status")
-READS_BY_NAME = ("ClassifyUpdates", "CreateBackup", "ValidateSchema", "Watch", "WatchCheck", "WatchInParts", "WhoAmI")
-# A retry of these cannot return the first result, such as a new secret.
-NOT_REPEATABLE = (
-    "CreateJoinToken",
-    "EraseSubject",
-    "EraseSubjects",
-    "ImportAuthority",
-    "PruneAuditLog",
-    "RotateAuthority",
-    "RotateSigningKey",
-)
-# How the names of the writes that can remove access begin.
-REMOVALS = (
-    *("Apply", "Approve", "Block", "Cancel", "Complete", "CreateLock", "Deactivate", "Decide", "Delete", "Drop"),
-    *("Edit", "Offboard", "Relinquish", "Replace", "Retract", "Review", "Revoke", "SetNotBefore", "SetRiskScore"),
-    *("SetScim", "SetTransmitter", "Update", "Withdraw", "WriteRoutes", "WriteSchema"),
-)
-ENDLESS = ("StreamCheck", "Watch", "WatchCheck", "WatchInParts")
+# A node of 0.6.0 or earlier ignores the fields that it does not know, although they may narrow or guard a call. A request
+# that sets a field with the option `since` therefore goes to a path that only later nodes serve.
+STRICT_SUFFIX = ".strict"
 STREAM_TIMEOUT_S = 300.0
 
 
@@ -39,14 +23,13 @@ class Method:
     takes_tenant: bool
     is_decision: bool
     is_write: bool
+    is_repeatable: bool
     is_keyed: bool
     is_removal: bool
     # The deadline of a stream, in seconds.
     lifetime: float | None
-
-    @property
-    def is_repeatable(self) -> bool:
-        return self.is_keyed or not self.is_write
+    # A field of the request that an older node would ignore.
+    recent_field: str | None = None
 
     def prepare(self, request: Any, tenant: str) -> tuple[Method, Any]:
         """Returns the method as it applies to this request, and a copy with the tenant and an idempotency key."""
@@ -57,9 +40,16 @@ class Method:
             copy.tenant = tenant
         if self.is_keyed and not copy.options.idempotency_key:
             copy.options.idempotency_key = uuid.uuid4().hex
+        method = self
         if isinstance(copy, WriteRelationshipsRequest) and any(map(_may_remove, copy.updates)):
-            return replace(self, is_removal=True), copy
-        return self, copy
+            method = replace(method, is_removal=True)
+        return method.for_fields_of(copy), copy
+
+    def for_fields_of(self, request: Any) -> Method:
+        """Returns the method at its strict path, if the request needs that."""
+        if self.recent_field is None and (field := _recent_field(request)):
+            return replace(self, path=self.path + STRICT_SUFFIX, recent_field=field)
+        return self
 
     def encode(self, request: Any, index: int, tenant: str) -> bytes:
         """Serializes a message of a request stream. In an import, the first one sets the tenant for all."""
@@ -76,20 +66,56 @@ def method_at(path: str) -> Method:
     fields = descriptor.input_type.fields_by_name
     options = fields["options"].message_type if "options" in fields else None
     has_options = options is not None and options.name == "WriteOptions"
-    is_read = not has_options and (name.startswith(READS) or name in READS_BY_NAME)
-    returns_secret = any(field.name in ("key", "secret") for field in descriptor.output_type.fields)
-    is_keyed = has_options and not (returns_secret or descriptor.client_streaming or name in NOT_REPEATABLE)
+    declared = descriptor.GetOptions().Extensions
+    method_class = declared[options_pb2.method_class]
+    is_read, is_removal = method_class == options_pb2.METHOD_CLASS_READ, method_class == options_pb2.METHOD_CLASS_REMOVAL
+    is_repeatable_write = is_removal or method_class == options_pb2.METHOD_CLASS_REPEATABLE_WRITE
     return Method(
         path=path,
         response_class=message_factory.GetMessageClass(descriptor.output_type),
         # In the audit log, the tenant is a filter.
         takes_tenant="tenant" in fields and service != "portcullis.v1.Audit",
-        is_decision=is_read and name.startswith(DECISIONS),
+        is_decision=declared[options_pb2.is_decision],
         is_write=not is_read,
-        is_keyed=is_keyed,
-        is_removal=is_keyed and name.startswith(REMOVALS),
-        lifetime=None if name in ENDLESS else STREAM_TIMEOUT_S,
+        is_repeatable=is_read or is_repeatable_write,
+        is_keyed=has_options and is_repeatable_write,
+        is_removal=is_removal,
+        lifetime=None if declared[options_pb2.is_endless] else STREAM_TIMEOUT_S,
     )
+
+
+def _recent_field(message: Any) -> str | None:
+    """Returns the name of a field with the option `since` that is set at any depth."""
+    if not (candidates := _candidates(message.DESCRIPTOR)):
+        return None
+    for field, value in message.ListFields():
+        if field not in candidates:
+            continue
+        if _is_recent(field):
+            return str(field.full_name)
+        for inner in value if field.is_repeated else [value]:
+            if found := _recent_field(inner):
+                return found
+    return None
+
+
+@functools.cache
+def _candidates(message_type: Any) -> frozenset[Any]:
+    """Returns the fields that have the option `since`, or can contain one that has it. Most types have none."""
+    return frozenset(field for field in message_type.fields if _leads_to_recent(field, set()))
+
+
+def _leads_to_recent(field: Any, seen: set[Any]) -> bool:
+    if _is_recent(field):
+        return True
+    if field.message_type is None or field.message_type in seen:
+        return False
+    seen.add(field.message_type)
+    return any(_leads_to_recent(inner, seen) for inner in field.message_type.fields)
+
+
+def _is_recent(field: Any) -> bool:
+    return bool(field.GetOptions().HasExtension(options_pb2.since))
 
 
 def _may_remove(update: RelationshipUpdate) -> bool:

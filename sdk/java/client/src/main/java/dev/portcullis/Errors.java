@@ -18,6 +18,7 @@ import java.util.regex.Pattern;
 final class Errors {
   static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
   static final String CLUSTER_MISMATCH = "CLUSTER_MISMATCH";
+  static final String NODE_TOO_OLD = "NODE_TOO_OLD";
   private static final String SHARD_UNCONFIRMED = "SHARD_UNCONFIRMED";
   private static final Set<String> UNCERTAIN_REASONS =
       Set.of("", OUTCOME_UNKNOWN, SHARD_UNCONFIRMED, "DEADLINE_EXCEEDED", "UNEXPECTED_OUTCOME");
@@ -131,10 +132,11 @@ final class Errors {
 
   /** Returns the error of a write of which some attempt may have been applied. */
   static PortcullisException afterUncertainAttempt(PortcullisException last) {
-    // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load and permissions are
-    // checked before that.
+    // A refusal by the state machine is the outcome stored under the idempotency key. Quotas, load, permissions and
+    // the node's version are checked before that.
     boolean stands = switch (last.kind()) {
-      case REFUSED -> last.code() != Status.Code.PERMISSION_DENIED && last.code() != Status.Code.UNAUTHENTICATED;
+      case REFUSED -> last.code() != Status.Code.PERMISSION_DENIED && last.code() != Status.Code.UNAUTHENTICATED
+          && !last.reason().equals(NODE_TOO_OLD);
       case RESOURCE_EXHAUSTED, UNAVAILABLE -> last.isOutcomeUnknown() || last.reason().equals(SHARD_UNCONFIRMED);
       case INTERNAL -> !last.reason().isEmpty();
       case INVALID, NOT_FOUND, ALREADY_EXISTS -> true;

@@ -52,6 +52,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   private Metadata headers;
   private Q request;
   private Policy policy;
+  private Target<Q, R> target;
   private Schedule schedule;
   private Future<?> nextAttempt;
   /** The attempt whose stream has delivered a message, after which no other can replace it. */
@@ -96,6 +97,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
   public void sendMessage(Q message) {
     post(() -> {
       policy = Policy.of(method, (Message) message);
+      target = Target.of(method, (Message) message);
       request = (Q) policy.withKey(settings.withTenant(method, (Message) message));
     });
   }
@@ -283,7 +285,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
       node.attempted();
       // A node limits the calls and the unread responses of a connection, so a watch does not share one with checks.
       ManagedChannel channel = policy == Policy.ENDLESS_STREAM ? pool.dial(node) : node.channel;
-      attempts.run(() -> call = channel.newCall(method, attemptOptions()));
+      attempts.run(() -> call = channel.newCall(target.method(), attemptOptions()));
       if (policy.isStream()) {
         opening = pool.schedule(() -> post(this::giveUpOpening), shareNanos);
       }
@@ -335,7 +337,7 @@ final class FailoverCall<Q, R> extends ClientCall<Q, R> {
         if (status.isOk()) {
           succeeded(this, trailers);
         } else {
-          failed(this, Errors.of(status, trailers), trailers);
+          failed(this, target.explain(Errors.of(status, trailers)), trailers);
         }
       });
     }

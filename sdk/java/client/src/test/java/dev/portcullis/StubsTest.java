@@ -6,6 +6,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.portcullis.v1.AuthorizationGrpc;
 import dev.portcullis.v1.CredentialsGrpc;
+import dev.portcullis.v1.OffboardSubjectRequest;
+import dev.portcullis.v1.OffboardSubjectResponse;
+import dev.portcullis.v1.OffboardingGrpc;
 import dev.portcullis.v1.StreamCheckRequest;
 import dev.portcullis.v1.StreamCheckResponse;
 import dev.portcullis.v1.WatchGrpc;
@@ -55,6 +58,13 @@ class StubsTest {
             return new IgnoredRequests();
           }
         })
+        .addService(new OffboardingGrpc.OffboardingImplBase() {
+          @Override
+          public void offboardSubject(OffboardSubjectRequest request, StreamObserver<OffboardSubjectResponse> responses) {
+            responses.onNext(OffboardSubjectResponse.getDefaultInstance());
+            responses.onCompleted();
+          }
+        })
         .addService(new WatchGrpc.WatchImplBase() {
           @Override
           public void watch(WatchRequest request, StreamObserver<WatchResponse> responses) {
@@ -85,6 +95,16 @@ class StubsTest {
     watch.read();
     watch.cancel("done", null);
     cancelled.await();
+  }
+
+  @Test
+  void oldNodesRefuseFieldsThatTheyWouldIgnore() {
+    var stub = OffboardingGrpc.newBlockingStub(client.channel());
+    var request = OffboardSubjectRequest.newBuilder();
+    assertEquals(OffboardSubjectResponse.getDefaultInstance(), stub.offboardSubject(request.build()));
+    var narrowed = request.setKeepLinks(true).build();
+    var refused = assertThrows(StatusRuntimeException.class, () -> stub.offboardSubject(narrowed));
+    assertEquals("NODE_TOO_OLD", PortcullisException.from(refused).reason());
   }
 
   @Test
