@@ -31,7 +31,7 @@ type Client struct {
 }
 
 // New returns a client, or an error that matches [ErrInvalid]. Connections are opened on first use, so an unreachable
-// node fails the first call instead.
+// node fails the first call instead. Its tenant is the API key's default one, or else `default`: see [Client.ForTenant].
 func New(options Options) (*Client, error) {
 	options, err := options.withDefaults()
 	if err != nil {
@@ -53,7 +53,6 @@ func New(options Options) (*Client, error) {
 		pool:           pool,
 		hedges:         &hedgeBudget{},
 		identity:       &clusterIdentity{},
-		tenant:         options.Tenant,
 		timeout:        options.Timeout,
 		removalTimeout: options.RemovalTimeout,
 		maxDecisionAge: options.MaxDecisionAge,

@@ -16,26 +16,20 @@ const givenEmpty = "\xffempty"
 // Start with [ByResource], [ByResourceType], [ByRelation] or [BySubject]. If any argument is empty, every call with the
 // filter fails with [ErrInvalid], so that an unset variable cannot widen a deletion.
 type Filter struct {
-	// Resource excludes ResourceType.
-	//
-	// Deprecated: An empty value matches everything. Use [ByResource].
-	Resource Ref
-	// Deprecated: An empty value matches everything. Use [ByResourceType].
-	ResourceType string
-	// Deprecated: An empty value matches everything. Use [ByRelation] or [Filter.AndRelation].
-	Relation string
-	// Deprecated: An empty value matches everything. Use [BySubject] or [Filter.AndSubject].
-	Subject Ref
+	resource     Ref
+	resourceType string
+	relation     string
+	subject      Ref
 }
 
 // ByResource selects the relationships of one resource.
 func ByResource(resource Ref) Filter {
-	return Filter{Resource: cmp.Or(resource, givenEmpty)}
+	return Filter{resource: cmp.Or(resource, givenEmpty)}
 }
 
 // ByResourceType selects the relationships of all resources of a type.
 func ByResourceType(resourceType string) Filter {
-	return Filter{ResourceType: cmp.Or(resourceType, givenEmpty)}
+	return Filter{resourceType: cmp.Or(resourceType, givenEmpty)}
 }
 
 // ByRelation selects the relationships with a relation, on resources of any type.
@@ -50,35 +44,32 @@ func BySubject(subject Ref) Filter {
 
 // AndRelation returns the filter with this relation, in place of any other.
 func (f Filter) AndRelation(relation string) Filter {
-	f.Relation = cmp.Or(relation, givenEmpty)
+	f.relation = cmp.Or(relation, givenEmpty)
 	return f
 }
 
 // AndSubject returns the filter with this subject, in place of any other.
 func (f Filter) AndSubject(subject Ref) Filter {
-	f.Subject = cmp.Or(subject, givenEmpty)
+	f.subject = cmp.Or(subject, givenEmpty)
 	return f
 }
 
 func (f Filter) message() (*pb.RelationshipFilter, error) {
 	if err := cmp.Or(
-		refuseEmpty("resource", f.Resource), refuseEmpty("resource type", f.ResourceType),
-		refuseEmpty("relation", f.Relation), refuseEmpty("subject", f.Subject),
+		refuseEmpty("resource", f.resource), refuseEmpty("resource type", f.resourceType),
+		refuseEmpty("relation", f.relation), refuseEmpty("subject", f.subject),
 	); err != nil {
 		return nil, err
 	}
-	message := &pb.RelationshipFilter{ResourceType: f.ResourceType, Relation: f.Relation, Subject: string(f.Subject)}
-	if f.Resource == "" {
+	message := &pb.RelationshipFilter{ResourceType: f.resourceType, Relation: f.relation, Subject: string(f.subject)}
+	if f.resource == "" {
 		return message, nil
 	}
-	if f.ResourceType != "" {
-		return nil, invalid("a filter has a Resource or a ResourceType, not both")
-	}
 	// An empty ID would match every resource of the type.
-	if _, _, err := ParseObject(f.Resource); err != nil {
+	if _, _, err := ParseObject(f.resource); err != nil {
 		return nil, err
 	}
-	message.ResourceType, message.ResourceId, _ = strings.Cut(string(f.Resource), ":")
+	message.ResourceType, message.ResourceId, _ = strings.Cut(string(f.resource), ":")
 	return message, nil
 }
 

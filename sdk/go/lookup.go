@@ -27,10 +27,6 @@ type ResourceLookup struct {
 	Subject      Ref
 	Permission   string
 	ResourceType string
-	// Within limits the results to an object and its descendants by the relation `parent`. It is optional.
-	//
-	// Deprecated: An empty value sets no limit. Use [ResourceLookup.LimitedTo].
-	Within Ref
 	// Context has the parameters of caveats. It is optional.
 	Context map[string]any
 	// IncludeConditional adds the results that depend on missing caveat parameters, which are not allowed yet.
@@ -38,12 +34,14 @@ type ResourceLookup struct {
 	// NotStrict makes a type that the schema lacks give no results instead of `TYPE_NOT_FOUND`. In a tenant without a
 	// schema, it saves a round trip.
 	NotStrict bool
+
+	within Ref
 }
 
 // LimitedTo returns the lookup limited to an object and its descendants by the relation `parent`. If the scope is empty,
 // the lookup fails with [ErrInvalid].
 func (l ResourceLookup) LimitedTo(scope Ref) ResourceLookup {
-	l.Within = cmp.Or(scope, givenEmpty)
+	l.within = cmp.Or(scope, givenEmpty)
 	return l
 }
 
@@ -119,13 +117,13 @@ func (c *Client) LookupSubjectsPage(ctx context.Context, lookup SubjectLookup, p
 
 func (c *Client) resources(ctx context.Context, lookup ResourceLookup, page PageRequest, options []ReadOption) iter.Seq2[Page[FoundResource], error] {
 	encoded, err := encodeContext(lookup.Context)
-	if err := cmp.Or(err, refuseEmpty("scope", lookup.Within)); err != nil {
+	if err := cmp.Or(err, refuseEmpty("scope", lookup.within)); err != nil {
 		return failing[Page[FoundResource]](err)
 	}
 	read := readOptionsOf(options)
 	open := func(ctx context.Context, at lookupCursor) (grpc.ServerStreamingClient[pb.LookupResourcesResponse], error) {
 		return pb.NewLookupsClient(c).ListResources(ctx, &pb.ListResourcesRequest{
-			Subject: string(lookup.Subject), Permission: lookup.Permission, ResourceType: lookup.ResourceType, Within: string(lookup.Within),
+			Subject: string(lookup.Subject), Permission: lookup.Permission, ResourceType: lookup.ResourceType, Within: string(lookup.within),
 			Context: encoded, Relationships: read.relationships,
 			Strict: at.isStrict, PageSize: uint32(at.Size), PageToken: at.Token, Consistency: at.consistency,
 		})

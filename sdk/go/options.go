@@ -23,10 +23,6 @@ const (
 type Options struct {
 	// Endpoints are the nodes as `host:port`, nearest first. Each address of a DNS name is a node.
 	Endpoints []string
-	// Tenant is the tenant of calls that name none. Empty means the API key's default tenant, or else `default`.
-	//
-	// Deprecated: An unset variable selects the default tenant. Use [Client.ForTenant].
-	Tenant string
 
 	// Timeout limits a call, including its retries. The default is 5 s. A context can shorten it, but not extend it.
 	Timeout time.Duration

@@ -22,10 +22,6 @@ const (
 
 // Watch selects changes. Its zero value selects all changes from now on.
 type Watch struct {
-	// Since is the token of a watch message, a write or a list. The changes after it are delivered.
-	//
-	// Deprecated: An empty value skips all changes until now. Use [Watch.After].
-	Since string
 	// Kinds are the kinds of records to watch.
 	Kinds []pb.ChangeKind
 	// ObjectTypes selects relationships by the type of their resource, and grants by that of their scope.
@@ -34,12 +30,14 @@ type Watch struct {
 	Relationships []Filter
 	// CheckpointEvery is from 100 ms to one minute. The default is 1 s.
 	CheckpointEvery time.Duration
+
+	since string
 }
 
 // After returns the watch starting after the token of a watch message, a write or a list. If the token is empty, the
 // watch fails with [ErrInvalid].
 func (w Watch) After(token string) Watch {
-	w.Since = cmp.Or(token, givenEmpty)
+	w.since = cmp.Or(token, givenEmpty)
 	return w
 }
 
@@ -76,10 +74,10 @@ func (c *Client) Watch(ctx context.Context, watch Watch) iter.Seq2[*pb.WatchResp
 }
 
 func (w Watch) request(tenant string) (*pb.WatchRequest, error) {
-	if err := refuseEmpty("token", w.Since); err != nil {
+	if err := refuseEmpty("token", w.since); err != nil {
 		return nil, err
 	}
-	request := &pb.WatchRequest{Since: w.Since, Kinds: w.Kinds, ObjectTypes: w.ObjectTypes}
+	request := &pb.WatchRequest{Since: w.since, Kinds: w.Kinds, ObjectTypes: w.ObjectTypes}
 	if w.CheckpointEvery != 0 {
 		request.CheckpointEvery = durationpb.New(w.CheckpointEvery)
 	}

@@ -20,14 +20,7 @@ type WriteOption func(*pb.WriteOptions)
 // IdempotencyKey makes a repeated write return the first one's outcome. Without it, the client generates a key, which
 // covers only its own retries within the call. If the key is empty, the write fails with [ErrInvalid].
 func IdempotencyKey(key string) WriteOption {
-	return WithIdempotencyKey(cmp.Or(key, givenEmpty))
-}
-
-// WithIdempotencyKey is like [IdempotencyKey], but an empty key counts as none.
-//
-// Deprecated: With an empty key, a repeated write is applied twice. Use [IdempotencyKey].
-func WithIdempotencyKey(key string) WriteOption {
-	return func(options *pb.WriteOptions) { options.IdempotencyKey = key }
+	return func(options *pb.WriteOptions) { options.IdempotencyKey = cmp.Or(key, givenEmpty) }
 }
 
 // WithReason records why the write was made.

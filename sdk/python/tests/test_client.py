@@ -140,9 +140,8 @@ def test_an_async_watch_ends_by_cancelling_and_by_closing(portcullis_async):
     asyncio.run(main())
 
 
-def test_none_still_matches_everything_in_a_read_but_is_deprecated(client):
-    client.write_relationships(touch=["document:a#viewer@user:alice"])
-    with pytest.deprecated_call(match="subject=None"):
-        assert len(client.read_relationships(resource_type="document", subject=None)) == 1
-    with pytest.deprecated_call(match="within=None"):
-        assert len(client.lookup_resources("user:alice", "view", "document", within=None)) == 1
+def test_none_does_not_widen_a_read(client):
+    with pytest.raises(UsageError, match="`subject` is `None`"):
+        client.read_relationships(resource_type="document", subject=None)
+    with pytest.raises(UsageError, match="`within` is `None`"):
+        client.lookup_resources("user:alice", "view", "document", within=None)

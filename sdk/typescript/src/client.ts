@@ -7,7 +7,6 @@ import {
   type MessageShape,
 } from "@bufbuild/protobuf";
 import { type Client as Stub, createClient } from "@connectrpc/connect";
-import { deprecate } from "node:util";
 import { known, list, optionalText, text } from "./arguments.js";
 import { Cluster } from "./cluster.js";
 import { type Decision, decisionOf, type FailedCheck, resultOf } from "./decisions.js";
@@ -59,11 +58,6 @@ import {
 } from "./requests.js";
 import { ClusterTransport } from "./transport.js";
 import { watch, type WatchEvent } from "./watch.js";
-
-const warnOfUndefinedScope = deprecate(
-  () => undefined,
-  "portcullis: `within: undefined` sets no limit, and is deprecated: give a value, or leave it out",
-);
 
 export interface FoundResource {
   /** Such as `document:plan`. `parseObjectRef` returns its ID. */
@@ -227,8 +221,7 @@ export class Client {
     options: LookupOptions & { within?: string } = {},
   ): AsyncGenerator<FoundResource, void> {
     known(options, [...LOOKUP_OPTIONS, "within"]);
-    if (Object.hasOwn(options, "within") && options.within === undefined) warnOfUndefinedScope();
-    const within = optionalText("within", options.within);
+    const within = "within" in options ? text("within", options.within) : "";
     const request = { subject, permission, resourceType, within, ...lookupFields(options) };
     for await (const message of lookUp(this.#transport, Lookups.method.listResources, request, options.signal)) {
       yield* resourcesOf(message, options);

@@ -226,14 +226,12 @@ test("the guard passes on only an allow", async (t) => {
   assert.throws(() => guard(client, { ...defaults, resourceType: "Document" }), { kind: "usage" });
 });
 
-test("an empty option is refused, and an undefined scope is deprecated", async (t) => {
+test("an empty option and an undefined scope are refused", async (t) => {
   const client = await tenantWith(t, "document:a#viewer@user:a");
   for (const options of [{ id: "" }, { session: "" }]) {
     await assert.rejects(client.grant("user:a", "reader", "document:a", options), { kind: "usage" });
   }
-  const warning = once(process, "warning");
-  assert.equal((await all(client.lookupResources("user:a", "view", "document", { within: undefined }))).length, 1);
-  assert.match((await warning)[0].message, /within: undefined/);
+  await assert.rejects(all(client.lookupResources("user:a", "view", "document", { within: undefined })), { kind: "usage" });
 });
 
 test("pages span messages, and have every result once", async (t) => {

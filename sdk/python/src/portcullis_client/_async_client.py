@@ -247,7 +247,7 @@ class AsyncClient:
         """Returns one page of `lookup_resources`. For the next, repeat the call with its `next_page_token`."""
         cursor = requests.lookup_resources(
             self._settings.tenant,
-            requests.narrowing("within", within) or ...,
+            within,
             context,
             relationships,
             subject=subject,
@@ -375,7 +375,7 @@ class AsyncClient:
         wait = QuotaWait(seconds("max_wait", max_wait))
         cursor = requests.lookup_resources(
             self._settings.tenant,
-            requests.narrowing("within", within) or ...,
+            within,
             context,
             relationships,
             subject=subject,

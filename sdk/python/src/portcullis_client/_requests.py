@@ -1,11 +1,10 @@
 """Builds the requests of the typed methods, for both clients."""
 
 import json
-import warnings
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from types import EllipsisType
-from typing import Any, NamedTuple, TypedDict, cast
+from typing import Any, NamedTuple, TypedDict
 
 from ._cursors import Cursor, LookupCursor, WatchCursor
 from ._errors import UsageError
@@ -28,8 +27,8 @@ from .v1.common_pb2 import Consistency, RelationshipFilter
 
 Json = Mapping[str, Any]
 Request = tuple[Method, Any]
-# An argument that narrows a read. `...` leaves it out. So does `None`, which is deprecated.
-Selector = str | EllipsisType | None
+# An argument that narrows a call. `...` leaves it out.
+Selector = str | EllipsisType
 
 
 class Check(NamedTuple):
@@ -79,7 +78,7 @@ def lookup_resources(
     strict: bool | None,
     **fields: Any,
 ) -> LookupCursor:
-    scope = unless_empty("within", _selected("within", within))
+    scope = narrowing("within", within)
     fields["relationships"] = _list("relationships", relationships)
     request = lookups_pb2.ListResourcesRequest(tenant=tenant, within=scope, context=_json(context), **fields)
     return LookupCursor(_method("Lookups/ListResources"), request, strict)
@@ -147,37 +146,13 @@ def write(create: Iterable[str], touch: Iterable[str], delete: Iterable[str], op
     return _method("Relationships/WriteRelationships"), request
 
 
-def relationship_filter(
-    resource: str | None, resource_type: str | None, relation: str | None, subject: str | None
-) -> RelationshipFilter:
-    selected = RelationshipFilter(
-        resource_type=unless_empty("resource_type", resource_type),
-        relation=unless_empty("relation", relation),
-        subject=unless_empty("subject", subject),
-    )
-    if resource is not None:
-        if resource_type is not None:
-            raise UsageError("give either `resource` or `resource_type`")
-        # An empty ID would select every resource of the type.
-        parse_object(resource)
-        selected.resource_type, _, selected.resource_id = resource.partition(":")
-    return selected
-
-
 def read(consistency: Consistency | None, **fields: Selector) -> Request:
-    for name, value in fields.items():
-        fields[name] = _selected(name, value)
-    selected = relationship_filter(**cast(dict[str, str | None], fields))
-    request = relationships_pb2.ReadRelationshipsRequest(filter=selected, consistency=consistency)
+    request = relationships_pb2.ReadRelationshipsRequest(filter=_filter(**fields), consistency=consistency)
     return _method("Relationships/ReadRelationships"), request
 
 
-def delete(options: WriteOptions, **fields: str | EllipsisType) -> Request:
-    for name, value in fields.items():
-        if value is None:
-            raise UsageError(f"`{name}` is `None`: give a value, or leave it out to match any")
-    selected = relationship_filter(**{name: None if value is ... else value for name, value in fields.items()})
-    request = relationships_pb2.DeleteRelationshipsRequest(filter=selected, options=_options(**options))
+def delete(options: WriteOptions, **fields: Selector) -> Request:
+    request = relationships_pb2.DeleteRelationshipsRequest(filter=_filter(**fields), options=_options(**options))
     return _method("Relationships/DeleteRelationships"), request
 
 
@@ -315,12 +290,19 @@ def _guards(only_if: Check | Iterable[Check]) -> list[common_pb2.Precondition]:
     return guards
 
 
-def _selected(name: str, value: Selector) -> str | None:
-    if value is None:
-        message = f"`{name}=None` matches everything, and is deprecated: give a value, or leave it out"
-        # The levels between are the request's builder and the client's method.
-        warnings.warn(message, DeprecationWarning, stacklevel=4)
-    return None if value is ... else value
+def _filter(resource: Selector, resource_type: Selector, relation: Selector, subject: Selector) -> RelationshipFilter:
+    selected = RelationshipFilter(
+        resource_type=narrowing("resource_type", resource_type),
+        relation=narrowing("relation", relation),
+        subject=narrowing("subject", subject),
+    )
+    if name := narrowing("resource", resource):
+        if selected.resource_type:
+            raise UsageError("give either `resource` or `resource_type`")
+        # An empty ID would select every resource of the type.
+        parse_object(name)
+        selected.resource_type, _, selected.resource_id = name.partition(":")
+    return selected
 
 
 def _list(name: str, values: Iterable[str]) -> list[str]:
