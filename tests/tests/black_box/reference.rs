@@ -1,12 +1,12 @@
 //! The generated reference pages are current. `UPDATE_REFERENCE=1 cargo xtask test --black-box reference::` rewrites them.
 
+mod api;
 mod metrics;
 
 use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use prost_reflect::{DescriptorPool, FieldDescriptor, FileDescriptor, Kind};
 
 use crate::shell::run_in;
 
@@ -70,80 +70,6 @@ async fn the_settings_reference_is_current() -> anyhow::Result<()> {
         writeln!(body, "| `{name}` | {default} | {} |", meaning.collect::<Vec<_>>().join(" "))?;
     }
     compare("settings.md", "Settings reference", "the help of `serve` and the output of `config`", &body)
-}
-
-/// Returns the comment before a definition, on one line.
-fn comment(file: &FileDescriptor, path: &[i32]) -> String {
-    let locations = file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
-    let comments = locations
-        .filter(|location| location.path == path)
-        .flat_map(|location| location.leading_comments().split_whitespace());
-    comments.collect::<Vec<_>>().join(" ").replace('|', "\\|")
-}
-
-fn link(name: &str) -> String {
-    match name.strip_prefix("portcullis.v1.") {
-        Some(name) => format!("[{name}](#{})", name.to_lowercase().replace('.', "")),
-        None => name.to_owned(),
-    }
-}
-
-fn type_of(field: &FieldDescriptor) -> String {
-    let name = match field.kind() {
-        Kind::Message(message) => link(message.full_name()),
-        Kind::Enum(values) => link(values.full_name()),
-        scalar => format!("{scalar:?}"),
-    };
-    match field.containing_oneof() {
-        Some(oneof) if oneof.is_synthetic() => format!("optional {name}"),
-        Some(oneof) => format!("{name}, one of `{}`", oneof.name()),
-        None if field.is_list() => format!("repeated {name}"),
-        None => name,
-    }
-}
-
-#[test]
-fn the_api_reference_is_current() -> anyhow::Result<()> {
-    let pool = DescriptorPool::decode(portcullis_wire::DESCRIPTORS)?;
-    let own = |name: &str| name.strip_prefix("portcullis.v1.").map(str::to_owned);
-    let mut body = "\n## Services\n".to_owned();
-    for service in pool.services() {
-        let (Some(name), file) = (own(service.full_name()), service.parent_file()) else { continue };
-        write!(
-            body,
-            "\n### {name} service\n\n{}\n\n| Request | Response | Meaning |\n|---|---|---|\n",
-            comment(&file, service.path())
-        )?;
-        for method in service.methods() {
-            let stream = |streams: bool| if streams { "stream " } else { "" };
-            let input = format!(
-                "`{}`: {}{}",
-                method.name(),
-                stream(method.is_client_streaming()),
-                link(method.input().full_name())
-            );
-            let output = format!("{}{}", stream(method.is_server_streaming()), link(method.output().full_name()));
-            writeln!(body, "| {input} | {output} | {} |", comment(&file, method.path()))?;
-        }
-    }
-    body.push_str("\n## Messages\n");
-    for message in pool.all_messages() {
-        let (Some(name), file) = (own(message.full_name()), message.parent_file()) else { continue };
-        write!(body, "\n### {name}\n\n{}\n", comment(&file, message.path()))?;
-        body.push_str(if message.fields().len() == 0 { "" } else { "\n| Field | Type | Meaning |\n|---|---|---|\n" });
-        for field in message.fields() {
-            writeln!(body, "| `{}` | {} | {} |", field.name(), type_of(&field), comment(&file, field.path()))?;
-        }
-    }
-    body.push_str("\n## Enums\n");
-    for values in pool.all_enums() {
-        let (Some(name), file) = (own(values.full_name()), values.parent_file()) else { continue };
-        write!(body, "\n### {name}\n\n{}\n\n| Value | Meaning |\n|---|---|\n", comment(&file, values.path()))?;
-        for value in values.values() {
-            writeln!(body, "| `{}` | {} |", value.name(), comment(&file, value.path()))?;
-        }
-    }
-    compare("api.md", "API reference: `portcullis.v1`", "the comments in `proto/portcullis/v1`", &body)
 }
 
 /// Returns the Rust sources below a folder.
