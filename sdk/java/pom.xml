@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.portcullis</groupId>
   <artifactId>portcullis-parent</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <packaging>pom</packaging>
   <description>The Java client for Portcullis, a strongly consistent authorization store</description>
 

@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.portcullis</groupId>
     <artifactId>portcullis-parent</artifactId>
-    <version>0.6.0</version>
+    <version>0.7.0</version>
   </parent>
   <artifactId>portcullis-client</artifactId>
   <description>The Java client for Portcullis, with a JUnit extension</description>

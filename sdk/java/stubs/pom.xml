@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.portcullis</groupId>
     <artifactId>portcullis-parent</artifactId>
-    <version>0.6.0</version>
+    <version>0.7.0</version>
   </parent>
   <artifactId>portcullis-stubs</artifactId>
   <description>The generated messages and gRPC stubs of Portcullis</description>
