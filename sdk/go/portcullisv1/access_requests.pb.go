@@ -2055,7 +2055,7 @@ var File_portcullis_v1_access_requests_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\n" +
-	"#portcullis/v1/access_requests.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\xfd\b\n" +
+	"#portcullis/v1/access_requests.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xfd\b\n" +
 	"\rAccessRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\ventitlement\x18\x02 \x01(\tR\ventitlement\x12 \n" +
@@ -2213,21 +2213,21 @@ const file_portcullis_v1_access_requests_proto_rawDesc = "" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_APPROVE\x10\x01\x12\x10\n" +
-	"\fVERDICT_DENY\x10\x022\xb6\n" +
+	"\fVERDICT_DENY\x10\x022\xfe\n" +
 	"\n" +
-	"\x0eAccessRequests\x12l\n" +
-	"\x13CreateAccessRequest\x12).portcullis.v1.CreateAccessRequestRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12c\n" +
-	"\x10GetAccessRequest\x12&.portcullis.v1.GetAccessRequestRequest\x1a'.portcullis.v1.GetAccessRequestResponse\x12i\n" +
-	"\x12ListAccessRequests\x12(.portcullis.v1.ListAccessRequestsRequest\x1a).portcullis.v1.ListAccessRequestsResponse\x12l\n" +
-	"\x13ReviewAccessRequest\x12).portcullis.v1.ReviewAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponse\x12Z\n" +
-	"\rRetractReview\x12#.portcullis.v1.RetractReviewRequest\x1a$.portcullis.v1.RetractReviewResponse\x12r\n" +
-	"\x15WithdrawAccessRequest\x12+.portcullis.v1.WithdrawAccessRequestRequest\x1a,.portcullis.v1.WithdrawAccessRequestResponse\x12l\n" +
-	"\x13CancelAccessRequest\x12).portcullis.v1.CancelAccessRequestRequest\x1a*.portcullis.v1.CancelAccessRequestResponse\x12\x86\x01\n" +
-	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\x12e\n" +
-	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\x12k\n" +
-	"\x14GetGainedPermissions\x12&.portcullis.v1.GetAccessRequestRequest\x1a+.portcullis.v1.GetGainedPermissionsResponse\x12m\n" +
-	"\x14ListApprovalStatuses\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListApprovalStatusesResponse\x12n\n" +
-	"\x14ApproveAccessRequest\x12*.portcullis.v1.ApproveAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x0eAccessRequests\x12r\n" +
+	"\x13CreateAccessRequest\x12).portcullis.v1.CreateAccessRequestRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\"\x04\xb8\xf0\"\x02\x12i\n" +
+	"\x10GetAccessRequest\x12&.portcullis.v1.GetAccessRequestRequest\x1a'.portcullis.v1.GetAccessRequestResponse\"\x04\xb8\xf0\"\x01\x12o\n" +
+	"\x12ListAccessRequests\x12(.portcullis.v1.ListAccessRequestsRequest\x1a).portcullis.v1.ListAccessRequestsResponse\"\x04\xb8\xf0\"\x01\x12r\n" +
+	"\x13ReviewAccessRequest\x12).portcullis.v1.ReviewAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponse\"\x04\xb8\xf0\"\x03\x12`\n" +
+	"\rRetractReview\x12#.portcullis.v1.RetractReviewRequest\x1a$.portcullis.v1.RetractReviewResponse\"\x04\xb8\xf0\"\x03\x12x\n" +
+	"\x15WithdrawAccessRequest\x12+.portcullis.v1.WithdrawAccessRequestRequest\x1a,.portcullis.v1.WithdrawAccessRequestResponse\"\x04\xb8\xf0\"\x03\x12r\n" +
+	"\x13CancelAccessRequest\x12).portcullis.v1.CancelAccessRequestRequest\x1a*.portcullis.v1.CancelAccessRequestResponse\"\x04\xb8\xf0\"\x03\x12\x8c\x01\n" +
+	" CreateAccessRequestWithKeepAlive\x126.portcullis.v1.CreateAccessRequestWithKeepAliveRequest\x1a*.portcullis.v1.CreateAccessRequestResponse\"\x04\xb8\xf0\"\x02\x12k\n" +
+	"\x11GetApprovalStatus\x12&.portcullis.v1.GetAccessRequestRequest\x1a(.portcullis.v1.GetApprovalStatusResponse\"\x04\xb8\xf0\"\x01\x12q\n" +
+	"\x14GetGainedPermissions\x12&.portcullis.v1.GetAccessRequestRequest\x1a+.portcullis.v1.GetGainedPermissionsResponse\"\x04\xb8\xf0\"\x01\x12s\n" +
+	"\x14ListApprovalStatuses\x12(.portcullis.v1.ListAccessRequestsRequest\x1a+.portcullis.v1.ListApprovalStatusesResponse\"\x04\xb8\xf0\"\x01\x12t\n" +
+	"\x14ApproveAccessRequest\x12*.portcullis.v1.ApproveAccessRequestRequest\x1a*.portcullis.v1.ReviewAccessRequestResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_access_requests_proto_rawDescOnce sync.Once
@@ -2368,6 +2368,7 @@ func file_portcullis_v1_access_requests_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

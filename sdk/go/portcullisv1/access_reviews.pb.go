@@ -1290,7 +1290,7 @@ var File_portcullis_v1_access_reviews_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_access_reviews_proto_rawDesc = "" +
 	"\n" +
-	"\"portcullis/v1/access_reviews.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1aportcullis/v1/grants.proto\"\x82\x06\n" +
+	"\"portcullis/v1/access_reviews.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1aportcullis/v1/grants.proto\x1a\x1bportcullis/v1/options.proto\"\x82\x06\n" +
 	"\fAccessReview\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x122\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1a.portcullis.v1.GrantFilterR\x06filter\x12\x1c\n" +
@@ -1393,14 +1393,14 @@ const file_portcullis_v1_access_reviews_proto_rawDesc = "" +
 	"\x04Fate\x12\x14\n" +
 	"\x10FATE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tFATE_KEEP\x10\x01\x12\x0f\n" +
-	"\vFATE_REVOKE\x10\x022\x8b\x05\n" +
-	"\rAccessReviews\x12i\n" +
-	"\x12CreateAccessReview\x12(.portcullis.v1.CreateAccessReviewRequest\x1a).portcullis.v1.CreateAccessReviewResponse\x12`\n" +
-	"\x0fGetAccessReview\x12%.portcullis.v1.GetAccessReviewRequest\x1a&.portcullis.v1.GetAccessReviewResponse\x12f\n" +
-	"\x11ListAccessReviews\x12'.portcullis.v1.ListAccessReviewsRequest\x1a(.portcullis.v1.ListAccessReviewsResponse\x12i\n" +
-	"\x12DecideAccessReview\x12(.portcullis.v1.DecideAccessReviewRequest\x1a).portcullis.v1.DecideAccessReviewResponse\x12o\n" +
-	"\x14CompleteAccessReview\x12*.portcullis.v1.CompleteAccessReviewRequest\x1a+.portcullis.v1.CompleteAccessReviewResponse\x12i\n" +
-	"\x12CancelAccessReview\x12(.portcullis.v1.CancelAccessReviewRequest\x1a).portcullis.v1.CancelAccessReviewResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\vFATE_REVOKE\x10\x022\xaf\x05\n" +
+	"\rAccessReviews\x12o\n" +
+	"\x12CreateAccessReview\x12(.portcullis.v1.CreateAccessReviewRequest\x1a).portcullis.v1.CreateAccessReviewResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
+	"\x0fGetAccessReview\x12%.portcullis.v1.GetAccessReviewRequest\x1a&.portcullis.v1.GetAccessReviewResponse\"\x04\xb8\xf0\"\x01\x12l\n" +
+	"\x11ListAccessReviews\x12'.portcullis.v1.ListAccessReviewsRequest\x1a(.portcullis.v1.ListAccessReviewsResponse\"\x04\xb8\xf0\"\x01\x12o\n" +
+	"\x12DecideAccessReview\x12(.portcullis.v1.DecideAccessReviewRequest\x1a).portcullis.v1.DecideAccessReviewResponse\"\x04\xb8\xf0\"\x03\x12u\n" +
+	"\x14CompleteAccessReview\x12*.portcullis.v1.CompleteAccessReviewRequest\x1a+.portcullis.v1.CompleteAccessReviewResponse\"\x04\xb8\xf0\"\x03\x12o\n" +
+	"\x12CancelAccessReview\x12(.portcullis.v1.CancelAccessReviewRequest\x1a).portcullis.v1.CancelAccessReviewResponse\"\x04\xb8\xf0\"\x02B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_access_reviews_proto_rawDescOnce sync.Once
@@ -1506,6 +1506,7 @@ func file_portcullis_v1_access_reviews_proto_init() {
 	}
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_grants_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_access_reviews_proto_msgTypes[2].OneofWrappers = []any{
 		(*CreateAccessReviewRequest_Due)(nil),
 		(*CreateAccessReviewRequest_Duration)(nil),

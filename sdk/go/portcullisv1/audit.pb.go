@@ -2941,7 +2941,7 @@ var File_portcullis_v1_audit_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x19portcullis/v1/audit.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\xe8\x01\n" +
+	"\x19portcullis/v1/audit.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xe8\x01\n" +
 	"\bTreeHead\x12\x1b\n" +
 	"\ttree_size\x18\x01 \x01(\x04R\btreeSize\x12\x1b\n" +
 	"\troot_hash\x18\x02 \x01(\fR\brootHash\x12\x1c\n" +
@@ -3170,24 +3170,24 @@ const file_portcullis_v1_audit_proto_rawDesc = "" +
 	"\x1aListLeavesWithNameResponse\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x04R\aindexes\x12\x17\n" +
 	"\x04next\x18\x02 \x01(\x04H\x00R\x04next\x88\x01\x01B\a\n" +
-	"\x05_next2\x96\v\n" +
-	"\x05Audit\x12T\n" +
-	"\vGetTreeHead\x12!.portcullis.v1.GetTreeHeadRequest\x1a\".portcullis.v1.GetTreeHeadResponse\x12S\n" +
+	"\x05_next2\xf0\v\n" +
+	"\x05Audit\x12Z\n" +
+	"\vGetTreeHead\x12!.portcullis.v1.GetTreeHeadRequest\x1a\".portcullis.v1.GetTreeHeadResponse\"\x04\xb8\xf0\"\x01\x12Y\n" +
 	"\n" +
-	"ReadLeaves\x12 .portcullis.v1.ReadLeavesRequest\x1a!.portcullis.v1.ReadLeavesResponse0\x01\x12V\n" +
-	"\vReadRecords\x12!.portcullis.v1.ReadRecordsRequest\x1a\".portcullis.v1.ReadRecordsResponse0\x01\x12e\n" +
-	"\x10ListRefusedCalls\x12&.portcullis.v1.ListRefusedCallsRequest\x1a'.portcullis.v1.ListRefusedCallsResponse0\x01\x12\\\n" +
-	"\rListDecisions\x12#.portcullis.v1.ListDecisionsRequest\x1a$.portcullis.v1.ListDecisionsResponse0\x01\x12]\n" +
-	"\x0eProveInclusion\x12$.portcullis.v1.ProveInclusionRequest\x1a%.portcullis.v1.ProveInclusionResponse\x12c\n" +
-	"\x10ProveConsistency\x12&.portcullis.v1.ProveConsistencyRequest\x1a'.portcullis.v1.ProveConsistencyResponse\x12`\n" +
-	"\x0fListSigningKeys\x12%.portcullis.v1.ListSigningKeysRequest\x1a&.portcullis.v1.ListSigningKeysResponse\x12c\n" +
-	"\x10RotateSigningKey\x12&.portcullis.v1.RotateSigningKeyRequest\x1a'.portcullis.v1.RotateSigningKeyResponse\x12W\n" +
-	"\fEraseSubject\x12\".portcullis.v1.EraseSubjectRequest\x1a#.portcullis.v1.EraseSubjectResponse\x12Y\n" +
-	"\rEraseSubjects\x12#.portcullis.v1.EraseSubjectsRequest\x1a#.portcullis.v1.EraseSubjectResponse\x12Z\n" +
-	"\rPruneAuditLog\x12#.portcullis.v1.PruneAuditLogRequest\x1a$.portcullis.v1.PruneAuditLogResponse\x12i\n" +
-	"\x12ListLeavesWithName\x12(.portcullis.v1.ListLeavesWithNameRequest\x1a).portcullis.v1.ListLeavesWithNameResponse\x12T\n" +
-	"\vWitnessHead\x12!.portcullis.v1.WitnessHeadRequest\x1a\".portcullis.v1.WitnessHeadResponse\x12i\n" +
-	"\x12ListWitnessedHeads\x12(.portcullis.v1.ListWitnessedHeadsRequest\x1a).portcullis.v1.ListWitnessedHeadsResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"ReadLeaves\x12 .portcullis.v1.ReadLeavesRequest\x1a!.portcullis.v1.ReadLeavesResponse\"\x04\xb8\xf0\"\x010\x01\x12\\\n" +
+	"\vReadRecords\x12!.portcullis.v1.ReadRecordsRequest\x1a\".portcullis.v1.ReadRecordsResponse\"\x04\xb8\xf0\"\x010\x01\x12k\n" +
+	"\x10ListRefusedCalls\x12&.portcullis.v1.ListRefusedCallsRequest\x1a'.portcullis.v1.ListRefusedCallsResponse\"\x04\xb8\xf0\"\x010\x01\x12b\n" +
+	"\rListDecisions\x12#.portcullis.v1.ListDecisionsRequest\x1a$.portcullis.v1.ListDecisionsResponse\"\x04\xb8\xf0\"\x010\x01\x12c\n" +
+	"\x0eProveInclusion\x12$.portcullis.v1.ProveInclusionRequest\x1a%.portcullis.v1.ProveInclusionResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
+	"\x10ProveConsistency\x12&.portcullis.v1.ProveConsistencyRequest\x1a'.portcullis.v1.ProveConsistencyResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fListSigningKeys\x12%.portcullis.v1.ListSigningKeysRequest\x1a&.portcullis.v1.ListSigningKeysResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
+	"\x10RotateSigningKey\x12&.portcullis.v1.RotateSigningKeyRequest\x1a'.portcullis.v1.RotateSigningKeyResponse\"\x04\xb8\xf0\"\x04\x12]\n" +
+	"\fEraseSubject\x12\".portcullis.v1.EraseSubjectRequest\x1a#.portcullis.v1.EraseSubjectResponse\"\x04\xb8\xf0\"\x04\x12_\n" +
+	"\rEraseSubjects\x12#.portcullis.v1.EraseSubjectsRequest\x1a#.portcullis.v1.EraseSubjectResponse\"\x04\xb8\xf0\"\x04\x12`\n" +
+	"\rPruneAuditLog\x12#.portcullis.v1.PruneAuditLogRequest\x1a$.portcullis.v1.PruneAuditLogResponse\"\x04\xb8\xf0\"\x04\x12o\n" +
+	"\x12ListLeavesWithName\x12(.portcullis.v1.ListLeavesWithNameRequest\x1a).portcullis.v1.ListLeavesWithNameResponse\"\x04\xb8\xf0\"\x01\x12Z\n" +
+	"\vWitnessHead\x12!.portcullis.v1.WitnessHeadRequest\x1a\".portcullis.v1.WitnessHeadResponse\"\x04\xb8\xf0\"\x02\x12o\n" +
+	"\x12ListWitnessedHeads\x12(.portcullis.v1.ListWitnessedHeadsRequest\x1a).portcullis.v1.ListWitnessedHeadsResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_audit_proto_rawDescOnce sync.Once
@@ -3341,6 +3341,7 @@ func file_portcullis_v1_audit_proto_init() {
 	}
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_audit_proto_msgTypes[1].OneofWrappers = []any{}
 	file_portcullis_v1_audit_proto_msgTypes[3].OneofWrappers = []any{
 		(*ReadLeavesRequest_Index)(nil),

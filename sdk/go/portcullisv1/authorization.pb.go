@@ -2057,7 +2057,7 @@ var File_portcullis_v1_authorization_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\n" +
-	"!portcullis/v1/authorization.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"{\n" +
+	"!portcullis/v1/authorization.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"{\n" +
 	"\tCheckItem\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1e\n" +
 	"\n" +
@@ -2221,19 +2221,19 @@ const file_portcullis_v1_authorization_proto_rawDesc = "" +
 	"\x14DECISION_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDECISION_ALLOW\x10\x01\x12\x11\n" +
 	"\rDECISION_DENY\x10\x02\x12\x18\n" +
-	"\x14DECISION_CONDITIONAL\x10\x032\xb9\x06\n" +
-	"\rAuthorization\x12B\n" +
-	"\x05Check\x12\x1b.portcullis.v1.CheckRequest\x1a\x1c.portcullis.v1.CheckResponse\x12Q\n" +
+	"\x14DECISION_CONDITIONAL\x10\x032\x87\a\n" +
+	"\rAuthorization\x12L\n" +
+	"\x05Check\x12\x1b.portcullis.v1.CheckRequest\x1a\x1c.portcullis.v1.CheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12[\n" +
 	"\n" +
-	"BatchCheck\x12 .portcullis.v1.BatchCheckRequest\x1a!.portcullis.v1.BatchCheckResponse\x12X\n" +
-	"\vStreamCheck\x12!.portcullis.v1.StreamCheckRequest\x1a\".portcullis.v1.StreamCheckResponse(\x010\x01\x12S\n" +
+	"BatchCheck\x12 .portcullis.v1.BatchCheckRequest\x1a!.portcullis.v1.BatchCheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12b\n" +
+	"\vStreamCheck\x12!.portcullis.v1.StreamCheckRequest\x1a\".portcullis.v1.StreamCheckResponse\"\b\xb8\xf0\"\x01\xc8\xf0\"\x01(\x010\x01\x12]\n" +
 	"\n" +
-	"WatchCheck\x12 .portcullis.v1.WatchCheckRequest\x1a!.portcullis.v1.WatchCheckResponse0\x01\x12f\n" +
-	"\x11LookupPermissions\x12'.portcullis.v1.LookupPermissionsRequest\x1a(.portcullis.v1.LookupPermissionsResponse\x12H\n" +
-	"\aExplain\x12\x1d.portcullis.v1.ExplainRequest\x1a\x1e.portcullis.v1.ExplainResponse\x12b\n" +
-	"\x0fLookupResources\x12%.portcullis.v1.LookupResourcesRequest\x1a&.portcullis.v1.LookupResourcesResponse0\x01\x12_\n" +
-	"\x0eLookupSubjects\x12$.portcullis.v1.LookupSubjectsRequest\x1a%.portcullis.v1.LookupSubjectsResponse0\x01\x12k\n" +
-	"\x12LookupPastSubjects\x12(.portcullis.v1.LookupPastSubjectsRequest\x1a).portcullis.v1.LookupPastSubjectsResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"WatchCheck\x12 .portcullis.v1.WatchCheckRequest\x1a!.portcullis.v1.WatchCheckResponse\"\b\xb8\xf0\"\x01\xc8\xf0\"\x010\x01\x12p\n" +
+	"\x11LookupPermissions\x12'.portcullis.v1.LookupPermissionsRequest\x1a(.portcullis.v1.LookupPermissionsResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12R\n" +
+	"\aExplain\x12\x1d.portcullis.v1.ExplainRequest\x1a\x1e.portcullis.v1.ExplainResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12h\n" +
+	"\x0fLookupResources\x12%.portcullis.v1.LookupResourcesRequest\x1a&.portcullis.v1.LookupResourcesResponse\"\x04\xb8\xf0\"\x010\x01\x12e\n" +
+	"\x0eLookupSubjects\x12$.portcullis.v1.LookupSubjectsRequest\x1a%.portcullis.v1.LookupSubjectsResponse\"\x04\xb8\xf0\"\x010\x01\x12q\n" +
+	"\x12LookupPastSubjects\x12(.portcullis.v1.LookupPastSubjectsRequest\x1a).portcullis.v1.LookupPastSubjectsResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_authorization_proto_rawDescOnce sync.Once
@@ -2356,6 +2356,7 @@ func file_portcullis_v1_authorization_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -402,7 +402,7 @@ var File_portcullis_v1_backups_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_backups_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/backups.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb9\x01\n" +
+	"\x1bportcullis/v1/backups.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1bportcullis/v1/options.proto\"\xb9\x01\n" +
 	"\x06Backup\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
@@ -434,10 +434,10 @@ const file_portcullis_v1_backups_proto_rawDesc = "" +
 	"\bproblems\x18\x06 \x03(\tR\bproblems\x12+\n" +
 	"\x11archived_revision\x18\a \x01(\x04R\x10archivedRevision\x12:\n" +
 	"\varchive_lag\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"archiveLag2\xc6\x01\n" +
-	"\aBackups\x12Y\n" +
-	"\fCreateBackup\x12\".portcullis.v1.CreateBackupRequest\x1a#.portcullis.v1.CreateBackupResponse0\x01\x12`\n" +
-	"\x0fGetBackupStatus\x12%.portcullis.v1.GetBackupStatusRequest\x1a&.portcullis.v1.GetBackupStatusResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"archiveLag2\xd2\x01\n" +
+	"\aBackups\x12_\n" +
+	"\fCreateBackup\x12\".portcullis.v1.CreateBackupRequest\x1a#.portcullis.v1.CreateBackupResponse\"\x04\xb8\xf0\"\x010\x01\x12f\n" +
+	"\x0fGetBackupStatus\x12%.portcullis.v1.GetBackupStatusRequest\x1a&.portcullis.v1.GetBackupStatusResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_backups_proto_rawDescOnce sync.Once
@@ -483,6 +483,7 @@ func file_portcullis_v1_backups_proto_init() {
 	if File_portcullis_v1_backups_proto != nil {
 		return
 	}
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -3323,7 +3323,7 @@ var File_portcullis_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/cluster.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"#\n" +
+	"\x1bportcullis/v1/cluster.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"#\n" +
 	"\vInitRequest\x12\x14\n" +
 	"\x05admin\x18\x01 \x01(\tR\x05admin\"F\n" +
 	"\fInitResponse\x12\x1d\n" +
@@ -3529,33 +3529,33 @@ const file_portcullis_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x06LEADER\x10\x01\x12\f\n" +
 	"\bFOLLOWER\x10\x02\x12\v\n" +
-	"\aLEARNER\x10\x032\xa9\x10\n" +
-	"\aCluster\x12?\n" +
-	"\x04Init\x12\x1a.portcullis.v1.InitRequest\x1a\x1b.portcullis.v1.InitResponse\x12E\n" +
-	"\x06Status\x12\x1c.portcullis.v1.StatusRequest\x1a\x1d.portcullis.v1.StatusResponse\x12o\n" +
-	"\x14GetReplicationStatus\x12*.portcullis.v1.GetReplicationStatusRequest\x1a+.portcullis.v1.GetReplicationStatusResponse\x12`\n" +
-	"\x0fGetLoadProgress\x12%.portcullis.v1.GetLoadProgressRequest\x1a&.portcullis.v1.GetLoadProgressResponse\x12?\n" +
-	"\x04Join\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponse\x12H\n" +
-	"\aAddNode\x12\x1d.portcullis.v1.AddNodeRequest\x1a\x1e.portcullis.v1.AddNodeResponse\x12T\n" +
-	"\vPromoteNode\x12!.portcullis.v1.PromoteNodeRequest\x1a\".portcullis.v1.PromoteNodeResponse\x12Q\n" +
+	"\aLEARNER\x10\x032\xb3\x11\n" +
+	"\aCluster\x12E\n" +
+	"\x04Init\x12\x1a.portcullis.v1.InitRequest\x1a\x1b.portcullis.v1.InitResponse\"\x04\xb8\xf0\"\x04\x12K\n" +
+	"\x06Status\x12\x1c.portcullis.v1.StatusRequest\x1a\x1d.portcullis.v1.StatusResponse\"\x04\xb8\xf0\"\x01\x12u\n" +
+	"\x14GetReplicationStatus\x12*.portcullis.v1.GetReplicationStatusRequest\x1a+.portcullis.v1.GetReplicationStatusResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fGetLoadProgress\x12%.portcullis.v1.GetLoadProgressRequest\x1a&.portcullis.v1.GetLoadProgressResponse\"\x04\xb8\xf0\"\x01\x12E\n" +
+	"\x04Join\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponse\"\x04\xb8\xf0\"\x02\x12N\n" +
+	"\aAddNode\x12\x1d.portcullis.v1.AddNodeRequest\x1a\x1e.portcullis.v1.AddNodeResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
+	"\vPromoteNode\x12!.portcullis.v1.PromoteNodeRequest\x1a\".portcullis.v1.PromoteNodeResponse\"\x04\xb8\xf0\"\x02\x12W\n" +
 	"\n" +
-	"UpdateNode\x12 .portcullis.v1.UpdateNodeRequest\x1a!.portcullis.v1.UpdateNodeResponse\x12Q\n" +
+	"UpdateNode\x12 .portcullis.v1.UpdateNodeRequest\x1a!.portcullis.v1.UpdateNodeResponse\"\x04\xb8\xf0\"\x04\x12W\n" +
 	"\n" +
-	"RemoveNode\x12 .portcullis.v1.RemoveNodeRequest\x1a!.portcullis.v1.RemoveNodeResponse\x12]\n" +
-	"\x0eTransferLeader\x12$.portcullis.v1.TransferLeaderRequest\x1a%.portcullis.v1.TransferLeaderResponse\x12N\n" +
-	"\tStateHash\x12\x1f.portcullis.v1.StateHashRequest\x1a .portcullis.v1.StateHashResponse\x12]\n" +
-	"\x0eGetLeaseConfig\x12$.portcullis.v1.GetLeaseConfigRequest\x1a%.portcullis.v1.GetLeaseConfigResponse\x12]\n" +
-	"\x0eSetLeaseConfig\x12$.portcullis.v1.SetLeaseConfigRequest\x1a%.portcullis.v1.SetLeaseConfigResponse\x12l\n" +
-	"\x13GetLeaderPreference\x12).portcullis.v1.GetLeaderPreferenceRequest\x1a*.portcullis.v1.GetLeaderPreferenceResponse\x12l\n" +
-	"\x13SetLeaderPreference\x12).portcullis.v1.SetLeaderPreferenceRequest\x1a*.portcullis.v1.SetLeaderPreferenceResponse\x12N\n" +
-	"\tResetTime\x12\x1f.portcullis.v1.ResetTimeRequest\x1a .portcullis.v1.ResetTimeResponse\x12`\n" +
-	"\x0fCreateJoinToken\x12%.portcullis.v1.CreateJoinTokenRequest\x1a&.portcullis.v1.CreateJoinTokenResponse\x12]\n" +
-	"\x0eListJoinTokens\x12$.portcullis.v1.ListJoinTokensRequest\x1a%.portcullis.v1.ListJoinTokensResponse\x12`\n" +
-	"\x0fRevokeJoinToken\x12%.portcullis.v1.RevokeJoinTokenRequest\x1a&.portcullis.v1.RevokeJoinTokenResponse\x12`\n" +
-	"\x0fRotateAuthority\x12%.portcullis.v1.RotateAuthorityRequest\x1a&.portcullis.v1.RotateAuthorityResponse\x12`\n" +
-	"\x0fImportAuthority\x12%.portcullis.v1.ImportAuthorityRequest\x1a&.portcullis.v1.ImportAuthorityResponse\x12`\n" +
-	"\x0fListAuthorities\x12%.portcullis.v1.ListAuthoritiesRequest\x1a&.portcullis.v1.ListAuthoritiesResponse\x12Z\n" +
-	"\rDropAuthority\x12#.portcullis.v1.DropAuthorityRequest\x1a$.portcullis.v1.DropAuthorityResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"RemoveNode\x12 .portcullis.v1.RemoveNodeRequest\x1a!.portcullis.v1.RemoveNodeResponse\"\x04\xb8\xf0\"\x02\x12c\n" +
+	"\x0eTransferLeader\x12$.portcullis.v1.TransferLeaderRequest\x1a%.portcullis.v1.TransferLeaderResponse\"\x04\xb8\xf0\"\x04\x12T\n" +
+	"\tStateHash\x12\x1f.portcullis.v1.StateHashRequest\x1a .portcullis.v1.StateHashResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
+	"\x0eGetLeaseConfig\x12$.portcullis.v1.GetLeaseConfigRequest\x1a%.portcullis.v1.GetLeaseConfigResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
+	"\x0eSetLeaseConfig\x12$.portcullis.v1.SetLeaseConfigRequest\x1a%.portcullis.v1.SetLeaseConfigResponse\"\x04\xb8\xf0\"\x02\x12r\n" +
+	"\x13GetLeaderPreference\x12).portcullis.v1.GetLeaderPreferenceRequest\x1a*.portcullis.v1.GetLeaderPreferenceResponse\"\x04\xb8\xf0\"\x01\x12r\n" +
+	"\x13SetLeaderPreference\x12).portcullis.v1.SetLeaderPreferenceRequest\x1a*.portcullis.v1.SetLeaderPreferenceResponse\"\x04\xb8\xf0\"\x02\x12T\n" +
+	"\tResetTime\x12\x1f.portcullis.v1.ResetTimeRequest\x1a .portcullis.v1.ResetTimeResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
+	"\x0fCreateJoinToken\x12%.portcullis.v1.CreateJoinTokenRequest\x1a&.portcullis.v1.CreateJoinTokenResponse\"\x04\xb8\xf0\"\x04\x12c\n" +
+	"\x0eListJoinTokens\x12$.portcullis.v1.ListJoinTokensRequest\x1a%.portcullis.v1.ListJoinTokensResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fRevokeJoinToken\x12%.portcullis.v1.RevokeJoinTokenRequest\x1a&.portcullis.v1.RevokeJoinTokenResponse\"\x04\xb8\xf0\"\x03\x12f\n" +
+	"\x0fRotateAuthority\x12%.portcullis.v1.RotateAuthorityRequest\x1a&.portcullis.v1.RotateAuthorityResponse\"\x04\xb8\xf0\"\x04\x12f\n" +
+	"\x0fImportAuthority\x12%.portcullis.v1.ImportAuthorityRequest\x1a&.portcullis.v1.ImportAuthorityResponse\"\x04\xb8\xf0\"\x04\x12f\n" +
+	"\x0fListAuthorities\x12%.portcullis.v1.ListAuthoritiesRequest\x1a&.portcullis.v1.ListAuthoritiesResponse\"\x04\xb8\xf0\"\x01\x12`\n" +
+	"\rDropAuthority\x12#.portcullis.v1.DropAuthorityRequest\x1a$.portcullis.v1.DropAuthorityResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_cluster_proto_rawDescOnce sync.Once
@@ -3744,6 +3744,7 @@ func file_portcullis_v1_cluster_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -571,7 +571,7 @@ var File_portcullis_v1_contextual_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_contextual_proto_rawDesc = "" +
 	"\n" +
-	"\x1eportcullis/v1/contextual.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\xc2\x01\n" +
+	"\x1eportcullis/v1/contextual.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xc2\x01\n" +
 	"\x16CheckContextualRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12,\n" +
 	"\x04item\x18\x02 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\x12<\n" +
@@ -619,14 +619,14 @@ const file_portcullis_v1_contextual_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12$\n" +
-	"\rrelationships\x18\t \x03(\tR\rrelationships2\x9f\x05\n" +
-	"\x17ContextualAuthorization\x12V\n" +
-	"\x0fCheckContextual\x12%.portcullis.v1.CheckContextualRequest\x1a\x1c.portcullis.v1.CheckResponse\x12e\n" +
-	"\x14BatchCheckContextual\x12*.portcullis.v1.BatchCheckContextualRequest\x1a!.portcullis.v1.BatchCheckResponse\x12z\n" +
-	"\x1bLookupPermissionsContextual\x121.portcullis.v1.LookupPermissionsContextualRequest\x1a(.portcullis.v1.LookupPermissionsResponse\x12\\\n" +
-	"\x11ExplainContextual\x12'.portcullis.v1.ExplainContextualRequest\x1a\x1e.portcullis.v1.ExplainResponse\x12v\n" +
-	"\x19LookupResourcesContextual\x12/.portcullis.v1.LookupResourcesContextualRequest\x1a&.portcullis.v1.LookupResourcesResponse0\x01\x12s\n" +
-	"\x18LookupSubjectsContextual\x12..portcullis.v1.LookupSubjectsContextualRequest\x1a%.portcullis.v1.LookupSubjectsResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\rrelationships\x18\t \x03(\tR\rrelationships2\xd4\x05\n" +
+	"\x17ContextualAuthorization\x12`\n" +
+	"\x0fCheckContextual\x12%.portcullis.v1.CheckContextualRequest\x1a\x1c.portcullis.v1.CheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12o\n" +
+	"\x14BatchCheckContextual\x12*.portcullis.v1.BatchCheckContextualRequest\x1a!.portcullis.v1.BatchCheckResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12\x84\x01\n" +
+	"\x1bLookupPermissionsContextual\x121.portcullis.v1.LookupPermissionsContextualRequest\x1a(.portcullis.v1.LookupPermissionsResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12f\n" +
+	"\x11ExplainContextual\x12'.portcullis.v1.ExplainContextualRequest\x1a\x1e.portcullis.v1.ExplainResponse\"\b\xb8\xf0\"\x01\xc0\xf0\"\x01\x12|\n" +
+	"\x19LookupResourcesContextual\x12/.portcullis.v1.LookupResourcesContextualRequest\x1a&.portcullis.v1.LookupResourcesResponse\"\x04\xb8\xf0\"\x010\x01\x12y\n" +
+	"\x18LookupSubjectsContextual\x12..portcullis.v1.LookupSubjectsContextualRequest\x1a%.portcullis.v1.LookupSubjectsResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_contextual_proto_rawDescOnce sync.Once
@@ -693,6 +693,7 @@ func file_portcullis_v1_contextual_proto_init() {
 	}
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

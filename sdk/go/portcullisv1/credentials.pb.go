@@ -1057,7 +1057,7 @@ var File_portcullis_v1_credentials_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_credentials_proto_rawDesc = "" +
 	"\n" +
-	"\x1fportcullis/v1/credentials.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\x81\x03\n" +
+	"\x1fportcullis/v1/credentials.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x81\x03\n" +
 	"\x06ApiKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\rR\x06secret\x12\x18\n" +
@@ -1124,16 +1124,16 @@ const file_portcullis_v1_credentials_proto_rawDesc = "" +
 	"\x06rights\x18\x03 \x03(\tR\x06rights\"\x19\n" +
 	"\x17GetCurrentApiKeyRequest\"J\n" +
 	"\x18GetCurrentApiKeyResponse\x12.\n" +
-	"\aapi_key\x18\x01 \x01(\v2\x15.portcullis.v1.ApiKeyR\x06apiKey2\xd8\x05\n" +
-	"\vCredentials\x12W\n" +
-	"\fCreateApiKey\x12\".portcullis.v1.CreateApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\x12c\n" +
-	"\x12CreateTenantApiKey\x12(.portcullis.v1.CreateTenantApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\x12T\n" +
-	"\vListApiKeys\x12!.portcullis.v1.ListApiKeysRequest\x1a\".portcullis.v1.ListApiKeysResponse\x12W\n" +
-	"\fRotateApiKey\x12\".portcullis.v1.RotateApiKeyRequest\x1a#.portcullis.v1.RotateApiKeyResponse\x12W\n" +
-	"\fRevokeApiKey\x12\".portcullis.v1.RevokeApiKeyRequest\x1a#.portcullis.v1.RevokeApiKeyResponse\x12W\n" +
-	"\fSetNotBefore\x12\".portcullis.v1.SetNotBeforeRequest\x1a#.portcullis.v1.SetNotBeforeResponse\x12E\n" +
-	"\x06WhoAmI\x12\x1c.portcullis.v1.WhoAmIRequest\x1a\x1d.portcullis.v1.WhoAmIResponse\x12c\n" +
-	"\x10GetCurrentApiKey\x12&.portcullis.v1.GetCurrentApiKeyRequest\x1a'.portcullis.v1.GetCurrentApiKeyResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\aapi_key\x18\x01 \x01(\v2\x15.portcullis.v1.ApiKeyR\x06apiKey2\x88\x06\n" +
+	"\vCredentials\x12]\n" +
+	"\fCreateApiKey\x12\".portcullis.v1.CreateApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12i\n" +
+	"\x12CreateTenantApiKey\x12(.portcullis.v1.CreateTenantApiKeyRequest\x1a#.portcullis.v1.CreateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12Z\n" +
+	"\vListApiKeys\x12!.portcullis.v1.ListApiKeysRequest\x1a\".portcullis.v1.ListApiKeysResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
+	"\fRotateApiKey\x12\".portcullis.v1.RotateApiKeyRequest\x1a#.portcullis.v1.RotateApiKeyResponse\"\x04\xb8\xf0\"\x04\x12]\n" +
+	"\fRevokeApiKey\x12\".portcullis.v1.RevokeApiKeyRequest\x1a#.portcullis.v1.RevokeApiKeyResponse\"\x04\xb8\xf0\"\x03\x12]\n" +
+	"\fSetNotBefore\x12\".portcullis.v1.SetNotBeforeRequest\x1a#.portcullis.v1.SetNotBeforeResponse\"\x04\xb8\xf0\"\x03\x12K\n" +
+	"\x06WhoAmI\x12\x1c.portcullis.v1.WhoAmIRequest\x1a\x1d.portcullis.v1.WhoAmIResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
+	"\x10GetCurrentApiKey\x12&.portcullis.v1.GetCurrentApiKeyRequest\x1a'.portcullis.v1.GetCurrentApiKeyResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_credentials_proto_rawDescOnce sync.Once
@@ -1223,6 +1223,7 @@ func file_portcullis_v1_credentials_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_credentials_proto_msgTypes[1].OneofWrappers = []any{
 		(*CreateApiKeyRequest_End)(nil),
 		(*CreateApiKeyRequest_Duration)(nil),

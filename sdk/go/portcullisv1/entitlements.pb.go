@@ -1222,7 +1222,7 @@ var File_portcullis_v1_entitlements_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_entitlements_proto_rawDesc = "" +
 	"\n" +
-	" portcullis/v1/entitlements.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1aportcullis/v1/common.proto\"\xc4\b\n" +
+	" portcullis/v1/entitlements.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xc4\b\n" +
 	"\vEntitlement\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -1315,14 +1315,14 @@ const file_portcullis_v1_entitlements_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"P\n" +
 	"\x19DeleteEntitlementResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xec\x04\n" +
-	"\fEntitlements\x12f\n" +
-	"\x11CreateEntitlement\x12'.portcullis.v1.CreateEntitlementRequest\x1a(.portcullis.v1.CreateEntitlementResponse\x12]\n" +
-	"\x0eGetEntitlement\x12$.portcullis.v1.GetEntitlementRequest\x1a%.portcullis.v1.GetEntitlementResponse\x12c\n" +
-	"\x10ListEntitlements\x12&.portcullis.v1.ListEntitlementsRequest\x1a'.portcullis.v1.ListEntitlementsResponse\x12f\n" +
-	"\x11UpdateEntitlement\x12'.portcullis.v1.UpdateEntitlementRequest\x1a(.portcullis.v1.UpdateEntitlementResponse\x12`\n" +
-	"\x0fEditEntitlement\x12%.portcullis.v1.EditEntitlementRequest\x1a&.portcullis.v1.EditEntitlementResponse\x12f\n" +
-	"\x11DeleteEntitlement\x12'.portcullis.v1.DeleteEntitlementRequest\x1a(.portcullis.v1.DeleteEntitlementResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x90\x05\n" +
+	"\fEntitlements\x12l\n" +
+	"\x11CreateEntitlement\x12'.portcullis.v1.CreateEntitlementRequest\x1a(.portcullis.v1.CreateEntitlementResponse\"\x04\xb8\xf0\"\x02\x12c\n" +
+	"\x0eGetEntitlement\x12$.portcullis.v1.GetEntitlementRequest\x1a%.portcullis.v1.GetEntitlementResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
+	"\x10ListEntitlements\x12&.portcullis.v1.ListEntitlementsRequest\x1a'.portcullis.v1.ListEntitlementsResponse\"\x04\xb8\xf0\"\x01\x12l\n" +
+	"\x11UpdateEntitlement\x12'.portcullis.v1.UpdateEntitlementRequest\x1a(.portcullis.v1.UpdateEntitlementResponse\"\x04\xb8\xf0\"\x03\x12f\n" +
+	"\x0fEditEntitlement\x12%.portcullis.v1.EditEntitlementRequest\x1a&.portcullis.v1.EditEntitlementResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
+	"\x11DeleteEntitlement\x12'.portcullis.v1.DeleteEntitlementRequest\x1a(.portcullis.v1.DeleteEntitlementResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_entitlements_proto_rawDescOnce sync.Once
@@ -1418,6 +1418,7 @@ func file_portcullis_v1_entitlements_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_entitlements_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

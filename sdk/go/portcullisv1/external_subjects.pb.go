@@ -793,7 +793,7 @@ var File_portcullis_v1_external_subjects_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_external_subjects_proto_rawDesc = "" +
 	"\n" +
-	"%portcullis/v1/external_subjects.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\xe3\x02\n" +
+	"%portcullis/v1/external_subjects.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xe3\x02\n" +
 	"\x0fExternalSubject\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x18\n" +
 	"\asponsor\x18\x02 \x01(\tR\asponsor\x120\n" +
@@ -845,13 +845,13 @@ const file_portcullis_v1_external_subjects_proto_rawDesc = "" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"T\n" +
 	"\x1dDeleteExternalSubjectResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xca\x04\n" +
-	"\x10ExternalSubjects\x12r\n" +
-	"\x15CreateExternalSubject\x12+.portcullis.v1.CreateExternalSubjectRequest\x1a,.portcullis.v1.CreateExternalSubjectResponse\x12i\n" +
-	"\x12GetExternalSubject\x12(.portcullis.v1.GetExternalSubjectRequest\x1a).portcullis.v1.GetExternalSubjectResponse\x12o\n" +
-	"\x14ListExternalSubjects\x12*.portcullis.v1.ListExternalSubjectsRequest\x1a+.portcullis.v1.ListExternalSubjectsResponse\x12r\n" +
-	"\x15UpdateExternalSubject\x12+.portcullis.v1.UpdateExternalSubjectRequest\x1a,.portcullis.v1.UpdateExternalSubjectResponse\x12r\n" +
-	"\x15DeleteExternalSubject\x12+.portcullis.v1.DeleteExternalSubjectRequest\x1a,.portcullis.v1.DeleteExternalSubjectResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xe8\x04\n" +
+	"\x10ExternalSubjects\x12x\n" +
+	"\x15CreateExternalSubject\x12+.portcullis.v1.CreateExternalSubjectRequest\x1a,.portcullis.v1.CreateExternalSubjectResponse\"\x04\xb8\xf0\"\x03\x12o\n" +
+	"\x12GetExternalSubject\x12(.portcullis.v1.GetExternalSubjectRequest\x1a).portcullis.v1.GetExternalSubjectResponse\"\x04\xb8\xf0\"\x01\x12u\n" +
+	"\x14ListExternalSubjects\x12*.portcullis.v1.ListExternalSubjectsRequest\x1a+.portcullis.v1.ListExternalSubjectsResponse\"\x04\xb8\xf0\"\x01\x12x\n" +
+	"\x15UpdateExternalSubject\x12+.portcullis.v1.UpdateExternalSubjectRequest\x1a,.portcullis.v1.UpdateExternalSubjectResponse\"\x04\xb8\xf0\"\x03\x12x\n" +
+	"\x15DeleteExternalSubject\x12+.portcullis.v1.DeleteExternalSubjectRequest\x1a,.portcullis.v1.DeleteExternalSubjectResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_external_subjects_proto_rawDescOnce sync.Once
@@ -927,6 +927,7 @@ func file_portcullis_v1_external_subjects_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

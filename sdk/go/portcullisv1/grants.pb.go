@@ -1367,7 +1367,7 @@ var File_portcullis_v1_grants_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_grants_proto_rawDesc = "" +
 	"\n" +
-	"\x1aportcullis/v1/grants.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\"\x89\x03\n" +
+	"\x1aportcullis/v1/grants.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x89\x03\n" +
 	"\x12CreateGrantRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
@@ -1459,19 +1459,19 @@ const file_portcullis_v1_grants_proto_rawDesc = "" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"w\n" +
 	"\x14ConsumeGrantResponse\x12*\n" +
 	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xb5\x06\n" +
-	"\x06Grants\x12T\n" +
-	"\vCreateGrant\x12!.portcullis.v1.CreateGrantRequest\x1a\".portcullis.v1.CreateGrantResponse\x12K\n" +
-	"\bGetGrant\x12\x1e.portcullis.v1.GetGrantRequest\x1a\x1f.portcullis.v1.GetGrantResponse\x12Q\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xeb\x06\n" +
+	"\x06Grants\x12Z\n" +
+	"\vCreateGrant\x12!.portcullis.v1.CreateGrantRequest\x1a\".portcullis.v1.CreateGrantResponse\"\x04\xb8\xf0\"\x02\x12Q\n" +
+	"\bGetGrant\x12\x1e.portcullis.v1.GetGrantRequest\x1a\x1f.portcullis.v1.GetGrantResponse\"\x04\xb8\xf0\"\x01\x12W\n" +
 	"\n" +
-	"ListGrants\x12 .portcullis.v1.ListGrantsRequest\x1a!.portcullis.v1.ListGrantsResponse\x12W\n" +
-	"\fRevokeGrants\x12\".portcullis.v1.RevokeGrantsRequest\x1a#.portcullis.v1.RevokeGrantsResponse\x12o\n" +
-	"\x14RevokeGrantsByFilter\x12*.portcullis.v1.RevokeGrantsByFilterRequest\x1a+.portcullis.v1.RevokeGrantsByFilterResponse\x12Q\n" +
+	"ListGrants\x12 .portcullis.v1.ListGrantsRequest\x1a!.portcullis.v1.ListGrantsResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
+	"\fRevokeGrants\x12\".portcullis.v1.RevokeGrantsRequest\x1a#.portcullis.v1.RevokeGrantsResponse\"\x04\xb8\xf0\"\x03\x12u\n" +
+	"\x14RevokeGrantsByFilter\x12*.portcullis.v1.RevokeGrantsByFilterRequest\x1a+.portcullis.v1.RevokeGrantsByFilterResponse\"\x04\xb8\xf0\"\x03\x12W\n" +
 	"\n" +
-	"RenewGrant\x12 .portcullis.v1.RenewGrantRequest\x1a!.portcullis.v1.RenewGrantResponse\x12]\n" +
-	"\x0eKeepGrantAlive\x12$.portcullis.v1.KeepGrantAliveRequest\x1a%.portcullis.v1.KeepGrantAliveResponse\x12`\n" +
-	"\x0fRelinquishGrant\x12%.portcullis.v1.RelinquishGrantRequest\x1a&.portcullis.v1.RelinquishGrantResponse\x12W\n" +
-	"\fConsumeGrant\x12\".portcullis.v1.ConsumeGrantRequest\x1a#.portcullis.v1.ConsumeGrantResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"RenewGrant\x12 .portcullis.v1.RenewGrantRequest\x1a!.portcullis.v1.RenewGrantResponse\"\x04\xb8\xf0\"\x02\x12c\n" +
+	"\x0eKeepGrantAlive\x12$.portcullis.v1.KeepGrantAliveRequest\x1a%.portcullis.v1.KeepGrantAliveResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
+	"\x0fRelinquishGrant\x12%.portcullis.v1.RelinquishGrantRequest\x1a&.portcullis.v1.RelinquishGrantResponse\"\x04\xb8\xf0\"\x03\x12]\n" +
+	"\fConsumeGrant\x12\".portcullis.v1.ConsumeGrantRequest\x1a#.portcullis.v1.ConsumeGrantResponse\"\x04\xb8\xf0\"\x02B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_grants_proto_rawDescOnce sync.Once
@@ -1580,6 +1580,7 @@ func file_portcullis_v1_grants_proto_init() {
 	}
 	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_grants_proto_msgTypes[0].OneofWrappers = []any{
 		(*CreateGrantRequest_End)(nil),
 		(*CreateGrantRequest_Duration)(nil),

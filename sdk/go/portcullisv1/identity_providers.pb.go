@@ -776,7 +776,7 @@ var File_portcullis_v1_identity_providers_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_identity_providers_proto_rawDesc = "" +
 	"\n" +
-	"&portcullis/v1/identity_providers.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\"T\n" +
+	"&portcullis/v1/identity_providers.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"T\n" +
 	"\fScimSettings\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1a\n" +
@@ -822,13 +822,13 @@ const file_portcullis_v1_identity_providers_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\"\x8f\x01\n" +
 	"\x18ListTransmittersResponse\x12>\n" +
 	"\ftransmitters\x18\x01 \x03(\v2\x1a.portcullis.v1.TransmitterR\ftransmitters\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xd3\x03\n" +
-	"\x11IdentityProviders\x12H\n" +
-	"\aSetScim\x12\x1d.portcullis.v1.SetScimRequest\x1a\x1e.portcullis.v1.SetScimResponse\x12H\n" +
-	"\aGetScim\x12\x1d.portcullis.v1.GetScimRequest\x1a\x1e.portcullis.v1.GetScimResponse\x12]\n" +
-	"\x0eSetTransmitter\x12$.portcullis.v1.SetTransmitterRequest\x1a%.portcullis.v1.SetTransmitterResponse\x12f\n" +
-	"\x11DeleteTransmitter\x12'.portcullis.v1.DeleteTransmitterRequest\x1a(.portcullis.v1.DeleteTransmitterResponse\x12c\n" +
-	"\x10ListTransmitters\x12&.portcullis.v1.ListTransmittersRequest\x1a'.portcullis.v1.ListTransmittersResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xf1\x03\n" +
+	"\x11IdentityProviders\x12N\n" +
+	"\aSetScim\x12\x1d.portcullis.v1.SetScimRequest\x1a\x1e.portcullis.v1.SetScimResponse\"\x04\xb8\xf0\"\x03\x12N\n" +
+	"\aGetScim\x12\x1d.portcullis.v1.GetScimRequest\x1a\x1e.portcullis.v1.GetScimResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
+	"\x0eSetTransmitter\x12$.portcullis.v1.SetTransmitterRequest\x1a%.portcullis.v1.SetTransmitterResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
+	"\x11DeleteTransmitter\x12'.portcullis.v1.DeleteTransmitterRequest\x1a(.portcullis.v1.DeleteTransmitterResponse\"\x04\xb8\xf0\"\x03\x12i\n" +
+	"\x10ListTransmitters\x12&.portcullis.v1.ListTransmittersRequest\x1a'.portcullis.v1.ListTransmittersResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_identity_providers_proto_rawDescOnce sync.Once
@@ -897,6 +897,7 @@ func file_portcullis_v1_identity_providers_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -717,7 +717,7 @@ var File_portcullis_v1_locks_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x19portcullis/v1/locks.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\xfc\x01\n" +
+	"\x19portcullis/v1/locks.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xfc\x01\n" +
 	"\x11CreateLockRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x16\n" +
@@ -762,15 +762,15 @@ const file_portcullis_v1_locks_proto_rawDesc = "" +
 	"\x0ecovers_nothing\x18\x01 \x01(\bR\rcoversNothing\x12\x18\n" +
 	"\asummary\x18\x02 \x01(\tR\asummary\x12\x1f\n" +
 	"\vnear_misses\x18\x03 \x03(\tR\n" +
-	"nearMisses2\x9d\x03\n" +
-	"\x05Locks\x12Q\n" +
+	"nearMisses2\xbb\x03\n" +
+	"\x05Locks\x12W\n" +
 	"\n" +
-	"CreateLock\x12 .portcullis.v1.CreateLockRequest\x1a!.portcullis.v1.CreateLockResponse\x12H\n" +
-	"\aGetLock\x12\x1d.portcullis.v1.GetLockRequest\x1a\x1e.portcullis.v1.GetLockResponse\x12N\n" +
-	"\tListLocks\x12\x1f.portcullis.v1.ListLocksRequest\x1a .portcullis.v1.ListLocksResponse\x12Q\n" +
+	"CreateLock\x12 .portcullis.v1.CreateLockRequest\x1a!.portcullis.v1.CreateLockResponse\"\x04\xb8\xf0\"\x03\x12N\n" +
+	"\aGetLock\x12\x1d.portcullis.v1.GetLockRequest\x1a\x1e.portcullis.v1.GetLockResponse\"\x04\xb8\xf0\"\x01\x12T\n" +
+	"\tListLocks\x12\x1f.portcullis.v1.ListLocksRequest\x1a .portcullis.v1.ListLocksResponse\"\x04\xb8\xf0\"\x01\x12W\n" +
 	"\n" +
-	"DeleteLock\x12 .portcullis.v1.DeleteLockRequest\x1a!.portcullis.v1.DeleteLockResponse\x12T\n" +
-	"\vGetCoverage\x12!.portcullis.v1.GetCoverageRequest\x1a\".portcullis.v1.GetCoverageResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"DeleteLock\x12 .portcullis.v1.DeleteLockRequest\x1a!.portcullis.v1.DeleteLockResponse\"\x04\xb8\xf0\"\x03\x12Z\n" +
+	"\vGetCoverage\x12!.portcullis.v1.GetCoverageRequest\x1a\".portcullis.v1.GetCoverageResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_locks_proto_rawDescOnce sync.Once
@@ -840,6 +840,7 @@ func file_portcullis_v1_locks_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_locks_proto_msgTypes[0].OneofWrappers = []any{
 		(*CreateLockRequest_End)(nil),
 		(*CreateLockRequest_Duration)(nil),

@@ -288,7 +288,7 @@ var File_portcullis_v1_lookups_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_lookups_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/lookups.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\xf7\x02\n" +
+	"\x1bportcullis/v1/lookups.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xf7\x02\n" +
 	"\x14ListResourcesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x1e\n" +
@@ -319,10 +319,10 @@ const file_portcullis_v1_lookups_proto_rawDesc = "" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12$\n" +
 	"\rrelationships\x18\t \x03(\tR\rrelationships\x12\x16\n" +
 	"\x06strict\x18\n" +
-	" \x01(\bR\x06strict2\xc6\x01\n" +
-	"\aLookups\x12^\n" +
-	"\rListResources\x12#.portcullis.v1.ListResourcesRequest\x1a&.portcullis.v1.LookupResourcesResponse0\x01\x12[\n" +
-	"\fListSubjects\x12\".portcullis.v1.ListSubjectsRequest\x1a%.portcullis.v1.LookupSubjectsResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	" \x01(\bR\x06strict2\xd2\x01\n" +
+	"\aLookups\x12d\n" +
+	"\rListResources\x12#.portcullis.v1.ListResourcesRequest\x1a&.portcullis.v1.LookupResourcesResponse\"\x04\xb8\xf0\"\x010\x01\x12a\n" +
+	"\fListSubjects\x12\".portcullis.v1.ListSubjectsRequest\x1a%.portcullis.v1.LookupSubjectsResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_lookups_proto_rawDescOnce sync.Once
@@ -365,6 +365,7 @@ func file_portcullis_v1_lookups_proto_init() {
 	}
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

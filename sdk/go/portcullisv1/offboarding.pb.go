@@ -900,7 +900,7 @@ var File_portcullis_v1_offboarding_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\n" +
-	"\x1fportcullis/v1/offboarding.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\xeb\x01\n" +
+	"\x1fportcullis/v1/offboarding.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xeb\x01\n" +
 	"\fDeactivation\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12;\n" +
@@ -961,14 +961,14 @@ const file_portcullis_v1_offboarding_proto_rawDesc = "" +
 	"\x17OFFBOARDED_KIND_REQUEST\x10\x03\x12\x1c\n" +
 	"\x18OFFBOARDED_KIND_APPROVAL\x10\x04\x12\x1b\n" +
 	"\x17OFFBOARDED_KIND_API_KEY\x10\x05\x12\x1a\n" +
-	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\xf7\x04\n" +
-	"\vOffboarding\x12`\n" +
-	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\x12l\n" +
-	"\x1bOffboardSubjectKeepingLinks\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\x12f\n" +
-	"\x11DeactivateSubject\x12'.portcullis.v1.DeactivateSubjectRequest\x1a(.portcullis.v1.DeactivateSubjectResponse\x12f\n" +
-	"\x11ReactivateSubject\x12'.portcullis.v1.ReactivateSubjectRequest\x1a(.portcullis.v1.ReactivateSubjectResponse\x12`\n" +
-	"\x0fGetDeactivation\x12%.portcullis.v1.GetDeactivationRequest\x1a&.portcullis.v1.GetDeactivationResponse\x12f\n" +
-	"\x11ListDeactivations\x12'.portcullis.v1.ListDeactivationsRequest\x1a(.portcullis.v1.ListDeactivationsResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x16OFFBOARDED_KIND_TOKENS\x10\x062\x9b\x05\n" +
+	"\vOffboarding\x12f\n" +
+	"\x0fOffboardSubject\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\"\x04\xb8\xf0\"\x03\x12r\n" +
+	"\x1bOffboardSubjectKeepingLinks\x12%.portcullis.v1.OffboardSubjectRequest\x1a&.portcullis.v1.OffboardSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
+	"\x11DeactivateSubject\x12'.portcullis.v1.DeactivateSubjectRequest\x1a(.portcullis.v1.DeactivateSubjectResponse\"\x04\xb8\xf0\"\x03\x12l\n" +
+	"\x11ReactivateSubject\x12'.portcullis.v1.ReactivateSubjectRequest\x1a(.portcullis.v1.ReactivateSubjectResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
+	"\x0fGetDeactivation\x12%.portcullis.v1.GetDeactivationRequest\x1a&.portcullis.v1.GetDeactivationResponse\"\x04\xb8\xf0\"\x01\x12l\n" +
+	"\x11ListDeactivations\x12'.portcullis.v1.ListDeactivationsRequest\x1a(.portcullis.v1.ListDeactivationsResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_offboarding_proto_rawDescOnce sync.Once
@@ -1048,6 +1048,7 @@ func file_portcullis_v1_offboarding_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1542,7 +1542,7 @@ var File_portcullis_v1_relationships_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_relationships_proto_rawDesc = "" +
 	"\n" +
-	"!portcullis/v1/relationships.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\"\x91\x01\n" +
+	"!portcullis/v1/relationships.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x91\x01\n" +
 	"\x1aImportRelationshipsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x125\n" +
 	"\aoptions\x18\x02 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\x12$\n" +
@@ -1649,18 +1649,18 @@ const file_portcullis_v1_relationships_proto_rawDesc = "" +
 	"\vIMPACT_NONE\x10\x01\x12\x10\n" +
 	"\fIMPACT_GIVES\x10\x02\x12\x10\n" +
 	"\fIMPACT_TAKES\x10\x03\x12\x0f\n" +
-	"\vIMPACT_BOTH\x10\x042\xab\b\n" +
-	"\rRelationships\x12i\n" +
-	"\x12WriteRelationships\x12(.portcullis.v1.WriteRelationshipsRequest\x1a).portcullis.v1.WriteRelationshipsResponse\x12l\n" +
-	"\x13DeleteRelationships\x12).portcullis.v1.DeleteRelationshipsRequest\x1a*.portcullis.v1.DeleteRelationshipsResponse\x12`\n" +
-	"\x0fReplaceSubjects\x12%.portcullis.v1.ReplaceSubjectsRequest\x1a&.portcullis.v1.ReplaceSubjectsResponse\x12W\n" +
-	"\fDeleteObject\x12\".portcullis.v1.DeleteObjectRequest\x1a#.portcullis.v1.DeleteObjectResponse\x12`\n" +
-	"\x0fClassifyUpdates\x12%.portcullis.v1.ClassifyUpdatesRequest\x1a&.portcullis.v1.ClassifyUpdatesResponse\x12l\n" +
-	"\x13AcquireFencingToken\x12).portcullis.v1.AcquireFencingTokenRequest\x1a*.portcullis.v1.AcquireFencingTokenResponse\x12f\n" +
-	"\x11ReadRelationships\x12'.portcullis.v1.ReadRelationshipsRequest\x1a(.portcullis.v1.ReadRelationshipsResponse\x12p\n" +
-	"\x13ImportRelationships\x12).portcullis.v1.ImportRelationshipsRequest\x1a*.portcullis.v1.ImportRelationshipsResponse(\x010\x01\x12l\n" +
-	"\x11LoadRelationships\x12'.portcullis.v1.LoadRelationshipsRequest\x1a*.portcullis.v1.ImportRelationshipsResponse(\x010\x01\x12n\n" +
-	"\x13ExportRelationships\x12).portcullis.v1.ExportRelationshipsRequest\x1a*.portcullis.v1.ExportRelationshipsResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\vIMPACT_BOTH\x10\x042\xe7\b\n" +
+	"\rRelationships\x12o\n" +
+	"\x12WriteRelationships\x12(.portcullis.v1.WriteRelationshipsRequest\x1a).portcullis.v1.WriteRelationshipsResponse\"\x04\xb8\xf0\"\x02\x12r\n" +
+	"\x13DeleteRelationships\x12).portcullis.v1.DeleteRelationshipsRequest\x1a*.portcullis.v1.DeleteRelationshipsResponse\"\x04\xb8\xf0\"\x03\x12f\n" +
+	"\x0fReplaceSubjects\x12%.portcullis.v1.ReplaceSubjectsRequest\x1a&.portcullis.v1.ReplaceSubjectsResponse\"\x04\xb8\xf0\"\x03\x12]\n" +
+	"\fDeleteObject\x12\".portcullis.v1.DeleteObjectRequest\x1a#.portcullis.v1.DeleteObjectResponse\"\x04\xb8\xf0\"\x03\x12f\n" +
+	"\x0fClassifyUpdates\x12%.portcullis.v1.ClassifyUpdatesRequest\x1a&.portcullis.v1.ClassifyUpdatesResponse\"\x04\xb8\xf0\"\x01\x12r\n" +
+	"\x13AcquireFencingToken\x12).portcullis.v1.AcquireFencingTokenRequest\x1a*.portcullis.v1.AcquireFencingTokenResponse\"\x04\xb8\xf0\"\x02\x12l\n" +
+	"\x11ReadRelationships\x12'.portcullis.v1.ReadRelationshipsRequest\x1a(.portcullis.v1.ReadRelationshipsResponse\"\x04\xb8\xf0\"\x01\x12v\n" +
+	"\x13ImportRelationships\x12).portcullis.v1.ImportRelationshipsRequest\x1a*.portcullis.v1.ImportRelationshipsResponse\"\x04\xb8\xf0\"\x04(\x010\x01\x12r\n" +
+	"\x11LoadRelationships\x12'.portcullis.v1.LoadRelationshipsRequest\x1a*.portcullis.v1.ImportRelationshipsResponse\"\x04\xb8\xf0\"\x04(\x010\x01\x12t\n" +
+	"\x13ExportRelationships\x12).portcullis.v1.ExportRelationshipsRequest\x1a*.portcullis.v1.ExportRelationshipsResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_relationships_proto_rawDescOnce sync.Once
@@ -1767,6 +1767,7 @@ func file_portcullis_v1_relationships_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -893,7 +893,7 @@ var File_portcullis_v1_reports_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/reports.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"\x87\x01\n" +
+	"\x1bportcullis/v1/reports.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x87\x01\n" +
 	"\x13ReportGrantsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12<\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\x12\x1a\n" +
@@ -950,14 +950,14 @@ const file_portcullis_v1_reports_proto_rawDesc = "" +
 	"\x06grants\x18\x02 \x03(\v2\x1a.portcullis.v1.GrantSourceR\x06grants\"s\n" +
 	"\vGrantSource\x12*\n" +
 	"\x05grant\x18\x01 \x01(\v2\x14.portcullis.v1.GrantR\x05grant\x128\n" +
-	"\brequests\x18\x02 \x03(\v2\x1c.portcullis.v1.AccessRequestR\brequests2\xcb\x04\n" +
-	"\aReports\x12Y\n" +
-	"\fReportGrants\x12\".portcullis.v1.ReportGrantsRequest\x1a#.portcullis.v1.ReportGrantsResponse0\x01\x12[\n" +
-	"\fReportUnused\x12\".portcullis.v1.ReportUnusedRequest\x1a%.portcullis.v1.ReportFindingsResponse0\x01\x12]\n" +
-	"\rReportOrphans\x12#.portcullis.v1.ReportOrphansRequest\x1a%.portcullis.v1.ReportFindingsResponse0\x01\x12Y\n" +
-	"\fReportAccess\x12\".portcullis.v1.ReportAccessRequest\x1a#.portcullis.v1.ReportAccessResponse0\x01\x12e\n" +
-	"\x10ReportHeldAccess\x12&.portcullis.v1.ReportHeldAccessRequest\x1a'.portcullis.v1.ReportHeldAccessResponse0\x01\x12g\n" +
-	"\x10ReportPastAccess\x12(.portcullis.v1.LookupPastSubjectsRequest\x1a'.portcullis.v1.ReportPastAccessResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\brequests\x18\x02 \x03(\v2\x1c.portcullis.v1.AccessRequestR\brequests2\xef\x04\n" +
+	"\aReports\x12_\n" +
+	"\fReportGrants\x12\".portcullis.v1.ReportGrantsRequest\x1a#.portcullis.v1.ReportGrantsResponse\"\x04\xb8\xf0\"\x010\x01\x12a\n" +
+	"\fReportUnused\x12\".portcullis.v1.ReportUnusedRequest\x1a%.portcullis.v1.ReportFindingsResponse\"\x04\xb8\xf0\"\x010\x01\x12c\n" +
+	"\rReportOrphans\x12#.portcullis.v1.ReportOrphansRequest\x1a%.portcullis.v1.ReportFindingsResponse\"\x04\xb8\xf0\"\x010\x01\x12_\n" +
+	"\fReportAccess\x12\".portcullis.v1.ReportAccessRequest\x1a#.portcullis.v1.ReportAccessResponse\"\x04\xb8\xf0\"\x010\x01\x12k\n" +
+	"\x10ReportHeldAccess\x12&.portcullis.v1.ReportHeldAccessRequest\x1a'.portcullis.v1.ReportHeldAccessResponse\"\x04\xb8\xf0\"\x010\x01\x12m\n" +
+	"\x10ReportPastAccess\x12(.portcullis.v1.LookupPastSubjectsRequest\x1a'.portcullis.v1.ReportPastAccessResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_reports_proto_rawDescOnce sync.Once
@@ -1039,6 +1039,7 @@ func file_portcullis_v1_reports_proto_init() {
 	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_reports_proto_msgTypes[6].OneofWrappers = []any{
 		(*ReportAccessRequest_Subject)(nil),
 		(*ReportAccessRequest_Resource)(nil),

@@ -575,7 +575,7 @@ var File_portcullis_v1_risk_scores_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_risk_scores_proto_rawDesc = "" +
 	"\n" +
-	"\x1fportcullis/v1/risk_scores.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"t\n" +
+	"\x1fportcullis/v1/risk_scores.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"t\n" +
 	"\tRiskScore\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05score\x18\x02 \x01(\rR\x05score\x127\n" +
@@ -611,13 +611,13 @@ const file_portcullis_v1_risk_scores_proto_rawDesc = "" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"N\n" +
 	"\x17DeleteRiskScoreResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xff\x02\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x97\x03\n" +
 	"\n" +
-	"RiskScores\x12W\n" +
-	"\fSetRiskScore\x12\".portcullis.v1.SetRiskScoreRequest\x1a#.portcullis.v1.SetRiskScoreResponse\x12W\n" +
-	"\fGetRiskScore\x12\".portcullis.v1.GetRiskScoreRequest\x1a#.portcullis.v1.GetRiskScoreResponse\x12]\n" +
-	"\x0eListRiskScores\x12$.portcullis.v1.ListRiskScoresRequest\x1a%.portcullis.v1.ListRiskScoresResponse\x12`\n" +
-	"\x0fDeleteRiskScore\x12%.portcullis.v1.DeleteRiskScoreRequest\x1a&.portcullis.v1.DeleteRiskScoreResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"RiskScores\x12]\n" +
+	"\fSetRiskScore\x12\".portcullis.v1.SetRiskScoreRequest\x1a#.portcullis.v1.SetRiskScoreResponse\"\x04\xb8\xf0\"\x03\x12]\n" +
+	"\fGetRiskScore\x12\".portcullis.v1.GetRiskScoreRequest\x1a#.portcullis.v1.GetRiskScoreResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
+	"\x0eListRiskScores\x12$.portcullis.v1.ListRiskScoresRequest\x1a%.portcullis.v1.ListRiskScoresResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fDeleteRiskScore\x12%.portcullis.v1.DeleteRiskScoreRequest\x1a&.portcullis.v1.DeleteRiskScoreResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_risk_scores_proto_rawDescOnce sync.Once
@@ -680,6 +680,7 @@ func file_portcullis_v1_risk_scores_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

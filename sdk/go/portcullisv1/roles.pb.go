@@ -904,7 +904,7 @@ var File_portcullis_v1_roles_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_roles_proto_rawDesc = "" +
 	"\n" +
-	"\x19portcullis/v1/roles.proto\x12\rportcullis.v1\x1a google/protobuf/field_mask.proto\x1a\x1aportcullis/v1/common.proto\"\xd5\x01\n" +
+	"\x19portcullis/v1/roles.proto\x12\rportcullis.v1\x1a google/protobuf/field_mask.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xd5\x01\n" +
 	"\x11CreateRoleRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12 \n" +
@@ -968,17 +968,17 @@ const file_portcullis_v1_roles_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"I\n" +
 	"\x12DeleteRoleResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xe7\x03\n" +
-	"\x05Roles\x12Q\n" +
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x8b\x04\n" +
+	"\x05Roles\x12W\n" +
 	"\n" +
-	"CreateRole\x12 .portcullis.v1.CreateRoleRequest\x1a!.portcullis.v1.CreateRoleResponse\x12H\n" +
-	"\aGetRole\x12\x1d.portcullis.v1.GetRoleRequest\x1a\x1e.portcullis.v1.GetRoleResponse\x12N\n" +
-	"\tListRoles\x12\x1f.portcullis.v1.ListRolesRequest\x1a .portcullis.v1.ListRolesResponse\x12Q\n" +
+	"CreateRole\x12 .portcullis.v1.CreateRoleRequest\x1a!.portcullis.v1.CreateRoleResponse\"\x04\xb8\xf0\"\x02\x12N\n" +
+	"\aGetRole\x12\x1d.portcullis.v1.GetRoleRequest\x1a\x1e.portcullis.v1.GetRoleResponse\"\x04\xb8\xf0\"\x01\x12T\n" +
+	"\tListRoles\x12\x1f.portcullis.v1.ListRolesRequest\x1a .portcullis.v1.ListRolesResponse\"\x04\xb8\xf0\"\x01\x12W\n" +
 	"\n" +
-	"UpdateRole\x12 .portcullis.v1.UpdateRoleRequest\x1a!.portcullis.v1.UpdateRoleResponse\x12K\n" +
-	"\bEditRole\x12\x1e.portcullis.v1.EditRoleRequest\x1a\x1f.portcullis.v1.EditRoleResponse\x12Q\n" +
+	"UpdateRole\x12 .portcullis.v1.UpdateRoleRequest\x1a!.portcullis.v1.UpdateRoleResponse\"\x04\xb8\xf0\"\x03\x12Q\n" +
+	"\bEditRole\x12\x1e.portcullis.v1.EditRoleRequest\x1a\x1f.portcullis.v1.EditRoleResponse\"\x04\xb8\xf0\"\x03\x12W\n" +
 	"\n" +
-	"DeleteRole\x12 .portcullis.v1.DeleteRoleRequest\x1a!.portcullis.v1.DeleteRoleResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"DeleteRole\x12 .portcullis.v1.DeleteRoleRequest\x1a!.portcullis.v1.DeleteRoleResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_roles_proto_rawDescOnce sync.Once
@@ -1056,6 +1056,7 @@ func file_portcullis_v1_roles_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_roles_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -354,7 +354,7 @@ var File_portcullis_v1_routes_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_routes_proto_rawDesc = "" +
 	"\n" +
-	"\x1aportcullis/v1/routes.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\"\x95\x01\n" +
+	"\x1aportcullis/v1/routes.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x95\x01\n" +
 	"\x05Route\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x18\n" +
@@ -379,11 +379,11 @@ const file_portcullis_v1_routes_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x1a.portcullis.v1.ConsistencyR\vconsistency\"w\n" +
 	"\x12ListRoutesResponse\x12,\n" +
 	"\x06routes\x18\x01 \x03(\v2\x14.portcullis.v1.RouteR\x06routes\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xb1\x01\n" +
-	"\x06Routes\x12T\n" +
-	"\vWriteRoutes\x12!.portcullis.v1.WriteRoutesRequest\x1a\".portcullis.v1.WriteRoutesResponse\x12Q\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xbd\x01\n" +
+	"\x06Routes\x12Z\n" +
+	"\vWriteRoutes\x12!.portcullis.v1.WriteRoutesRequest\x1a\".portcullis.v1.WriteRoutesResponse\"\x04\xb8\xf0\"\x03\x12W\n" +
 	"\n" +
-	"ListRoutes\x12 .portcullis.v1.ListRoutesRequest\x1a!.portcullis.v1.ListRoutesResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"ListRoutes\x12 .portcullis.v1.ListRoutesRequest\x1a!.portcullis.v1.ListRoutesResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_routes_proto_rawDescOnce sync.Once
@@ -432,6 +432,7 @@ func file_portcullis_v1_routes_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

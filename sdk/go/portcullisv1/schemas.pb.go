@@ -364,7 +364,7 @@ var File_portcullis_v1_schemas_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_schemas_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/schemas.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\"{\n" +
+	"\x1bportcullis/v1/schemas.proto\x12\rportcullis.v1\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"{\n" +
 	"\x12WriteSchemaRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06schema\x18\x02 \x01(\tR\x06schema\x125\n" +
@@ -383,12 +383,12 @@ const file_portcullis_v1_schemas_proto_rawDesc = "" +
 	"\x06schema\x18\x02 \x01(\tR\x06schema\x12,\n" +
 	"\x04item\x18\x03 \x01(\v2\x18.portcullis.v1.CheckItemR\x04item\"Z\n" +
 	"\x16ValidateSchemaResponse\x12@\n" +
-	"\vexplanation\x18\x01 \x01(\v2\x1e.portcullis.v1.ExplainResponseR\vexplanation2\x91\x02\n" +
-	"\aSchemas\x12T\n" +
-	"\vWriteSchema\x12!.portcullis.v1.WriteSchemaRequest\x1a\".portcullis.v1.WriteSchemaResponse\x12Q\n" +
+	"\vexplanation\x18\x01 \x01(\v2\x1e.portcullis.v1.ExplainResponseR\vexplanation2\xa3\x02\n" +
+	"\aSchemas\x12Z\n" +
+	"\vWriteSchema\x12!.portcullis.v1.WriteSchemaRequest\x1a\".portcullis.v1.WriteSchemaResponse\"\x04\xb8\xf0\"\x03\x12W\n" +
 	"\n" +
-	"ReadSchema\x12 .portcullis.v1.ReadSchemaRequest\x1a!.portcullis.v1.ReadSchemaResponse\x12]\n" +
-	"\x0eValidateSchema\x12$.portcullis.v1.ValidateSchemaRequest\x1a%.portcullis.v1.ValidateSchemaResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"ReadSchema\x12 .portcullis.v1.ReadSchemaRequest\x1a!.portcullis.v1.ReadSchemaResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
+	"\x0eValidateSchema\x12$.portcullis.v1.ValidateSchemaRequest\x1a%.portcullis.v1.ValidateSchemaResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_schemas_proto_rawDescOnce sync.Once
@@ -443,6 +443,7 @@ func file_portcullis_v1_schemas_proto_init() {
 	}
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

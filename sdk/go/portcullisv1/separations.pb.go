@@ -482,7 +482,7 @@ var File_portcullis_v1_separations_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_separations_proto_rawDesc = "" +
 	"\n" +
-	"\x1fportcullis/v1/separations.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\"\xb9\x01\n" +
+	"\x1fportcullis/v1/separations.proto\x12\rportcullis.v1\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xb9\x01\n" +
 	"\n" +
 	"Separation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
@@ -512,11 +512,11 @@ const file_portcullis_v1_separations_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x125\n" +
 	"\aoptions\x18\x03 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"O\n" +
 	"\x18DeleteSeparationResponse\x123\n" +
-	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xb9\x02\n" +
-	"\vSeparations\x12c\n" +
-	"\x10CreateSeparation\x12&.portcullis.v1.CreateSeparationRequest\x1a'.portcullis.v1.CreateSeparationResponse\x12`\n" +
-	"\x0fListSeparations\x12%.portcullis.v1.ListSeparationsRequest\x1a&.portcullis.v1.ListSeparationsResponse\x12c\n" +
-	"\x10DeleteSeparation\x12&.portcullis.v1.DeleteSeparationRequest\x1a'.portcullis.v1.DeleteSeparationResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\bposition\x18\x01 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xcb\x02\n" +
+	"\vSeparations\x12i\n" +
+	"\x10CreateSeparation\x12&.portcullis.v1.CreateSeparationRequest\x1a'.portcullis.v1.CreateSeparationResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
+	"\x0fListSeparations\x12%.portcullis.v1.ListSeparationsRequest\x1a&.portcullis.v1.ListSeparationsResponse\"\x04\xb8\xf0\"\x01\x12i\n" +
+	"\x10DeleteSeparation\x12&.portcullis.v1.DeleteSeparationRequest\x1a'.portcullis.v1.DeleteSeparationResponse\"\x04\xb8\xf0\"\x03B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_separations_proto_rawDescOnce sync.Once
@@ -574,6 +574,7 @@ func file_portcullis_v1_separations_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1985,7 +1985,7 @@ var File_portcullis_v1_shards_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_shards_proto_rawDesc = "" +
 	"\n" +
-	"\x1aportcullis/v1/shards.proto\x12\rportcullis.v1\x1a\x1bportcullis/v1/cluster.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/tenants.proto\"\x81\x02\n" +
+	"\x1aportcullis/v1/shards.proto\x12\rportcullis.v1\x1a\x1bportcullis/v1/cluster.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\x1a\x1bportcullis/v1/tenants.proto\"\x81\x02\n" +
 	"\x05Shard\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x18\n" +
@@ -2108,24 +2108,25 @@ const file_portcullis_v1_shards_proto_rawDesc = "" +
 	"\x15MOVE_STATE_CANCELLING\x10\x02\x12\x18\n" +
 	"\x14MOVE_STATE_CANCELLED\x10\x03\x12\x18\n" +
 	"\x14MOVE_STATE_RELEASING\x10\x04\x12\x13\n" +
-	"\x0fMOVE_STATE_DONE\x10\x052\xe5\t\n" +
-	"\x06Shards\x12T\n" +
-	"\vCreateShard\x12!.portcullis.v1.CreateShardRequest\x1a\".portcullis.v1.CreateShardResponse\x12Q\n" +
+	"\x0fMOVE_STATE_DONE\x10\x052\xb9\n" +
 	"\n" +
-	"ListShards\x12 .portcullis.v1.ListShardsRequest\x1a!.portcullis.v1.ListShardsResponse\x12]\n" +
-	"\x0eGetShardStatus\x12$.portcullis.v1.GetShardStatusRequest\x1a%.portcullis.v1.GetShardStatusResponse\x12T\n" +
-	"\vDeleteShard\x12!.portcullis.v1.DeleteShardRequest\x1a\".portcullis.v1.DeleteShardResponse\x12W\n" +
-	"\fAddShardNode\x12\".portcullis.v1.AddShardNodeRequest\x1a#.portcullis.v1.AddShardNodeResponse\x12`\n" +
-	"\x0fRemoveShardNode\x12%.portcullis.v1.RemoveShardNodeRequest\x1a&.portcullis.v1.RemoveShardNodeResponse\x12T\n" +
-	"\vBlockCaller\x12!.portcullis.v1.BlockCallerRequest\x1a\".portcullis.v1.BlockCallerResponse\x12Z\n" +
-	"\rUnblockCaller\x12#.portcullis.v1.UnblockCallerRequest\x1a$.portcullis.v1.UnblockCallerResponse\x12T\n" +
-	"\vPlaceTenant\x12!.portcullis.v1.PlaceTenantRequest\x1a\".portcullis.v1.PlaceTenantResponse\x12Z\n" +
-	"\rLocateTenants\x12#.portcullis.v1.LocateTenantsRequest\x1a$.portcullis.v1.LocateTenantsResponse\x12Q\n" +
+	"\x06Shards\x12Z\n" +
+	"\vCreateShard\x12!.portcullis.v1.CreateShardRequest\x1a\".portcullis.v1.CreateShardResponse\"\x04\xb8\xf0\"\x02\x12W\n" +
 	"\n" +
-	"MoveTenant\x12 .portcullis.v1.MoveTenantRequest\x1a!.portcullis.v1.MoveTenantResponse\x12c\n" +
-	"\x10CancelTenantMove\x12&.portcullis.v1.CancelTenantMoveRequest\x1a'.portcullis.v1.CancelTenantMoveResponse\x12Z\n" +
-	"\rGetTenantMove\x12#.portcullis.v1.GetTenantMoveRequest\x1a$.portcullis.v1.GetTenantMoveResponse\x12J\n" +
-	"\x0fJoinWithoutRoot\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"ListShards\x12 .portcullis.v1.ListShardsRequest\x1a!.portcullis.v1.ListShardsResponse\"\x04\xb8\xf0\"\x01\x12c\n" +
+	"\x0eGetShardStatus\x12$.portcullis.v1.GetShardStatusRequest\x1a%.portcullis.v1.GetShardStatusResponse\"\x04\xb8\xf0\"\x01\x12Z\n" +
+	"\vDeleteShard\x12!.portcullis.v1.DeleteShardRequest\x1a\".portcullis.v1.DeleteShardResponse\"\x04\xb8\xf0\"\x04\x12]\n" +
+	"\fAddShardNode\x12\".portcullis.v1.AddShardNodeRequest\x1a#.portcullis.v1.AddShardNodeResponse\"\x04\xb8\xf0\"\x02\x12f\n" +
+	"\x0fRemoveShardNode\x12%.portcullis.v1.RemoveShardNodeRequest\x1a&.portcullis.v1.RemoveShardNodeResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
+	"\vBlockCaller\x12!.portcullis.v1.BlockCallerRequest\x1a\".portcullis.v1.BlockCallerResponse\"\x04\xb8\xf0\"\x03\x12`\n" +
+	"\rUnblockCaller\x12#.portcullis.v1.UnblockCallerRequest\x1a$.portcullis.v1.UnblockCallerResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
+	"\vPlaceTenant\x12!.portcullis.v1.PlaceTenantRequest\x1a\".portcullis.v1.PlaceTenantResponse\"\x04\xb8\xf0\"\x02\x12`\n" +
+	"\rLocateTenants\x12#.portcullis.v1.LocateTenantsRequest\x1a$.portcullis.v1.LocateTenantsResponse\"\x04\xb8\xf0\"\x01\x12W\n" +
+	"\n" +
+	"MoveTenant\x12 .portcullis.v1.MoveTenantRequest\x1a!.portcullis.v1.MoveTenantResponse\"\x04\xb8\xf0\"\x04\x12i\n" +
+	"\x10CancelTenantMove\x12&.portcullis.v1.CancelTenantMoveRequest\x1a'.portcullis.v1.CancelTenantMoveResponse\"\x04\xb8\xf0\"\x04\x12`\n" +
+	"\rGetTenantMove\x12#.portcullis.v1.GetTenantMoveRequest\x1a$.portcullis.v1.GetTenantMoveResponse\"\x04\xb8\xf0\"\x01\x12P\n" +
+	"\x0fJoinWithoutRoot\x12\x1a.portcullis.v1.JoinRequest\x1a\x1b.portcullis.v1.JoinResponse\"\x04\xb8\xf0\"\x02B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_shards_proto_rawDescOnce sync.Once
@@ -2248,6 +2249,7 @@ func file_portcullis_v1_shards_proto_init() {
 	}
 	file_portcullis_v1_cluster_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_tenants_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1086,7 +1086,7 @@ var File_portcullis_v1_targets_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_targets_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/targets.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\"\xa6\x01\n" +
+	"\x1bportcullis/v1/targets.proto\x12\rportcullis.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\xa6\x01\n" +
 	"\x06Target\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12;\n" +
 	"\tselectors\x18\x02 \x03(\v2\x1d.portcullis.v1.TargetSelectorR\tselectors\x12\x14\n" +
@@ -1159,13 +1159,13 @@ const file_portcullis_v1_targets_proto_rawDesc = "" +
 	"\bgrant_id\x18\x02 \x01(\tR\agrantId\"\x84\x01\n" +
 	"\x17GetGrantTargetsResponse\x124\n" +
 	"\atargets\x18\x01 \x03(\v2\x1a.portcullis.v1.GrantTargetR\atargets\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xd8\x03\n" +
-	"\aTargets\x12W\n" +
-	"\fReportTarget\x12\".portcullis.v1.ReportTargetRequest\x1a#.portcullis.v1.ReportTargetResponse\x12T\n" +
-	"\vListTargets\x12!.portcullis.v1.ListTargetsRequest\x1a\".portcullis.v1.ListTargetsResponse\x12W\n" +
-	"\fDeleteTarget\x12\".portcullis.v1.DeleteTargetRequest\x1a#.portcullis.v1.DeleteTargetResponse\x12c\n" +
-	"\x10ListTargetGrants\x12&.portcullis.v1.ListTargetGrantsRequest\x1a'.portcullis.v1.ListTargetGrantsResponse\x12`\n" +
-	"\x0fGetGrantTargets\x12%.portcullis.v1.GetGrantTargetsRequest\x1a&.portcullis.v1.GetGrantTargetsResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xf6\x03\n" +
+	"\aTargets\x12]\n" +
+	"\fReportTarget\x12\".portcullis.v1.ReportTargetRequest\x1a#.portcullis.v1.ReportTargetResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
+	"\vListTargets\x12!.portcullis.v1.ListTargetsRequest\x1a\".portcullis.v1.ListTargetsResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
+	"\fDeleteTarget\x12\".portcullis.v1.DeleteTargetRequest\x1a#.portcullis.v1.DeleteTargetResponse\"\x04\xb8\xf0\"\x03\x12i\n" +
+	"\x10ListTargetGrants\x12&.portcullis.v1.ListTargetGrantsRequest\x1a'.portcullis.v1.ListTargetGrantsResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fGetGrantTargets\x12%.portcullis.v1.GetGrantTargetsRequest\x1a&.portcullis.v1.GetGrantTargetsResponse\"\x04\xb8\xf0\"\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_targets_proto_rawDescOnce sync.Once
@@ -1247,6 +1247,7 @@ func file_portcullis_v1_targets_proto_init() {
 		return
 	}
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1774,7 +1774,7 @@ var File_portcullis_v1_tenants_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"\n" +
-	"\x1bportcullis/v1/tenants.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a portcullis/v1/entitlements.proto\x1a\x1aportcullis/v1/routes.proto\x1a\x1fportcullis/v1/separations.proto\"\xa4\x01\n" +
+	"\x1bportcullis/v1/tenants.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a!portcullis/v1/authorization.proto\x1a\x1aportcullis/v1/common.proto\x1a portcullis/v1/entitlements.proto\x1a\x1bportcullis/v1/options.proto\x1a\x1aportcullis/v1/routes.proto\x1a\x1fportcullis/v1/separations.proto\"\xa4\x01\n" +
 	"\x06Tenant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12)\n" +
 	"\x10created_revision\x18\x02 \x01(\x04R\x0fcreatedRevision\x12-\n" +
@@ -1902,18 +1902,18 @@ const file_portcullis_v1_tenants_proto_rawDesc = "" +
 	"permission\x12\x1a\n" +
 	"\bresource\x18\x03 \x01(\tR\bresource\x12/\n" +
 	"\x06before\x18\x04 \x01(\x0e2\x17.portcullis.v1.DecisionR\x06before\x12-\n" +
-	"\x05after\x18\x05 \x01(\x0e2\x17.portcullis.v1.DecisionR\x05after2\xc3\a\n" +
-	"\aTenants\x12W\n" +
-	"\fCreateTenant\x12\".portcullis.v1.CreateTenantRequest\x1a#.portcullis.v1.CreateTenantResponse\x12T\n" +
-	"\vListTenants\x12!.portcullis.v1.ListTenantsRequest\x1a\".portcullis.v1.ListTenantsResponse\x12N\n" +
-	"\tGetTenant\x12\x1f.portcullis.v1.GetTenantRequest\x1a .portcullis.v1.GetTenantResponse\x12`\n" +
-	"\x0fConfigureTenant\x12%.portcullis.v1.ConfigureTenantRequest\x1a&.portcullis.v1.ConfigureTenantResponse\x12W\n" +
-	"\fDeleteTenant\x12\".portcullis.v1.DeleteTenantRequest\x1a#.portcullis.v1.DeleteTenantResponse\x12Y\n" +
-	"\fExportTenant\x12\".portcullis.v1.ExportTenantRequest\x1a#.portcullis.v1.ExportTenantResponse0\x01\x12W\n" +
-	"\fImportTenant\x12\".portcullis.v1.ImportTenantRequest\x1a#.portcullis.v1.ImportTenantResponse\x12i\n" +
-	"\x12ApplyConfiguration\x12(.portcullis.v1.ApplyConfigurationRequest\x1a).portcullis.v1.ApplyConfigurationResponse\x12u\n" +
-	"\x16GetConfigurationDigest\x12,.portcullis.v1.GetConfigurationDigestRequest\x1a-.portcullis.v1.GetConfigurationDigestResponse\x12h\n" +
-	"\x11ListAccessChanges\x12'.portcullis.v1.ListAccessChangesRequest\x1a(.portcullis.v1.ListAccessChangesResponse0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x05after\x18\x05 \x01(\x0e2\x17.portcullis.v1.DecisionR\x05after2\xff\a\n" +
+	"\aTenants\x12]\n" +
+	"\fCreateTenant\x12\".portcullis.v1.CreateTenantRequest\x1a#.portcullis.v1.CreateTenantResponse\"\x04\xb8\xf0\"\x02\x12Z\n" +
+	"\vListTenants\x12!.portcullis.v1.ListTenantsRequest\x1a\".portcullis.v1.ListTenantsResponse\"\x04\xb8\xf0\"\x01\x12T\n" +
+	"\tGetTenant\x12\x1f.portcullis.v1.GetTenantRequest\x1a .portcullis.v1.GetTenantResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fConfigureTenant\x12%.portcullis.v1.ConfigureTenantRequest\x1a&.portcullis.v1.ConfigureTenantResponse\"\x04\xb8\xf0\"\x02\x12]\n" +
+	"\fDeleteTenant\x12\".portcullis.v1.DeleteTenantRequest\x1a#.portcullis.v1.DeleteTenantResponse\"\x04\xb8\xf0\"\x03\x12_\n" +
+	"\fExportTenant\x12\".portcullis.v1.ExportTenantRequest\x1a#.portcullis.v1.ExportTenantResponse\"\x04\xb8\xf0\"\x010\x01\x12]\n" +
+	"\fImportTenant\x12\".portcullis.v1.ImportTenantRequest\x1a#.portcullis.v1.ImportTenantResponse\"\x04\xb8\xf0\"\x02\x12o\n" +
+	"\x12ApplyConfiguration\x12(.portcullis.v1.ApplyConfigurationRequest\x1a).portcullis.v1.ApplyConfigurationResponse\"\x04\xb8\xf0\"\x03\x12{\n" +
+	"\x16GetConfigurationDigest\x12,.portcullis.v1.GetConfigurationDigestRequest\x1a-.portcullis.v1.GetConfigurationDigestResponse\"\x04\xb8\xf0\"\x01\x12n\n" +
+	"\x11ListAccessChanges\x12'.portcullis.v1.ListAccessChangesRequest\x1a(.portcullis.v1.ListAccessChangesResponse\"\x04\xb8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_tenants_proto_rawDescOnce sync.Once
@@ -2030,6 +2030,7 @@ func file_portcullis_v1_tenants_proto_init() {
 	file_portcullis_v1_authorization_proto_init()
 	file_portcullis_v1_common_proto_init()
 	file_portcullis_v1_entitlements_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_routes_proto_init()
 	file_portcullis_v1_separations_proto_init()
 	file_portcullis_v1_tenants_proto_msgTypes[1].OneofWrappers = []any{}

@@ -593,7 +593,7 @@ var File_portcullis_v1_watch_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x19portcullis/v1/watch.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1fportcullis/v1/risk_scores.proto\"\x9f\x02\n" +
+	"\x19portcullis/v1/watch.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\x1a\x1fportcullis/v1/risk_scores.proto\"\x9f\x02\n" +
 	"\fWatchRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\tR\x05since\x12/\n" +
@@ -636,10 +636,10 @@ const file_portcullis_v1_watch_proto_rawDesc = "" +
 	"\x12CHANGE_KIND_SCHEMA\x10\x04\x12\x17\n" +
 	"\x13CHANGE_KIND_REQUEST\x10\x05\x12\x14\n" +
 	"\x10CHANGE_KIND_LOCK\x10\x06\x12\x1a\n" +
-	"\x16CHANGE_KIND_RISK_SCORE\x10\a2\x96\x01\n" +
-	"\x05Watch\x12D\n" +
-	"\x05Watch\x12\x1b.portcullis.v1.WatchRequest\x1a\x1c.portcullis.v1.WatchResponse0\x01\x12G\n" +
-	"\fWatchInParts\x12\x1b.portcullis.v1.WatchRequest\x1a\x18.portcullis.v1.WatchPart0\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"\x16CHANGE_KIND_RISK_SCORE\x10\a2\xaa\x01\n" +
+	"\x05Watch\x12N\n" +
+	"\x05Watch\x12\x1b.portcullis.v1.WatchRequest\x1a\x1c.portcullis.v1.WatchResponse\"\b\xb8\xf0\"\x01\xc8\xf0\"\x010\x01\x12Q\n" +
+	"\fWatchInParts\x12\x1b.portcullis.v1.WatchRequest\x1a\x18.portcullis.v1.WatchPart\"\b\xb8\xf0\"\x01\xc8\xf0\"\x010\x01B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_watch_proto_rawDescOnce sync.Once
@@ -704,6 +704,7 @@ func file_portcullis_v1_watch_proto_init() {
 	}
 	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_risk_scores_proto_init()
 	file_portcullis_v1_watch_proto_msgTypes[3].OneofWrappers = []any{
 		(*Change_RelationshipTouched)(nil),

@@ -1630,7 +1630,7 @@ var File_portcullis_v1_webhooks_proto protoreflect.FileDescriptor
 
 const file_portcullis_v1_webhooks_proto_rawDesc = "" +
 	"\n" +
-	"\x1cportcullis/v1/webhooks.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\"\x88\x02\n" +
+	"\x1cportcullis/v1/webhooks.proto\x12\rportcullis.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a#portcullis/v1/access_requests.proto\x1a\x1aportcullis/v1/common.proto\x1a\x1bportcullis/v1/options.proto\"\x88\x02\n" +
 	"\aWebhook\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x16\n" +
@@ -1738,18 +1738,18 @@ const file_portcullis_v1_webhooks_proto_rawDesc = "" +
 	"\aoptions\x18\x05 \x01(\v2\x1b.portcullis.v1.WriteOptionsR\aoptions\"j\n" +
 	"\x1bRotateWebhookSecretResponse\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\tR\x06secret\x123\n" +
-	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\xdc\x06\n" +
-	"\bWebhooks\x12Z\n" +
-	"\rCreateWebhook\x12#.portcullis.v1.CreateWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\x12d\n" +
-	"\x12CreateSlackWebhook\x12(.portcullis.v1.CreateSlackWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\x12Q\n" +
+	"\bposition\x18\x02 \x01(\v2\x17.portcullis.v1.PositionR\bposition2\x92\a\n" +
+	"\bWebhooks\x12`\n" +
+	"\rCreateWebhook\x12#.portcullis.v1.CreateWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\"\x04\xb8\xf0\"\x04\x12j\n" +
+	"\x12CreateSlackWebhook\x12(.portcullis.v1.CreateSlackWebhookRequest\x1a$.portcullis.v1.CreateWebhookResponse\"\x04\xb8\xf0\"\x04\x12W\n" +
 	"\n" +
-	"GetWebhook\x12 .portcullis.v1.GetWebhookRequest\x1a!.portcullis.v1.GetWebhookResponse\x12W\n" +
-	"\fListWebhooks\x12\".portcullis.v1.ListWebhooksRequest\x1a#.portcullis.v1.ListWebhooksResponse\x12Z\n" +
-	"\rDeleteWebhook\x12#.portcullis.v1.DeleteWebhookRequest\x1a$.portcullis.v1.DeleteWebhookResponse\x12T\n" +
-	"\vTestWebhook\x12!.portcullis.v1.TestWebhookRequest\x1a\".portcullis.v1.TestWebhookResponse\x12`\n" +
-	"\x0fListDeadLetters\x12%.portcullis.v1.ListDeadLettersRequest\x1a&.portcullis.v1.ListDeadLettersResponse\x12`\n" +
-	"\x0fRedeliverEvents\x12%.portcullis.v1.RedeliverEventsRequest\x1a&.portcullis.v1.RedeliverEventsResponse\x12l\n" +
-	"\x13RotateWebhookSecret\x12).portcullis.v1.RotateWebhookSecretRequest\x1a*.portcullis.v1.RotateWebhookSecretResponseB\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
+	"GetWebhook\x12 .portcullis.v1.GetWebhookRequest\x1a!.portcullis.v1.GetWebhookResponse\"\x04\xb8\xf0\"\x01\x12]\n" +
+	"\fListWebhooks\x12\".portcullis.v1.ListWebhooksRequest\x1a#.portcullis.v1.ListWebhooksResponse\"\x04\xb8\xf0\"\x01\x12`\n" +
+	"\rDeleteWebhook\x12#.portcullis.v1.DeleteWebhookRequest\x1a$.portcullis.v1.DeleteWebhookResponse\"\x04\xb8\xf0\"\x03\x12Z\n" +
+	"\vTestWebhook\x12!.portcullis.v1.TestWebhookRequest\x1a\".portcullis.v1.TestWebhookResponse\"\x04\xb8\xf0\"\x04\x12f\n" +
+	"\x0fListDeadLetters\x12%.portcullis.v1.ListDeadLettersRequest\x1a&.portcullis.v1.ListDeadLettersResponse\"\x04\xb8\xf0\"\x01\x12f\n" +
+	"\x0fRedeliverEvents\x12%.portcullis.v1.RedeliverEventsRequest\x1a&.portcullis.v1.RedeliverEventsResponse\"\x04\xb8\xf0\"\x02\x12r\n" +
+	"\x13RotateWebhookSecret\x12).portcullis.v1.RotateWebhookSecretRequest\x1a*.portcullis.v1.RotateWebhookSecretResponse\"\x04\xb8\xf0\"\x04B\x1cZ\x1aportcullis/v1;portcullisv1b\x06proto3"
 
 var (
 	file_portcullis_v1_webhooks_proto_rawDescOnce sync.Once
@@ -1854,6 +1854,7 @@ func file_portcullis_v1_webhooks_proto_init() {
 	}
 	file_portcullis_v1_access_requests_proto_init()
 	file_portcullis_v1_common_proto_init()
+	file_portcullis_v1_options_proto_init()
 	file_portcullis_v1_webhooks_proto_msgTypes[2].OneofWrappers = []any{
 		(*EventData_Grant)(nil),
 		(*EventData_Role)(nil),
