@@ -88,11 +88,6 @@ impl Route {
         self.resource.is_none()
     }
 
-    /// Returns whether the rule has syntax that cluster version 10 introduced.
-    pub fn has_extended_syntax(&self) -> bool {
-        self.is_public() || self.path.0.iter().any(template::Part::is_extended)
-    }
-
     /// Returns keys of which two rules share one exactly if they are equally specific for some request.
     pub fn claims(&self) -> Vec<String> {
         let RouteSpec { host, methods, .. } = &self.spec;

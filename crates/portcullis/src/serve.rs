@@ -20,6 +20,7 @@ use portcullis_bootstrap::{Bootstrap, advertise, lineage};
 use portcullis_cli::{hardening, output};
 use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_consensus::{Peer, Timing};
+use portcullis_machine::VERSION_MIN;
 use portcullis_model::{ClusterId, NodeId};
 use portcullis_node::{ClockSync, Config, Dependencies, Node};
 use portcullis_pki::NodeCredentials;
@@ -232,6 +233,12 @@ async fn open_listeners(settings: &Settings) -> anyhow::Result<Listeners> {
 pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     if settings.node_id.value == Some(0) {
         bail!("`0` is not a node id: use one above 0");
+    }
+    if let Some(max) = settings.active_version_max.value.filter(|max| *max < VERSION_MIN) {
+        bail!(
+            "active-version-max: this release does not serve at version {max}: use at least {VERSION_MIN}, or remove the setting; \
+             before a rolling upgrade, do the same on the running nodes"
+        );
     }
     if settings.change_retention_s.value == Some(0) {
         bail!("change-retention-s: `0` is not allowed: use at least 1, or omit the setting to keep all change records");

@@ -1,11 +1,8 @@
 //! `portcullis version`.
 
 use portcullis_cli::{Output, output};
-use portcullis_machine::VERSION_SUPPORTED;
+use portcullis_machine::{VERSION_MIN, VERSION_SUPPORTED};
 use serde::Serialize;
-
-/// Every build can replay the commands of all earlier cluster versions.
-const CLUSTER_VERSION_MIN: u32 = 1;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -21,7 +18,7 @@ struct Build {
 const CURRENT: Build = Build {
     version: env!("CARGO_PKG_VERSION"),
     commit: env!("PORTCULLIS_BUILD_COMMIT"),
-    cluster_version_min: CLUSTER_VERSION_MIN,
+    cluster_version_min: VERSION_MIN,
     cluster_version_max: VERSION_SUPPORTED,
     planted_faults: cfg!(feature = "planted-faults"),
 };
@@ -34,7 +31,7 @@ pub(crate) fn print(format: Output) -> anyhow::Result<()> {
             let hooks = if CURRENT.planted_faults { " (test build)" } else { "" };
             output::line(format_args!("portcullis {}{hooks}", CURRENT.version));
             output::line(format_args!("commit: {}", CURRENT.commit));
-            output::line(format_args!("cluster versions: {CLUSTER_VERSION_MIN} to {VERSION_SUPPORTED}"));
+            output::line(format_args!("cluster versions: {VERSION_MIN} to {VERSION_SUPPORTED}"));
         }
     }
     Ok(())

@@ -5,7 +5,7 @@
 
 use std::process::{Command, Output};
 
-use portcullis_machine::VERSION_SUPPORTED;
+use portcullis_machine::{VERSION_MIN, VERSION_SUPPORTED};
 
 fn run(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_portcullis")).args(args).env_clear().output().unwrap()
@@ -28,7 +28,10 @@ fn version_names_the_commit_and_the_cluster_versions() {
     }
     let text = stdout(&["version"]);
     assert!(text.starts_with(concat!("portcullis ", env!("CARGO_PKG_VERSION"))), "{text}");
-    assert!(text.ends_with(&format!("\ncommit: {commit}\ncluster versions: 1 to {VERSION_SUPPORTED}\n")), "{text}");
+    assert!(
+        text.ends_with(&format!("\ncommit: {commit}\ncluster versions: {VERSION_MIN} to {VERSION_SUPPORTED}\n")),
+        "{text}"
+    );
 }
 
 #[test]

@@ -296,7 +296,7 @@ pub fn config(id: u64, folder: &Path, shape: &Shape) -> Config {
         client: format!("{}:{}", name(id), PEER_PORT + 1),
         max_clock_error_ms: shape.clock_error_ms,
         clock_sync: ClockSync::Ignore,
-        active_version_max: shape.version_max,
+        active_version_max: None,
         // A run without clients is a measurement, so it has no background compaction.
         history_retention: if shape.clients > 0 { HISTORY_RETENTION } else { Duration::MAX },
         is_history_retention_set: false,

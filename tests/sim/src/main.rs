@@ -53,9 +53,6 @@ struct Flags {
     /// Enable the mutant with this name.
     #[arg(long, requires = "seed")]
     fault: Option<String>,
-    /// Hold the cluster at this version, while the checks expect the rules of the newest.
-    #[arg(long, requires_all = ["histories", "seed"])]
-    cluster_version: Option<u32>,
     /// How many seeds to run.
     #[arg(long, default_value_t = 60)]
     seeds: u64,
@@ -106,7 +103,7 @@ fn main() -> Result<ExitCode> {
     }
     let faults = mutants::named(flags.fault.as_deref())?;
     if flags.histories {
-        return histories::run_one(seed, flags.quiet, Mutant { faults, version_max: flags.cluster_version });
+        return histories::run_one(seed, flags.quiet, Mutant { faults });
     }
     if flags.topologies {
         return Ok(topologies::run_one(seed, faults));

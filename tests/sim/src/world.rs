@@ -38,8 +38,6 @@ pub struct Shape {
     pub snapshot_every: u64,
     /// The enabled mutant, if any.
     pub faults: Faults,
-    /// The cluster version that the nodes do not go beyond, if any.
-    pub version_max: Option<u32>,
     /// The wall clock error bound, in milliseconds.
     pub clock_error_ms: u64,
     /// Whether the nodes serve the public API, for the generator of histories.
@@ -63,7 +61,6 @@ impl Shape {
             way_ms_max: 6,
             snapshot_every: NEVER,
             faults: Faults::default(),
-            version_max: None,
             clock_error_ms: CLOCK_ERROR_MS,
             serves_api: false,
             reason_bytes: 0,

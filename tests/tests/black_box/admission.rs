@@ -9,14 +9,11 @@ use crate::credentials::{Issuer, write};
 use crate::revocation::touch;
 use crate::secured::Secured;
 
-/// Starts a node with each of the two versions: in the first the node applies the gate, in the second the state machine.
-const VERSIONS: [&[&str]; 2] = [&["--active-version-max", "10"], &[]];
-
 /// Returns a node, and a token of `user:ann`, who administers the tenant and is in `group:vendors` only by that token.
-async fn with_ann(flags: &[&str]) -> anyhow::Result<(Secured, String, TempDir)> {
+async fn with_ann() -> anyhow::Result<(Secured, String, TempDir)> {
     let (issuer, folder) = (Issuer::new(1), tempfile::tempdir()?);
     let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
-    let node = Secured::start(&[&["--callers-file", &callers], flags].concat()).await?;
+    let node = Secured::start(&["--callers-file", &callers]).await?;
     node.set_up(
         "--tenant system grant user:ann admin tenant:default
          role create operator --permission server#restart
@@ -31,32 +28,29 @@ async fn with_ann(flags: &[&str]) -> anyhow::Result<(Secured, String, TempDir)> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_administrator_does_not_escape_a_lock_on_a_group_in_her_token() -> anyhow::Result<()> {
-    for flags in VERSIONS {
-        let (node, ann, _folder) = with_ann(flags).await?;
-        node.by(&ann, "request create free --id own --for 10m").await?;
-        node.by(&node.key("user:olga").await?, "request create hers --id theirs").await?;
-        node.set_up("lock add --reason test group:outside#member --id l").await?;
+    let (node, ann, _folder) = with_ann().await?;
+    node.by(&ann, "request create free --id own --for 10m").await?;
+    node.by(&node.key("user:olga").await?, "request create hers --id theirs").await?;
+    node.set_up("lock add --reason test group:outside#member --id l").await?;
 
-        let escapes = ["lock remove l", "relationship delete group:outside#member@group:vendors#member"];
-        for line in escapes {
-            node.run(&ann, line).await?.assert_refused(&["a restriction on itself"]);
-        }
-        let as_party = ["renew own --for 20m", "review approve theirs", "request create slow"];
-        for line in as_party {
-            node.run(&ann, line).await?.assert_refused(&["`user:ann` is locked"]);
-        }
-        node.set_up("lock remove l").await?;
-        for line in as_party {
-            node.by(&ann, line).await?;
-        }
-        node.cluster.finish()?;
+    let escapes = ["lock remove l", "relationship delete group:outside#member@group:vendors#member"];
+    for line in escapes {
+        node.run(&ann, line).await?.assert_refused(&["a restriction on itself"]);
     }
-    Ok(())
+    let as_party = ["renew own --for 20m", "review approve theirs", "request create slow"];
+    for line in as_party {
+        node.run(&ann, line).await?.assert_refused(&["`user:ann` is locked"]);
+    }
+    node.set_up("lock remove l").await?;
+    for line in as_party {
+        node.by(&ann, line).await?;
+    }
+    node.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_keeps_the_token_groups_of_its_requester() -> anyhow::Result<()> {
-    let (node, ann, folder) = with_ann(&[]).await?;
+    let (node, ann, folder) = with_ann().await?;
     let lena = node.holder("user:lena", "reviewer", "system").await?;
     node.by(&ann, "request create slow --id r --beneficiary user:olga").await?;
     let file = folder.path().join("export").display().to_string();
@@ -80,7 +74,7 @@ async fn a_request_keeps_the_token_groups_of_its_requester() -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_right_is_given_after_a_group_in_the_token_joins_a_locked_one() -> anyhow::Result<()> {
-    let (node, ann, _folder) = with_ann(&[]).await?;
+    let (node, ann, _folder) = with_ann().await?;
     node.set_up(
         "--tenant system revoke --subject user:ann
          --tenant system grant user:ann granter tenant:default
@@ -147,8 +141,8 @@ async fn a_restriction_on_the_id_of_a_key_stops_that_key_alone() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_approval_does_not_count_once_its_key_is_locked() -> anyhow::Result<()> {
-    for (flags, tenant) in VERSIONS.into_iter().flat_map(|flags| [(flags, "system"), (flags, "default")]) {
-        let node = Secured::start(flags).await?;
+    for tenant in ["system", "default"] {
+        let node = Secured::start(&[]).await?;
         let lena = node.holder("user:lena", "reviewer", "default").await?;
         let leo = node.holder("user:leo", "reviewer", "default").await?;
         node.set_up(

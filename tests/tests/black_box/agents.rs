@@ -14,7 +14,6 @@ use crate::callers::{key_of, right};
 use crate::credentials::{Issuer, write};
 use crate::curl::post;
 use crate::gateways::{ask, assert_starts, ext_authz, forwarded, rule, run};
-use crate::scim::Provider;
 use crate::shell::{CommandOutput, run_by};
 
 const BY_ACTOR: &str = "agent = { claim = 'act.sub', object = 'agent:{}' }";
@@ -428,31 +427,6 @@ async fn access_that_an_agent_gives_its_user_raises_an_alert() -> anyhow::Result
         };
         wait::until_true(line, WAIT_TIMEOUT, is_raised).await?;
     }
-    api.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_agent_only_restricts_until_the_cluster_is_upgraded() -> anyhow::Result<()> {
-    let api = Api::start_with(1, BY_ACTOR, &["--active-version-max", "11"]).await?;
-    api.cluster.client(1).create_grant(right("agent:coder", "admin", "default")).await?;
-    api.cluster.client(1).create_grant(grant("g", "user:bob", "viewer", "doc:a")).await?;
-    let agent = delegated("ann", "coder");
-    for line in ["revoke g", "lock add user:bob --id a --reason test", "deactivation add user:bob --reason test"] {
-        api.must(&agent, line).await?;
-    }
-    api.administer(
-        "entitlement create task --role viewer --scope doc:a --who agent:coder --max 1h --auto-approve-if true",
-    )
-    .await?;
-    for line in ["lock remove a --reason test", "request create task --reason test --dry-run"] {
-        api.run(&agent, line).await?.assert_refused(&["version 12", "upgrade every node"]);
-    }
-
-    api.administer("scim enable").await?;
-    let provider = Provider { cluster: &api.cluster, key: &api.admin, tenant: "default" };
-    provider.rename(&provider.create("/Users", json!({"userName": "eve"})).await?, "lee").await?;
-    api.must(&agent, "deactivation add user:eve --reason test").await?;
-    api.administer("deactivation get user:lee").await?;
     api.cluster.finish()
 }
 

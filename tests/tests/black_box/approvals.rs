@@ -236,41 +236,36 @@ async fn a_reviewer_is_shown_what_it_can_review() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_relay_is_whom_a_check_allows_and_a_booking_is_not_approved_early() -> anyhow::Result<()> {
-    for version in ["10", "11", "12"] {
-        let node = Secured::start(&["--active-version-max", version]).await?;
-        node.set_up(
-            "role create operator --permission server#restart
-             entitlement create prod --role operator --scope server:db --who user:* --approve 1~of~user:lena
-             entitlement create glass --role operator --scope server:db --who user:* --max 1h --emergency --approve 1~of~user:lena
-             request create glass --reason r --from in~1d --id night
-             --tenant system role create bot --permission tenant#impersonate
-             --tenant system role create relay --permission entitlement#relay
-             --tenant system relationship create group:bots#member@service:bot entitlement:default/prod#parent@chat:all",
-        )
-        .await?;
-        let lena = node.holder("user:lena", "reviewer", "default").await?;
-        node.run(&lena, "review approve night").await?.assert_refused(&["has not started yet"]);
-        assert!(node.by(&lena, "request list --to-review").await?.contains("night"), "it can still be denied");
-        node.by(&lena, "review deny night --reason r").await?;
+    let node = Secured::start(&[]).await?;
+    node.set_up(
+        "role create operator --permission server#restart
+         entitlement create prod --role operator --scope server:db --who user:* --approve 1~of~user:lena
+         entitlement create glass --role operator --scope server:db --who user:* --max 1h --emergency --approve 1~of~user:lena
+         request create glass --reason r --from in~1d --id night
+         --tenant system role create bot --permission tenant#impersonate
+         --tenant system role create relay --permission entitlement#relay
+         --tenant system relationship create group:bots#member@service:bot entitlement:default/prod#parent@chat:all",
+    )
+    .await?;
+    let lena = node.holder("user:lena", "reviewer", "default").await?;
+    node.run(&lena, "review approve night").await?.assert_refused(&["has not started yet"]);
+    assert!(node.by(&lena, "request list --to-review").await?.contains("night"), "it can still be denied");
+    node.by(&lena, "review deny night --reason r").await?;
 
-        let bot = node.holder("service:bot", "bot", "default").await?;
-        let changes = [
-            "grant service:bot relay entitlement:default/prod --from in~7d",
-            "grant service:bot relay tenant:system",
-            "grant group:bots#member relay chat:all",
-            "grant service:bot relay entitlement:default/prod",
-            "lock add chat:all --reason r",
-        ];
-        for (id, change) in changes.into_iter().enumerate() {
-            node.set_up(&format!("--tenant system {change}")).await?;
-            node.by(&bot, &format!("--as user:olga request create prod --id r{id}")).await?;
-            let check =
-                node.run(&node.root, "--tenant system check service:bot relay entitlement:default/prod").await?;
-            let approval = node.run(&bot, &format!("--as user:lena review approve r{id}")).await?;
-            // An older version follows the group only because it also counts the grant that starts later.
-            assert_eq!(approval.status == Some(0), check.status == Some(0), "{version}, {change}: {approval:?}");
-        }
-        node.cluster.finish()?;
+    let bot = node.holder("service:bot", "bot", "default").await?;
+    let changes = [
+        "grant service:bot relay entitlement:default/prod --from in~7d",
+        "grant service:bot relay tenant:system",
+        "grant group:bots#member relay chat:all",
+        "grant service:bot relay entitlement:default/prod",
+        "lock add chat:all --reason r",
+    ];
+    for (id, change) in changes.into_iter().enumerate() {
+        node.set_up(&format!("--tenant system {change}")).await?;
+        node.by(&bot, &format!("--as user:olga request create prod --id r{id}")).await?;
+        let check = node.run(&node.root, "--tenant system check service:bot relay entitlement:default/prod").await?;
+        let approval = node.run(&bot, &format!("--as user:lena review approve r{id}")).await?;
+        assert_eq!(approval.status == Some(0), check.status == Some(0), "{change}: {approval:?}");
     }
-    Ok(())
+    node.cluster.finish()
 }

@@ -1,19 +1,14 @@
 //! The small rights of an application's backend and of its reviewers, and configuration that leaves its roles alone.
 
-use std::time::Duration;
-
 use portcullis_client::v1::{ApplyConfigurationRequest as Apply, ConfiguredRole};
-use portcullis_tests::{Cluster, wait};
+use portcullis_tests::Cluster;
 
 use crate::folder::Folder;
 use crate::secured::Secured;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const BEFORE_UPGRADE: [&str; 2] = ["--active-version-max", "11"];
-
 /// Returns a node, and the key of a backend that defines and grants roles in `default`.
-async fn with_backend(flags: &[&str]) -> anyhow::Result<(Secured, String)> {
-    let node = Secured::start(flags).await?;
+async fn with_backend() -> anyhow::Result<(Secured, String)> {
+    let node = Secured::start(&[]).await?;
     node.set_up(
         "--tenant system role create backend --permission tenant#define_roles --inherits granter
          role create viewer --permission document#view",
@@ -21,18 +16,6 @@ async fn with_backend(flags: &[&str]) -> anyhow::Result<(Secured, String)> {
     .await?;
     let key = node.holder("service:backend", "backend", "default").await?;
     Ok((node, key))
-}
-
-/// Lets the version rise, and waits until the backend's right works.
-async fn upgrade(node: &mut Secured, backend: &str) -> anyhow::Result<()> {
-    node.cluster.terminate(1).await?;
-    node.cluster.set_flags(1, &["--tls"]);
-    node.cluster.restart(1).await?;
-    until_succeeds(node, backend, "role create custom/a --permission document#view").await
-}
-
-async fn until_succeeds(node: &Secured, key: &str, line: &str) -> anyhow::Result<()> {
-    wait::until_true(line, TIMEOUT, async || Ok(node.run(key, line).await?.status == Some(0))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,16 +39,6 @@ async fn a_writer_checks_and_writes_relationships_and_nothing_else() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_adds_the_writer_and_the_right() -> anyhow::Result<()> {
-    let (mut node, key) = with_backend(&BEFORE_UPGRADE).await?;
-    node.run(&node.root, "--tenant system role get writer").await?.assert_refused(&["does not exist"]);
-    node.run(&key, "role create custom/a --permission document#view").await?.assert_refused(&["version 12"]);
-    upgrade(&mut node, &key).await?;
-    until_succeeds(&node, &node.root, "--tenant system role get writer").await?;
-    node.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn replacing_the_default_writer_can_be_retried() -> anyhow::Result<()> {
     let node = Secured::start(&[]).await?;
     let create = "--tenant system role create writer --permission tenant#write -o json";
@@ -81,17 +54,8 @@ async fn replacing_the_default_writer_can_be_retried() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_keeps_an_existing_writer() -> anyhow::Result<()> {
-    let (mut node, key) = with_backend(&BEFORE_UPGRADE).await?;
-    node.set_up("--tenant system role create writer --permission tenant#write").await?;
-    upgrade(&mut node, &key).await?;
-    assert!(!node.by(&node.root, "--tenant system role get writer").await?.contains("tenant#read"));
-    node.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_backend_defines_and_grants_only_custom_roles() -> anyhow::Result<()> {
-    let (node, key) = with_backend(&[]).await?;
+    let (node, key) = with_backend().await?;
     for line in [
         "role create custom/acme/editor --permission document#edit --inherits viewer",
         "role create custom/acme/lead --inherits custom/acme/editor",
@@ -135,7 +99,7 @@ async fn a_backend_defines_and_grants_only_custom_roles() -> anyhow::Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backend_cannot_change_what_the_configuration_relies_on() -> anyhow::Result<()> {
-    let (node, key) = with_backend(&[]).await?;
+    let (node, key) = with_backend().await?;
     node.set_up(
         "role create custom/base --permission document#view
          role create custom/inherited --inherits custom/base

@@ -180,8 +180,8 @@ async fn a_certificate_that_a_wrong_clock_issued_is_replaced() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
-    // Version 8 stores what release 8c7dcba stores. A restart looks like a long stop, so the wrong time is accepted.
-    let mut cluster = Cluster::start_with(1, &["--active-version-max", "8"]).await?;
+    // A restart looks like a long stop, so the wrong time is accepted.
+    let mut cluster = Cluster::start(1).await?;
     schedule(&cluster).await?;
     assert!(run(&cluster, "cluster reset-time").await?.stderr.contains("is not ahead"));
     let _clock = WallClock::attach(&mut cluster, 1, 30 * DAY_S).await?;
@@ -200,11 +200,7 @@ async fn a_log_whose_time_is_ahead_is_reset() -> anyhow::Result<()> {
     .await?;
     let dry = run(&cluster, "cluster reset-time --dry-run").await?;
     assert!(dry.stderr.contains("would be reset"), "{dry:?}");
-    let reset = wait::until("the cluster version to be raised", TIMEOUT, async || {
-        let reset = run(&cluster, "cluster reset-time").await?;
-        Ok((!reset.stderr.contains("needs cluster version 9")).then_some(reset))
-    })
-    .await?;
+    let reset = run(&cluster, "cluster reset-time").await?;
     assert!(reset.stderr.contains("was reset"), "{reset:?}");
     for (kind, name) in
         [("LOCK_ENDED_EARLY", "user:locked"), ("GRANT_BEGAN_EARLY", "later"), ("GRANT_ENDED_EARLY", "weekly")]

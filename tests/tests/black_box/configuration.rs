@@ -158,12 +158,7 @@ async fn a_dry_run_names_who_gains_and_loses_access() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_revision_between_two_configurations_allows_or_denies_more_than_both() -> anyhow::Result<()> {
-    check_revisions_between(&[]).await?;
-    check_revisions_between(&["--active-version-max", "10"]).await
-}
-
-async fn check_revisions_between(flags: &[&str]) -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, flags).await?;
+    let cluster = Cluster::start(1).await?;
     let folder = Folder::new(Some(&cluster))?;
     let before =
         "roles: {base: {}, ops: {inherits: [base]}, asked: {}, a: {permissions: [doc#view]}, heir: {inherits: [a]}}

@@ -83,15 +83,6 @@ async fn no_side_effect_lifts_a_lock() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_declaration_is_refused_while_nodes_may_ignore_it() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "11"]).await?;
-    let refused = write_schema(&cluster, 1, SCHEMA).await.expect_err("the version is too low");
-    assert!(refused.to_string().contains("needs cluster version 12"), "{refused}");
-    write_schema(&cluster, 1, "// Later: portcullis_parent\ndefinition user {}").await?;
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_declaration_is_refused() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let schema = SCHEMA.replace("portcullis_parent = folder", "portcullis_parent = folder->org");

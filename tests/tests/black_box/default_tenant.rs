@@ -6,7 +6,7 @@ use portcullis_wire::authzed::v1 as authzed;
 
 use crate::credentials::write;
 use crate::methods::Method;
-use crate::shell::{assert_refused_in_time, run_by};
+use crate::shell::run_by;
 
 /// Returns the text that a command prints.
 async fn run(cluster: &Cluster, key: &str, line: &str) -> anyhow::Result<String> {
@@ -100,14 +100,5 @@ async fn the_default_tenant_is_listed_and_survives_rotation() -> anyhow::Result<
     assert!(run(&cluster, &root, "key list --subject service:web -o csv").await?.ends_with(",acme"));
     let misspelt = run_by(&cluster, &root, &["key", "create", "service:web", "--default-tenant", "acne"]).await?;
     misspelt.assert_refused(&["`acne`"]);
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_default_tenant_needs_every_node_to_honour_it() -> anyhow::Result<()> {
-    let cluster = Cluster::start_authenticated(1, &["--active-version-max", "8"]).await?;
-    let root = crate::callers::key_of(cluster.client(1), "user:root").await?.key;
-    let create = ["key", "create", "service:web", "--default-tenant", "default", "--timeout", "2s"];
-    assert_refused_in_time(&["needs cluster version 9"], async || run_by(&cluster, &root, &create).await).await?;
     cluster.finish()
 }

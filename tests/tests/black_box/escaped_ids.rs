@@ -6,8 +6,8 @@ use portcullis_wire::authzed::v1::check_permission_response::Permissionship;
 use portcullis_wire::authzed::v1::relationship_update::Operation;
 
 use crate::authzed::{question, services};
-use crate::checks::{assert_allowed, assert_denied, make_viewer};
-use crate::shell::{CommandOutput, assert_refused_in_time, run_in};
+use crate::checks::{assert_allowed, assert_denied};
+use crate::shell::{CommandOutput, run_in};
 
 async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<CommandOutput> {
     let args: Vec<&str> = line.split(' ').collect();
@@ -60,26 +60,5 @@ async fn escaped_ids_are_checked_paged_locked_and_erased() -> anyhow::Result<()>
     assert!(run(&cluster, "audit tail -o json").await?.done().contains("brien"));
     run(&cluster, &format!("audit erase {user}")).await?.done();
     assert!(!run(&cluster, "audit tail -o json").await?.done().contains("brien"));
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_escaped_id_is_not_written_before_version_9() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "8"]).await?;
-    make_viewer(cluster.client(1)).await?;
-    for line in [
-        "grant user:a%20b viewer document:plan",
-        "grant user:a viewer document:plan --as user:a%20b",
-        "revoke --subject user:a%20b",
-        "relationship create document:a%20b#parent@folder:c",
-        "lock add group:a%20b#member --reason test",
-    ] {
-        assert_refused_in_time(&["`a%20b` needs version 9"], async || {
-            run(&cluster, &format!("{line} --timeout 2s")).await
-        })
-        .await?;
-    }
-    assert_denied(&cluster, &requests::question("user:a%20b", "view", "document:plan")).await;
-    run(&cluster, "grant user:a viewer document:plan --reason 100%25").await?.done();
     cluster.finish()
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::callers::{key_of, right};
 use crate::credentials::{Issuer, authority, certificate, write};
 use crate::curl::send;
-use crate::shell::{assert_refused_in_time, run_by, run_in};
+use crate::shell::{run_by, run_in};
 
 const SCHEMA: &str = "caveat open(n int) { n > 0 }\ndefinition user {}\ndefinition group { relation member: user }\n\
     definition doc { relation reader: user | user with open | group#member\n permission view = reader\n permission edit = nil }";
@@ -298,21 +298,6 @@ async fn public_rules_and_preflights_need_no_user() -> anyhow::Result<()> {
     assert_starts(&run(&cluster, "route test OPTIONS /docs/a.pdf --preflight").await?.done(), "ALLOW");
     run(&cluster, "route delete open").await?.done();
     assert_starts(&ask(&cluster, "GET", "/public/logo.png", &[]).await?, "401");
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn newer_rules_wait_for_the_cluster_version() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "9"]).await?;
-    run(&cluster, "route set r --path /docs/{id} --permission view --resource doc:{id}").await?.done();
-    for rule in ["/a --permission @public", "/{id}.pdf --permission view --resource doc:a"] {
-        // The command retries until its timeout.
-        assert_refused_in_time(&["version 10"], async || {
-            run(&cluster, &format!("route set r --path {rule} --timeout 4s")).await
-        })
-        .await?;
-    }
-    assert_eq!(ask(&cluster, "GET", "/docs/a", &[]).await?, "500 GATEWAY_NOT_CONFIGURED, and retried");
     cluster.finish()
 }
 

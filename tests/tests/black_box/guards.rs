@@ -110,13 +110,6 @@ async fn an_offboarding_goes_on_after_it_has_ended_its_own_guard() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guard_needs_version_13() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "12"]).await?;
-    start(&cluster).await?.run(&format!("{SHARE} {ONLY_IF}")).await?.assert_refused(&["cluster version 13"]);
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_guard_needs_check_and_not_read() -> anyhow::Result<()> {
     let secured = Secured::start(&[]).await?;
     let set_up = "--tenant system role create blind --permission tenant#write

@@ -1,7 +1,6 @@
 //! Writes of more than 1,000 relationships, and `reconcile` on both sides of the limit.
 
 use portcullis_client::v1;
-use portcullis_model::limit;
 use portcullis_tests::Cluster;
 
 use crate::folder::Folder;
@@ -69,21 +68,6 @@ async fn above_4_mib_reconcile_orders_its_writes_or_refuses() -> anyhow::Result<
     cluster.finish()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn before_version_12_a_write_has_1000_updates() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "11"]).await?;
-    let count = limit::UPDATES_MAX + 1;
-    let refused =
-        cluster.client(1).write_relationships(touch(&lines("group:g#member@user:", count))).await.unwrap_err();
-    assert_eq!(refused.reason(), "TOO_MANY");
-    assert!(
-        refused.to_string().contains("1001 updates exceed the limit of 1000 before cluster version 12"),
-        "{refused}"
-    );
-    check_steps(&cluster, "", count).await?;
-    cluster.finish()
-}
-
 /// `count` relationships with `padding` in their ids do not fit in one write.
 async fn check_steps(cluster: &Cluster, padding: &str, count: usize) -> anyhow::Result<()> {
     let folder = Folder::new(Some(cluster))?;
@@ -128,20 +112,6 @@ async fn a_quota_shows_in_dry_runs_and_does_not_stop_the_removals_of_a_large_rec
     }
     folder.pipe(RECONCILE, joiners.as_bytes()).await?.assert_refused(&["at least 1 of 1001", "quota"]);
     assert_eq!(folder.run("relationship export").await?.done(), "");
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_locked_user_does_not_stop_the_deletion_of_parents() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "11"]).await?;
-    let folder = Folder::new(Some(&cluster))?;
-    let parents = lines("doc:a#parent@folder:", limit::UPDATES_MAX + 1);
-    folder.pipe(RECONCILE, parents.as_bytes()).await?.done();
-    folder.run("lock add user:eve --reason test").await?.done();
-    folder.pipe(RECONCILE, b"").await?.done();
-    folder.pipe("relationship import -", parents.as_bytes()).await?.done();
-    folder.run("lock add folder:0 --reason test").await?.done();
-    folder.pipe(RECONCILE, b"").await?.assert_refused(&["both give and take"]);
     cluster.finish()
 }
 

@@ -51,15 +51,6 @@ async fn leadership_follows_the_first_healthy_region() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_preference_is_refused_while_older_nodes_may_come_back() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "8"]).await?;
-    preference(&cluster, 1, &["set", "west"])
-        .await?
-        .assert_refused(&["needs cluster version 9", "active version is 8"]);
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_new_wide_area_cluster_has_long_leases() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &["--wide-area"]).await?;
     let config =

@@ -418,37 +418,3 @@ async fn removals_that_were_refused_after_an_accident_are_reapplied() -> anyhow:
     assert_statuses(&cluster, &denied.each_ref().map(String::as_str), 1).await?;
     cluster.finish()
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn reapplying_a_change_that_needs_a_later_version_raises_the_version() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let backups = folder.path().join("backups").display().to_string();
-    let flags = ["--backup-to", &backups, "--archive-changes", "--active-version-max", "9"];
-    let mut cluster = Cluster::start_with(1, &flags).await?;
-    let has_backup = async || Ok(status_of(&cluster, "backup status").await? == Some(0));
-    wait::until_true("the first backup", WAIT_TIMEOUT, has_backup).await?;
-    let (point, _) = cluster.agreed_hash().await?;
-    cluster.kill(1)?;
-    cluster.set_flags(1, &flags[..3]);
-    cluster.restart(1).await?;
-    let extended = "route set pdf --path /{id}.pdf --permission view --resource document:{id}";
-    wait::until_true("version 10", WAIT_TIMEOUT, async || Ok(status_of(&cluster, extended).await? == Some(0))).await?;
-    assert_statuses(&cluster, &["deactivation add user:ann"], 0).await?;
-    until_archived(&cluster).await?;
-    cluster.set_flags(1, &flags[3..]);
-    let target = cluster.node(1).data_dir.display().to_string();
-    let restore = format!("backup restore {backups} --node-id 1 --data-dir {target} --to {point}");
-    for has_route in [false, true] {
-        cluster.kill(1)?;
-        cluster.wipe(1)?;
-        let listed = offline(&format!("{restore} -o json")).await?.stdout;
-        let route: serde_json::Value = serde_json::from_str(listed.lines().next().context("nothing is listed")?)?;
-        let except = if has_route { String::new() } else { format!("--except {}", route["laterChange"]["revision"]) };
-        let restored = offline(&format!("{restore} --reapply all {except}")).await?;
-        assert_eq!(restored.status, Some(0), "{restored:?}");
-        cluster.restart(1).await?;
-        assert_eq!(run(&cluster.node(1).client_address, "route list").await?.stdout.contains(".pdf"), has_route);
-        assert_eq!(status_of(&cluster, extended).await? == Some(0), has_route, "only version 10 accepts the rule");
-    }
-    cluster.finish()
-}

@@ -123,23 +123,6 @@ async fn no_node_returns_an_erased_name_or_its_reasons() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_erasure_lists_the_older_leaves_that_keep_the_name() -> anyhow::Result<()> {
-    let fixture = Fixture::start(1, &["--active-version-max", "9"]).await?;
-    let parent = "employee:zebulon#parent@department:sales";
-    let index = fixture.run(&[&format!("relationship create {parent}"), "audit tail -n 1"]).await?;
-    let index: u64 = index.split(' ').next().unwrap_or_default().parse()?;
-    fixture.run(&[&format!("relationship delete {parent}")]).await?;
-    let erased = fixture.at(1, "audit erase employee:zebulon").await?;
-    assert_eq!(erased.status, Some(0));
-    // Nodes of the previous release may be members, and would stop at this one.
-    let key = format!("{}(user:second)", "k".repeat(110));
-    fixture.run(&[&format!("role create keyed --permission document#view --idempotency-key {key}")]).await?;
-    fixture.at(1, "audit erase user:second").await?.assert_refused(&["needs cluster version 10"]);
-    assert!(erased.stderr.contains(&format!("remains in 2 leaves, which cannot be changed: {index}, ")), "{erased:?}");
-    fixture.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_changes_no_decision_about_another_subject() -> anyhow::Result<()> {
     let fixture = Fixture::start(1, &[]).await?;
     let schema = "caveat escorted(by string, escort string) { by == escort } definition user {} definition employee {} \

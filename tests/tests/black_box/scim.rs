@@ -404,18 +404,6 @@ async fn an_alias_of_active_users_is_allowed_and_cannot_be_erased() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_version_10_a_renamed_user_is_deactivated_under_its_object() -> anyhow::Result<()> {
-    let (cluster, key) = with_viewers(&["Ann", "ray"], &["--active-version-max", "9"]).await?;
-    let idp = Provider { cluster: &cluster, key: &key, tenant: "default" };
-    let ann = idp.create("/Users", json!({"userName": "Ann"})).await?;
-    idp.rename(&ann, "ray").await?;
-    idp.set_active(&ann, false).await?;
-    assert_viewers(&cluster, &["ray"], &["Ann"]).await;
-    idp.delete(&ann).await?;
-    cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn nothing_else_in_a_request_blocks_its_removals() -> anyhow::Result<()> {
     let (cluster, key) = with_viewers(&[], &[]).await?;
     cluster.client(1).create_grant(requests::grant("g", "group:eng#member", VIEWER, "document:plan")).await?;

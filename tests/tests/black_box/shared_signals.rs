@@ -286,16 +286,6 @@ async fn a_subject_of_another_issuer_is_ours_only_if_that_is_configured() -> any
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_version_10_no_issuer_can_be_listed_and_no_event_is_lost() -> anyhow::Result<()> {
-    let world = Fixture::start(&["--active-version-max", "9"]).await?;
-    world.set_subject("user:{sub} from https://other").await?.assert_refused(&["version 10"]);
-    world.accept(&world.key, "1", json!({"events": {RISK_CHANGE: {"current_level": "HIGH"}}})).await?;
-    world.accept(&world.key, "2", disabled_at("https://other")).await?;
-    assert_denied(&world.cluster, &views("ann", "plan")).await;
-    world.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn only_a_risk_event_that_happened_later_lowers_a_score() -> anyhow::Result<()> {
     let (world, start) = (Fixture::start(&[]).await?, now() - 100);
     for (id, level, happened, issued, expected) in [

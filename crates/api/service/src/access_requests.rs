@@ -330,8 +330,7 @@ async fn preview(
     let command = Box::new(request_access.clone()).proposal().generating_id(call.message.id.is_empty());
     let mut write = call.write_request(tenant.clone(), call.message.options.as_ref(), command).await?.untyped();
     if call.admission.other_party().is_some() {
-        let admitted = call.node.writes().admit(&mut write, &call.admission, call.deadline).await;
-        admitted.map_err(|problem| error::write(&problem))?;
+        write.add_parties(&call.admission).map_err(|problem| error::write(&problem))?;
     }
     let mut request = preview.request.as_ref().map(wire::wire_access_request);
     match call.node.metering().check_storage(&write) {

@@ -15,7 +15,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use portcullis_backup::archive::Archive;
 use portcullis_backup::{Depth, Recipients, Store, StoreError, Totals, WriteError, catalog};
-use portcullis_machine::since;
 use portcullis_model::{Revision, Timestamp};
 use portcullis_node::{Alarm, Freshness, Node, ShardIdentity, ViewError};
 use portcullis_wire::{self as wire, v1};
@@ -226,7 +225,6 @@ impl Service {
     /// Returns why the location cannot be restored, or why its history is unknown.
     async fn defect(&self, deadline: tokio::time::Instant) -> Option<String> {
         let location = Location::of(&self.node, &self.backups, self.credentials.as_ref())?;
-        self.node.active_version().filter(|version| *version >= since::BACKUP_RECEIPTS)?;
         let store = &location.schedule.store;
         match tokio::time::timeout_at(deadline, location.compare(&self.node)).await {
             Ok(Ok(None | Some(Finding::Restorable))) => {}

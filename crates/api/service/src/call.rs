@@ -32,7 +32,7 @@ use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
 use crate::relationships::fencing;
-use crate::shards::routing::Routed;
+use crate::shards::routing::{Home, Routed};
 use crate::{Code, Error, Request, Service, Stream, Transaction, error, meter, reason};
 pub(crate) use caller::Caller;
 use preconditions::preconditions;
@@ -167,6 +167,10 @@ impl CallContext {
         } else {
             Routed::Not
         };
+        // The calls about a Raft group, such as `Status`, tell an operator why the version does not rise.
+        if !is_ready && message.home() != Home::Selected {
+            Box::pin(service.wait_for_upgrade(deadline)).await?;
+        }
         let needed = || required_permissions::needed(message, &request.headers);
         let origin = Origin::of(request).with_message(message);
         let admission = service

@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::configuration::{ApplyConfiguration, EntitlementSpec, RoleSpec, SeparationSpec};
-use portcullis_machine::since;
 use portcullis_model::{NameError, TenantId};
 use portcullis_node::Right;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -31,7 +30,7 @@ impl Service {
         call.require_tenant(&source, &tenant).await?;
         Ok(v1::GetConfigurationDigestResponse {
             digest: wire::page_token(Some(&call.node.reads().configuration_digest(&tenant).await?)),
-            can_apply: call.node.active_version().is_some_and(|version| version >= since::CONFIGURATION),
+            can_apply: true,
         })
     }
 

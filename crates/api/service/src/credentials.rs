@@ -9,7 +9,7 @@ pub(crate) mod secrets;
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
 use portcullis_machine::command::{CreateGrant, End, RevokeGrants, SetNotBefore};
 use portcullis_machine::elevation::GrantLabelled;
-use portcullis_machine::{Fact, Operation, since};
+use portcullis_machine::{Fact, Operation};
 use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, RoleId, Subject, TenantId};
 use portcullis_node::{Credential, Right, WriteError, Written};
 use portcullis_wire::{self as wire, v1};
@@ -45,12 +45,6 @@ impl Service {
         let source = call.source(&tenant, None).await?;
         if call.node.shards().placement(&tenant)?.is_none() {
             call.require_tenant(&source, &tenant).await?;
-        }
-        // An older node would send the key's calls to `default`.
-        let needed = since::KEY_DEFAULT_TENANT;
-        if call.node.active_version().is_none_or(|version| version < needed) {
-            let problem = format!("a default tenant needs cluster version {needed}: upgrade every node");
-            return Err(error::write(&WriteError::Failed(problem)));
         }
         create(&call, &key, Some(tenant)).await
     }

@@ -24,7 +24,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let (call, message) = call.split();
-        let step = put(&call, message.entitlement.as_ref(), false)?;
+        let step = put(message.entitlement.as_ref(), false)?;
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
         Ok(v1::CreateEntitlementResponse { entitlement, position, warnings })
     }
@@ -96,7 +96,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let (call, message) = call.split();
-        let step = put(&call, message.entitlement.as_ref(), true)?;
+        let step = put(message.entitlement.as_ref(), true)?;
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
         Ok(v1::UpdateEntitlementResponse { entitlement, position, warnings })
     }
@@ -128,19 +128,12 @@ impl Service {
     }
 }
 
-fn put(
-    call: &CallContext,
-    given: Option<&v1::Entitlement>,
-    replaces: bool,
-) -> Result<Proposal<Box<Entitlement>>, Error> {
+fn put(given: Option<&v1::Entitlement>, replaces: bool) -> Result<Proposal<Box<Entitlement>>, Error> {
     sizes::check(given)?;
     let (id, policy) = wire::entitlement(given)?;
     let put = PutEntitlement { id, policy, replaces };
     Ok(match given.and_then(|given| given.strict) {
-        // An older cluster has no strict entitlements, and accepts `false` so that an entitlement can be read and written back.
-        Some(strict) if strict || replaces && call.node.reads().supports_strict() => {
-            Box::new(WriteEntitlement { put, strict }).proposal()
-        }
+        Some(strict) if strict || replaces => Box::new(WriteEntitlement { put, strict }).proposal(),
         Some(_) | None => Box::new(put).proposal(),
     })
 }

@@ -289,15 +289,11 @@ async fn may_give<T: RequiresPermissions>(
     let end = match end {
         End::Never => END_OF_TIME,
         End::At(end) => *end,
-        End::After(ms) => start
-            .filter(|start| *start > now || call.supports(portcullis_machine::since::PAST_STARTS))
-            .unwrap_or(now)
-            .plus_ms(ms.get()),
+        End::After(ms) => start.unwrap_or(now).plus_ms(ms.get()),
     };
     // `escalate` would also let a backend make itself the tenant's administrator.
     let grants_custom = &[Right::Grant, Right::DefineRoles];
     if is_custom_role(tenant, role.as_str())
-        && call.has_custom_roles()
         && call.has(grants_custom, tenant).await?
         && Box::pin(controls_role(&call, tenant, role, end.min(END_OF_TIME))).await?
     {

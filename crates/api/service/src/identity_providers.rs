@@ -93,13 +93,6 @@ async fn set_scim(call: CallContext, message: &v1::SetScimRequest) -> Result<v1:
     Ok(v1::SetScimResponse { settings: settings.map(wire_settings), position: Some(position(&call.node, &written)) })
 }
 
-impl CallContext {
-    /// Returns whether a cluster version is active.
-    pub(crate) fn supports(&self, version: u32) -> bool {
-        self.node.active_version().is_some_and(|active| active >= version)
-    }
-}
-
 /// Reads the latest rows of a tenant, which must exist.
 pub(crate) async fn read<T: Send + 'static>(
     call: &CallContext,

@@ -8,15 +8,15 @@ pub(crate) mod reading;
 mod schema_check;
 
 use futures::{StreamExt, TryStreamExt};
+use portcullis_machine::Precondition;
 use portcullis_machine::command::{DeleteRelationships, DeleteTuples, Update, WriteRelationships};
 use portcullis_machine::outcome::{Counts, Deleted};
-use portcullis_machine::{Precondition, since};
 use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, CallContext, Caller, position};
-use crate::{Error, Request, Service, Stream, Streamed, error, paging, reason};
+use crate::{Error, Request, Service, Stream, Streamed, error, paging};
 
 impl Service {
     pub async fn import_relationships(
@@ -61,14 +61,6 @@ impl Service {
         let given = &call.message.updates;
         if given.is_empty() {
             return Err(error::invalid("updates", "at least one update is required"));
-        }
-        if given.len() > limit::UPDATES_MAX && !call.supports(since::LARGE_WRITES) {
-            return Err(reason::TOO_MANY.error(format!(
-                "{} updates exceed the limit of {} before cluster version {}: split the request, or upgrade every node",
-                given.len(),
-                limit::UPDATES_MAX,
-                since::LARGE_WRITES
-            )));
         }
         let updates = updates(given)?;
         call.check_deletions(&tenant, &updates).await?;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use portcullis_machine::command::RevokeByFilter;
 use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, ProvisionWithAliases};
-use portcullis_machine::{Impact, Operation, since};
+use portcullis_machine::{Impact, Operation};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
 use portcullis_node::{Right, Written};
 use portcullis_scim::{self as protocol, ErrorType, Query, Removals};
@@ -189,9 +189,7 @@ impl Session {
             let id = Arc::clone(&id);
             let parse = parse.clone();
             let mut planned = self.read(move |directory| directory.plan(stored_kind(kind), &id, parse()?)).await?;
-            if self.call.supports(since::LARGE_WRITES) {
-                planned.join_if_nested();
-            }
+            planned.join_if_nested();
             match self.provision(planned).await {
                 Err(error) if is_outdated(&error) && Instant::now() < end => {}
                 Err(error) if is_outdated(&error) => return Err(error.with(|details| details.code = Code::Unavailable)),
@@ -215,7 +213,7 @@ impl Session {
             if let (Expected::At(_), Some(revision)) = (command.expected, previous) {
                 command.expected = Expected::At(revision);
             }
-            let step = if aliases.is_empty() || !self.call.supports(since::SCIM_ALIASES) {
+            let step = if aliases.is_empty() {
                 command.proposal()
             } else {
                 ProvisionWithAliases { user: command, aliases: aliases.clone() }.proposal()
@@ -283,7 +281,7 @@ impl Session {
             let Directory { rows, tenant, .. } = directory;
             Ok(!rows.scim_aliases(tenant, &found.id)?.is_empty() || !other_names(rows, tenant, &found)?.is_empty())
         };
-        if !self.call.supports(since::SCIM_ALIASES) || !self.read(has_aliases).await? {
+        if !self.read(has_aliases).await? {
             return Ok(None);
         }
         self.edit(protocol::Kind::User, id.as_str(), || Ok(Edit::Remove(Removals::deactivation()))).await?;

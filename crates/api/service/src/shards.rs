@@ -36,7 +36,6 @@ impl Service {
         request: Request<v1::CreateShardRequest>,
     ) -> Result<v1::CreateShardResponse, Error> {
         let (call, message) = Call::streamed(self, request).await?.split();
-        call.node.require_shards().map_err(|problem| error::write(&problem))?;
         let regions = message.regions.iter().map(|region| wire::field("regions", region));
         let regions: BTreeSet<Region> = regions.collect::<Result<_, _>>()?;
         let voters = call.voters(&message, &regions).await?;
@@ -150,7 +149,6 @@ impl Service {
             call.require_key(key).await?;
         }
         let block = BlockCaller { caller, is_blocked: true };
-        call.node.require_shards().map_err(|problem| error::write(&problem))?;
         let written = call.write(TenantId::system(), message.options.as_ref(), block).await?;
         if let Some(tenant_move) = call.node.shards().handover(written.revision, call.deadline).await? {
             let to = call.node.process().directory().name_of(tenant_move.to).to_string();
@@ -171,7 +169,6 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         call.require_named(&message.name)?;
         let unblock = BlockCaller { caller: blocked(&message.caller)?.0, is_blocked: false };
-        call.node.require_shards().map_err(|problem| error::write(&problem))?;
         let written = call.write(TenantId::system(), message.options.as_ref(), unblock).await?;
         Ok(v1::UnblockCallerResponse { position: Some(position(&call.node, &written)) })
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use portcullis_consensus::Ack;
 use portcullis_identity::jwt::SecurityEvent;
 use portcullis_machine::idp::{AdvanceNotBefore, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, Transmitter};
-use portcullis_machine::{Fact, Operation, since};
+use portcullis_machine::{Fact, Operation};
 use portcullis_model::{Object, Reason, Subject, TenantId, Verified, limit};
 use portcullis_node::{LatestReader, Right, WriteRequest};
 use portcullis_wire as wire;
@@ -119,17 +119,13 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
     let hash = Sha256::new().chain_update(issuer).chain_update([0]).chain_update(&*event.id);
     let mapping = receiver.mapping.clone();
     let mut identifiers = subject::identifiers(event);
-    // Before that version no other issuer can be listed, so its events would be lost.
-    if let Some(issuers) = receiver.subject_issuers.as_ref()
-        && call.supports(since::SUBJECT_ISSUERS)
-    {
+    if let Some(issuers) = &receiver.subject_issuers {
         identifiers = subject::of_issuers(identifiers, issuers)?;
     }
-    let with_aliases = call.supports(since::SCIM_ALIASES);
     let is_early = call.reads_locally;
     let (subjects, pending) = read(&call, &tenant, move |rows, tenant| {
         let subjects = mapping.subjects(&identifiers, rows, tenant)?;
-        let pending = pending(rows, tenant, &subjects, &hash, reaction, with_aliases, is_early)?;
+        let pending = pending(rows, tenant, &subjects, &hash, reaction, is_early)?;
         Ok((subjects, pending))
     })
     .await?;
@@ -148,7 +144,7 @@ async fn apply(call: CallContext, tenant: TenantId, receiver: &Receiver, event: 
             let version = *modified;
             let seen = Received { issued: event.issued, event: hash };
             let signal = ReceiveSignal { transmitter, version, received: seen, subject, reaction };
-            let step = if reaction.risk.is_some() && call.supports(since::DATED_SIGNALS) {
+            let step = if reaction.risk.is_some() {
                 ReceiveDatedSignal { signal, happened }.proposal()
             } else {
                 signal.proposal()
@@ -194,7 +190,6 @@ fn pending(
     Subjects { names, is_ambiguous }: &Subjects,
     event_hasher: &Sha256,
     reaction: Reaction,
-    with_aliases: bool,
     is_early: bool,
 ) -> Result<Vec<Pending>, Error> {
     let event: [u8; 32] = event_hasher.clone().finalize().into();
@@ -207,10 +202,8 @@ fn pending(
     let risk = reaction.risk.filter(|score| !is_ambiguous || u32::from(*score) > rules::LOW_SCORE);
     let reaction = Reaction { risk, ..reaction };
     let mut all = names.clone();
-    if with_aliases {
-        for name in names {
-            all.extend(names_beside(rows, tenant, name)?);
-        }
+    for name in names {
+        all.extend(names_beside(rows, tenant, name)?);
     }
     for subject in &all {
         // The other names get copies of the lock and the deactivation, which are lifted with them.

@@ -9,9 +9,8 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::command::{CreateWebhook, DeleteWebhook, RedeliverEvents};
 use portcullis_machine::outcome::Redelivered;
-use portcullis_machine::since;
 use portcullis_model::{ClusterId, EventKind, Revision, TenantId, WebhookId, WebhookUrl};
-use portcullis_node::{AdministerError, Listed, WebhookStatus, WriteError};
+use portcullis_node::{AdministerError, Listed, WebhookStatus};
 use portcullis_webhook::Secret;
 use portcullis_webhook::send::SendError;
 use portcullis_wire::{self as wire, v1};
@@ -41,11 +40,6 @@ impl Service {
     ) -> Result<v1::CreateWebhookResponse, Error> {
         let (call, v1::CreateSlackWebhookRequest { tenant, id, url, events, options }) =
             Call::new(self, request).await?.split();
-        let needed = since::SLACK_WEBHOOKS;
-        if call.node.active_version().is_none_or(|version| version < needed) {
-            let problem = format!("Slack webhooks need cluster version {needed}: upgrade every node");
-            return Err(error::write(&WriteError::Failed(problem)));
-        }
         let message = v1::CreateWebhookRequest { tenant, id, url, events, options, ..Default::default() };
         Box::pin(self.add_webhook(&call, &message, Format::Slack)).await
     }

@@ -32,14 +32,11 @@ use crate::peer::sender;
 use crate::serving::PEER_MESSAGE_BYTES_MAX;
 use crate::{meter, peer, tls};
 use by_peer::ByPeer;
-use queue::{Channels, Queue};
+use queue::Queue;
 
 /// Keepalive interval, which detects idle connections that died in a partition.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Keepalive timeout for a connection whose probes queue behind unpaced data: enough for 4 MiB, the window of older
-/// nodes, at 2 Mbit/s.
-const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection made by a [`Dial`] keeps the state of reset streams.
 const REMEMBERED_FOR: Duration = Duration::from_hours(1);
 /// Maximum number of one-way messages queued per peer.
@@ -71,7 +68,6 @@ struct Links {
 enum Purpose {
     Control,
     Stream(Traffic),
-    Patient(Traffic),
     /// The calls of clients.
     Forwarding,
 }
@@ -188,12 +184,8 @@ impl GrpcTransport {
             if let Some((_, queue)) = queues.iter().find(|(known, _)| *known == traffic) {
                 return Ok(Arc::clone(queue));
             }
-            let channels = Channels {
-                stream: self.channel_for(node, address, Purpose::Stream(traffic))?,
-                control: self.channel(node, address)?,
-                patient: self.channel_for(node, address, Purpose::Patient(traffic))?,
-            };
-            let queue = Arc::new(Queue::start(&self.links.runtime, channels, traffic));
+            let channel = self.channel_for(node, address, Purpose::Stream(traffic))?;
+            let queue = Arc::new(Queue::start(&self.links.runtime, channel));
             queues.push((traffic, Arc::clone(&queue)));
             Ok(queue)
         })
@@ -206,14 +198,10 @@ impl GrpcTransport {
                 .initial_stream_window_size(forward::WINDOWS.0)
                 .initial_connection_window_size(forward::WINDOWS.1);
         }
-        let keep_alive_timeout = match purpose {
-            Purpose::Control | Purpose::Stream(_) | Purpose::Forwarding => KEEP_ALIVE_TIMEOUT,
-            Purpose::Patient(_) => PATIENT_KEEP_ALIVE_TIMEOUT,
-        };
         let endpoint = endpoint
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
-            .keep_alive_timeout(keep_alive_timeout)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         let _within = self.links.runtime.enter();
         Ok(match &self.links.way {

@@ -194,7 +194,7 @@ faults! {
     MoveDropsEvents,
     /// A move is cancelled although its source has fenced the tenant.
     MoveCancelledAfterFence,
-    /// A write carries no token groups, and the node does not test its parties.
+    /// Commands are applied by the rules from before admission, so a locked party can act.
     NoAdmission,
     /// A lock or a deactivation in `system` that names an API key does not stop it.
     KeyLockIgnored,

@@ -54,13 +54,12 @@ impl Link {
         self.transport.enqueue(to, &self.peer.peer, Traffic::Log, message).map(move |reply| decoded(to, reply)).boxed()
     }
 
-    /// Sends a pre-vote as an entry would be sent. Falls back to a plain one if the peer rejects it, as releases before 0.3.0 do.
+    /// Sends a pre-vote as an entry would be sent.
     pub(crate) async fn padded_pre_vote(&self, ballot: Ballot, timeout: Duration) -> Result<Response, RPCError<Types>> {
-        let request = Request::PaddedPreVote(ballot.clone(), vec![0; PADDING_BYTES]);
+        let request = Request::PaddedPreVote(ballot, vec![0; PADDING_BYTES]);
         self.leases.points.wait(sent(&request)).await;
         match tokio::time::timeout(timeout, self.enqueue(codec::encode(&request))).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(_)) => self.call(RPCTypes::Vote, Request::PreVote(ballot), timeout).await,
+            Ok(reply) => reply.map_err(|error| self.failed(RPCTypes::Vote, &error)),
             Err(_) => Err(self.timed_out(RPCTypes::Vote, timeout)),
         }
     }

@@ -13,7 +13,6 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::{EntryPayload, RPCTypes};
 use portcullis_fault::Point;
-use portcullis_machine::since;
 use portcullis_storage::codec;
 
 use crate::convert;
@@ -135,7 +134,8 @@ impl Pipeline {
                 return (0, ready(Ok(Ok(last))));
             }
         }
-        self.inferable = last.filter(|_| request.entries.last().is_some_and(all_nodes_infer_commit));
+        let last_command = request.entries.last().filter(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
+        self.inferable = last_command.map(|entry| entry.log_id);
         let is_first = self.in_flight.is_empty();
         let message = codec::encode(&Request::Append(convert::wire_append(request)));
         let bytes = message.len();
@@ -165,12 +165,6 @@ impl Pipeline {
         };
         (bytes, reply.boxed())
     }
-}
-
-/// Whether an entry is a command whose cluster version shows that no node needs an append for its commit.
-fn all_nodes_infer_commit(entry: &Entry) -> bool {
-    let EntryPayload::Normal(proposal) = &entry.payload else { return false };
-    codec::decode_first(&proposal.command).is_ok_and(|version: u32| version >= since::COMMIT_ON_VISIBLE)
 }
 
 /// Finds, once in a term and in one round trip, a recent entry that the follower has.

@@ -15,7 +15,7 @@ pub(crate) use send::send;
 /// How chunks travel.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// One at a time, which is all that release 0.3.0 understands.
+    /// Uncompressed, as the previous release sends them if its first compressed request fails.
     Plain,
     /// Compressed, and as many at a time as fill the link.
     Compressed,

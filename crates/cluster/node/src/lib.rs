@@ -80,7 +80,7 @@ pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{
     CallScope, CopyStatus, Directory, Location, MoveStatus, Position, Residence, ShardError, ShardHealth,
-    ShardIdentity, Unconfirmed, Whereabouts,
+    ShardIdentity, Unconfirmed, Upgrading, Whereabouts,
 };
 pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;

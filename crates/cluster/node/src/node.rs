@@ -79,6 +79,8 @@ pub struct Node {
     pub(crate) must_join: AtomicBool,
     /// How long members that are being moved or replaced have been silent.
     pub(crate) silences: Silences,
+    /// Held while the active version is raised.
+    pub(crate) raising: tokio::sync::Mutex<()>,
     /// Held during an automatic promotion.
     pub(crate) promotion: tokio::sync::Mutex<()>,
     /// Held from the quorum check of a removal until its end, so that two removals do not count on each other's voters.
@@ -266,11 +268,7 @@ impl Node {
     }
 
     async fn member_status(&self, node: NodeStatus) -> MemberStatus {
-        let about = if node.id == self.id() {
-            Ok(About { alarms: self.monitor().alarms(), ..self.about() })
-        } else {
-            self.query_about(&node).await
-        };
+        let about = if node.id == self.id() { Ok(self.about()) } else { self.query_about(&node).await };
         match about {
             Ok(about) => MemberStatus {
                 node,
@@ -327,7 +325,7 @@ impl Node {
             wall_ms: self.process.clock.wall().0,
             disk_free_bytes: self.monitor().disk_free_bytes(),
             disk_reserve_bytes: self.process.config.disk_reserve_bytes,
-            alarms: self.alarms_for_peers(),
+            alarms: self.monitor().alarms(),
             lease: self.lease(),
         }
     }

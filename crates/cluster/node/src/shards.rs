@@ -41,4 +41,4 @@ pub use moves::{MoveStatus, Position};
 pub use recovered::ShardIdentity;
 pub(crate) use recovery::run_recovery;
 pub use remote::{ShardError, Unconfirmed};
-pub use serving::CallScope;
+pub use serving::{CallScope, Upgrading};

@@ -35,6 +35,7 @@ use crate::tasks::replication::{RaisedAlarms, monitor_links, monitor_replication
 use crate::tasks::retention::keep_history_short;
 use crate::tasks::scheduler::run_scheduler;
 use crate::tasks::settle::settle_leases;
+use crate::tasks::upgrade::reach_minimum_version;
 use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::watch::Watchers;
 use crate::write::bulk_removals::BulkRemovals;
@@ -212,6 +213,7 @@ impl Node {
                 fatal_error: SetOnce::new(),
                 must_join: AtomicBool::new(false),
                 silences: Silences::default(),
+                raising: tokio::sync::Mutex::new(()),
                 promotion: tokio::sync::Mutex::new(()),
                 removal: tokio::sync::Mutex::new(()),
                 hosted: arc_swap::ArcSwap::default(),
@@ -251,6 +253,7 @@ impl Node {
         self.spawn_essential("state comparison", keep_comparing(Arc::downgrade(self)).boxed());
         self.spawn_essential("moves", run_moves(Arc::downgrade(self)).boxed());
         if self.is_root() {
+            self.spawn_supervised("minimum version", reach_minimum_version(Arc::downgrade(self)).boxed());
             self.spawn_essential("directory", follow_directory(Arc::downgrade(self)).boxed());
             self.spawn_essential("recovery", run_recovery(Arc::downgrade(self)).boxed());
         } else {

@@ -14,10 +14,10 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_machine::Command;
 use portcullis_machine::command::{TimeUse, Update};
 use portcullis_machine::idp::SIGNAL_RETENTION_MS;
 use portcullis_machine::import::Record;
-use portcullis_machine::{Command, since};
 use portcullis_model::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
 
@@ -133,49 +133,6 @@ impl Node {
             if is_confirmed { self.log_ahead_ms(&now).map(|by_ms| Alarm::TimeAhead { by_ms }) } else { None },
         ];
         alarms.into_iter().flatten()
-    }
-
-    /// Returns the alarms in a form that every node of the cluster can decode.
-    pub(crate) fn alarms_for_peers(&self) -> Vec<Alarm> {
-        let is_active = |since| self.active_version().is_some_and(|version| version >= since);
-        let is_understood = is_active(since::TIME_RESET);
-        let translate = |alarm| match alarm {
-            Alarm::InvariantBroken { .. } if !is_active(since::INVARIANT_ALARM) => None,
-            Alarm::ClusterSplit { .. } if !is_active(since::SPLIT_ALARM) => None,
-            Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
-            Alarm::TimeAhead { .. }
-            | Alarm::JwksStale { .. }
-            | Alarm::JwksUnavailable { .. }
-            | Alarm::ArchiveFailed { .. }
-            | Alarm::BackupFailed { .. }
-            | Alarm::AuthorityEnds { .. }
-            | Alarm::ServingCertificateEnds { .. }
-                if !is_understood =>
-            {
-                None
-            }
-            alarm @ (Alarm::DiskReserve { .. }
-            | Alarm::SystemCopyStale { .. }
-            | Alarm::RootReverted
-            | Alarm::MemoryBudget { .. }
-            | Alarm::ClockDeviates { .. }
-            | Alarm::ClockUnsynchronised
-            | Alarm::ClockError { .. }
-            | Alarm::TenantsSpilled { .. }
-            | Alarm::CertificateEnds { .. }
-            | Alarm::TimeUnconfirmed { .. }
-            | Alarm::TimeAhead { .. }
-            | Alarm::JwksStale { .. }
-            | Alarm::JwksUnavailable { .. }
-            | Alarm::BackupFailed { .. }
-            | Alarm::AuthorityEnds { .. }
-            | Alarm::ServingCertificateEnds { .. }
-            | Alarm::ArchiveFailed { .. }
-            | Alarm::TargetFailing { .. }
-            | Alarm::InvariantBroken { .. }
-            | Alarm::ClusterSplit { .. }) => Some(alarm),
-        };
-        self.monitor().alarms().into_iter().filter_map(translate).collect()
     }
 
     /// Returns the time after waiting briefly for the first comparison since a start or a step.

@@ -142,29 +142,6 @@ pub fn rehearse<S: State>(state: &S, revision: Revision, envelope: &Envelope) ->
     Ok(decided.map(|(_, effects)| effects))
 }
 
-/// Returns a refusal if [admission] or a later rule must stop a command, which `apply` might accept under an older cluster version.
-pub fn admit<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Option<Refusal>> {
-    let old = context(state, revision, envelope, clamped(state, envelope.stamp.into())?);
-    let gated = Context { is_gated: true, is_precheck: true, ..old };
-    let Err(refusal) = answer(&gated, envelope)? else { return Ok(None) };
-    // A retry gets its first result.
-    if let Some(idempotency) = &envelope.idempotency
-        && state.idempotency_record(&record_key(envelope, idempotency))?.is_some_and(|it| !is_expired(&it, old.clock))
-    {
-        return Ok(None);
-    }
-    if old.is_gated {
-        let is_recorded_anyway = answer(&old, envelope)?.is_err_and(|own| own == refusal);
-        return Ok((!is_recorded_anyway).then_some(refusal));
-    }
-    let Err(own) = answer(&Context { groups: &[], ..old }, envelope)? else { return Ok(Some(refusal)) };
-    // The command's own refusal belongs in the audit log. Its cause may be gone by then, so a locked caller must not get that far.
-    match admission::check(&gated, envelope.command.declaration().parties, &[]) {
-        Ok(()) => Ok(None),
-        Err(Stop::Refused(_)) => Ok(Some(own)),
-        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
-    }
-}
 
 /// Raises a clock to the log's time. A new leader's clock may lag, and what has expired must not become valid again.
 pub(crate) fn clamped<S: State>(state: &S, clock: Clock) -> Read<Clock> {
@@ -187,7 +164,6 @@ pub(crate) fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Env
         groups: groups.unwrap_or_default(),
         agent_user,
         is_gated: *version >= since::ADMISSION,
-        is_precheck: false,
         end_state: None,
         memberships: None,
         reason: reason.as_ref(),

@@ -21,7 +21,7 @@ pub(crate) mod webhooks;
 pub mod witnessed;
 
 use portcullis_lease::Configuration;
-use portcullis_model::{Actor, Clock, Deactivation, Grant, GrantId, Lock, Reason, Revision, Route, Tenant, TenantId};
+use portcullis_model::{Actor, Clock, Deactivation, Grant, GrantId, Lock, Reason, Revision, Tenant, TenantId};
 use portcullis_schema::Edition;
 
 use crate::metadata::{Annotatable, Reserved};
@@ -98,101 +98,99 @@ pub use webhooks::rotate_secret::RotateWebhookSecret;
 
 commands! {
     pub enum Command as it in std::convert::identity {
-        Initialise(Initialise) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
-        RaiseVersion(RaiseVersion) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
-        AdmitNode(AdmitNode) -> () = shard(FIRST, AddsNot, Stamps, Writes);
-        RetireNode(RetireNode) -> () = shard(FIRST, AddsNot, Stamps, Writes);
-        CreateTenant(CreateTenant) -> Tenant = cluster(FIRST, AddsOnly, Stamps, Writes);
-        DeleteTenant(DeleteTenant) -> () = shard(FIRST, AddsNot, Stamps, Removes);
-        CreateRole(CreateRole) -> WrittenRole = tenant(FIRST, AddsOnly, Bytes, Stamps, Writes);
-        UpdateRole(UpdateRole) -> WrittenRole = tenant(FIRST, AddsNot, Quota::Role(it, None), Stamps, Removes);
-        DeleteRole(DeleteRole) -> () = tenant(FIRST, AddsNot, Free, Stamps, Removes);
+        Initialise(Initialise) -> () = cluster(AddsNot, Stamps, Writes);
+        RaiseVersion(RaiseVersion) -> () = cluster(AddsNot, Stamps, Writes);
+        AdmitNode(AdmitNode) -> () = shard(AddsNot, Stamps, Writes);
+        RetireNode(RetireNode) -> () = shard(AddsNot, Stamps, Writes);
+        CreateTenant(CreateTenant) -> Tenant = cluster(AddsOnly, Stamps, Writes);
+        DeleteTenant(DeleteTenant) -> () = shard(AddsNot, Stamps, Removes);
+        CreateRole(CreateRole) -> WrittenRole = tenant(AddsOnly, Bytes, Stamps, Writes);
+        UpdateRole(UpdateRole) -> WrittenRole = tenant(AddsNot, Quota::Role(it, None), Stamps, Removes);
+        DeleteRole(DeleteRole) -> () = tenant(AddsNot, Free, Stamps, Removes);
         CreateGrant(Box<CreateGrant>) -> Box<Grant> = {
             let is_timed = it.start.is_some() || it.end != End::Never;
-            tenant(FIRST, AddsOnly, Quota::Grant, if is_timed { Grants } else { Stamps }, Writes)
+            tenant(AddsOnly, Quota::Grant, if is_timed { Grants } else { Stamps }, Writes)
         };
-        RevokeGrants(RevokeGrants) -> Vec<GrantId> = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
-        RevokeByFilter(RevokeByFilter) -> Vec<GrantId> = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
-        StartGrants(StartGrants) = shard(FIRST, AddsNot, Stamps, Ignored);
-        ExpireGrants(ExpireGrants) = shard(FIRST, AddsNot, Stamps, Ignored);
+        RevokeGrants(RevokeGrants) -> Vec<GrantId> = tenant(AddsNot, Free, Stamps, RemovesAll);
+        RevokeByFilter(RevokeByFilter) -> Vec<GrantId> = tenant(AddsNot, Free, Stamps, RemovesAll);
+        StartGrants(StartGrants) = shard(AddsNot, Stamps, Ignored);
+        ExpireGrants(ExpireGrants) = shard(AddsNot, Stamps, Ignored);
         WriteRelationships(WriteRelationships) -> Counts =
-            tenant(it.since(), it.adds(), Quota::Updates(&it.updates), Stamps, Removes);
-        DeleteRelationships(DeleteRelationships) -> Counts = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
-        ConfigureLeases(ConfigureLeases) -> Box<Configuration> = shard(FIRST, AddsNot, Stamps, Writes);
-        SettleLeases(SettleLeases) -> Box<Configuration> = shard(FIRST, AddsNot, Stamps, Writes);
-        CompactHistory(CompactHistory) = shard(HISTORY_COMPACTION, AddsNot, Stamps, Writes);
-        WriteSchema(WriteSchema) -> () = tenant(SCHEMAS, AddsAlso, Quota::Schema(it), Stamps, Writes);
-        ExpireRelationships(ExpireRelationships) = shard(SCHEMAS, AddsNot, Stamps, Ignored);
-        DeleteTuples(DeleteTuples) -> Deleted = tenant(TUPLE_FILTERS, AddsNot, Free, Stamps, RemovesUpTo(it.max));
+            tenant(it.adds(), Quota::Updates(&it.updates), Stamps, Removes);
+        DeleteRelationships(DeleteRelationships) -> Counts = tenant(AddsNot, Free, Stamps, RemovesAll);
+        ConfigureLeases(ConfigureLeases) -> Box<Configuration> = shard(AddsNot, Stamps, Writes);
+        SettleLeases(SettleLeases) -> Box<Configuration> = shard(AddsNot, Stamps, Writes);
+        CompactHistory(CompactHistory) = shard(AddsNot, Stamps, Writes);
+        WriteSchema(WriteSchema) -> () = tenant(AddsAlso, Quota::Schema(it), Stamps, Writes);
+        ExpireRelationships(ExpireRelationships) = shard(AddsNot, Stamps, Ignored);
+        DeleteTuples(DeleteTuples) -> Deleted = tenant(AddsNot, Free, Stamps, RemovesUpTo(it.max));
         /// Holds the position of the wrapper that [encodes metadata](crate::metadata). It has no values.
         Annotated(Reserved) = match *it {};
-        InstallAuthority(InstallAuthority) -> () = cluster(TRUST, AddsNot, Stamps, Writes),
+        InstallAuthority(InstallAuthority) -> () = cluster(AddsNot, Stamps, Writes),
             blank { it.authority.sealed_key.clear(); };
-        DropAuthority(DropAuthority) -> () = cluster(TRUST, AddsNot, Stamps, Writes);
-        CreateJoinToken(CreateJoinToken) -> () = cluster(TRUST, AddsNot, Grants, Writes),
+        DropAuthority(DropAuthority) -> () = cluster(AddsNot, Stamps, Writes);
+        CreateJoinToken(CreateJoinToken) -> () = cluster(AddsNot, Grants, Writes),
             blank { it.proof = [0; 32]; };
-        RevokeJoinToken(RevokeJoinToken) -> () = cluster(TRUST, AddsNot, Stamps, Writes);
-        AdmitByToken(AdmitByToken) -> () = cluster(TRUST, AddsNot, Grants, Writes),
+        RevokeJoinToken(RevokeJoinToken) -> () = cluster(AddsNot, Stamps, Writes);
+        AdmitByToken(AdmitByToken) -> () = cluster(AddsNot, Grants, Writes),
             blank { it.proof = [0; 32]; };
-        ConfigureTenant(ConfigureTenant) -> () = shard(QUOTAS, AddsNot, Stamps, Writes);
-        SetNotBefore(SetNotBefore) -> () = rights(CALLERS, AddsNot, Restricts, Removes);
+        ConfigureTenant(ConfigureTenant) -> () = shard(AddsNot, Stamps, Writes);
+        SetNotBefore(SetNotBefore) -> () = rights(AddsNot, Restricts, Removes);
         Elevate(Elevation) = it.declaration(), blank { it.blank_secrets(); };
         CreateLock(CreateLock) -> Box<Lock> =
-            tenant(ELEVATION, AddsNot, Free, if matches!(it.end, End::After(_)) { Restricts } else { Stamps }, Removes);
-        DeleteLock(DeleteLock) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
-        ExpireLocks(ExpireLocks) = shard(ELEVATION, AddsNot, Stamps, Ignored);
-        CreateWebhook(Box<CreateWebhook>) -> () = tenant(WEBHOOKS, AddsOnly, Free, Stamps, Writes),
+            tenant(AddsNot, Free, if matches!(it.end, End::After(_)) { Restricts } else { Stamps }, Removes);
+        DeleteLock(DeleteLock) -> () = tenant(AddsNot, Free, Stamps, Writes);
+        ExpireLocks(ExpireLocks) = shard(AddsNot, Stamps, Ignored);
+        CreateWebhook(Box<CreateWebhook>) -> () = tenant(AddsOnly, Free, Stamps, Writes),
             blank { it.sealed_secret.clear(); };
-        DeleteWebhook(DeleteWebhook) -> () = tenant(WEBHOOKS, AddsNot, Free, Stamps, Writes);
-        RedeliverEvents(RedeliverEvents) -> Redelivered = tenant(WEBHOOKS, AddsNot, Free, Stamps, Writes);
-        NoteDeliveries(NoteDeliveries) = shard(WEBHOOKS, AddsNot, Stamps, Writes);
-        RotateSigningKey(RotateSigningKey) -> () = shard(SIGNING_KEYS, AddsNot, Stamps, Writes),
+        DeleteWebhook(DeleteWebhook) -> () = tenant(AddsNot, Free, Stamps, Writes);
+        RedeliverEvents(RedeliverEvents) -> Redelivered = tenant(AddsNot, Free, Stamps, Writes);
+        NoteDeliveries(NoteDeliveries) = shard(AddsNot, Stamps, Writes);
+        RotateSigningKey(RotateSigningKey) -> () = shard(AddsNot, Stamps, Writes),
             blank { it.sealed.clear(); };
-        EraseSubject(EraseSubject) -> () = shard(PSEUDONYMS, AddsNot, Stamps, Writes),
+        EraseSubject(EraseSubject) -> () = shard(AddsNot, Stamps, Writes),
             blank { it.rows.clear(); };
-        RaiseAlert(RaiseAlert) -> () = tenant(ALERTS, AddsNot, Free, Stamps, Writes);
-        WitnessHead(WitnessHead) -> () = cluster(WITNESSED_HEADS, AddsNot, Stamps, Writes);
-        SetRisk(SetRisk) -> () = tenant(RISK_SCORES, AddsAlso, Quota::Risk(it), Stamps, Writes);
-        SetLeaderPreference(SetLeaderPreference) -> () = shard(LEADER_PREFERENCE, AddsNot, Stamps, Writes);
-        ResetTime(ResetTime) -> () = shard(TIME_RESET, AddsNot, Resets, Writes);
+        RaiseAlert(RaiseAlert) -> () = tenant(AddsNot, Free, Stamps, Writes);
+        WitnessHead(WitnessHead) -> () = cluster(AddsNot, Stamps, Writes);
+        SetRisk(SetRisk) -> () = tenant(AddsAlso, Quota::Risk(it), Stamps, Writes);
+        SetLeaderPreference(SetLeaderPreference) -> () = shard(AddsNot, Stamps, Writes);
+        ResetTime(ResetTime) -> () = shard(AddsNot, Resets, Writes);
         DeactivateSubject(DeactivateSubject) -> Box<Deactivation> =
-            tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Removes);
-        ReactivateSubject(ReactivateSubject) -> () = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Writes);
+            tenant(AddsNot, Free, Stamps, Removes);
+        ReactivateSubject(ReactivateSubject) -> () = tenant(AddsNot, Free, Stamps, Writes);
         OffboardSubject(OffboardSubject) -> Box<Offboarded> =
-            tenant(DEACTIVATIONS, AddsNot, Free, Stamps, RemovesObject(&it.subject, Some(it.max), Links::Delete));
-        RestoreCluster(Box<RestoreCluster>) = cluster(RESTORE, AddsNot, Stamps, Writes),
+            tenant(AddsNot, Free, Stamps, RemovesObject(&it.subject, Some(it.max), Links::Delete));
+        RestoreCluster(Box<RestoreCluster>) = cluster(AddsNot, Stamps, Writes),
             blank { for authority in &mut it.authorities { authority.sealed_key.clear(); } };
-        BeginImport(BeginImport) -> Imported = shard(TENANT_IMPORT, AddsAlso, Stamps, Writes);
-        ImportRecords(ImportRecords) -> Imported = tenant(it.since(), AddsAlso, Quota::Import(it), Stamps, Ignored),
+        BeginImport(BeginImport) -> Imported = shard(AddsAlso, Stamps, Writes);
+        ImportRecords(ImportRecords) -> Imported = tenant(AddsAlso, Quota::Import(it), Stamps, Ignored),
             blank { it.blank_secrets(); };
-        PruneChanges(PruneChanges) = shard(CHANGE_PRUNING, AddsNot, Stamps, Writes);
-        WriteRoutes(WriteRoutes) -> () = {
-            let since = if it.put.iter().any(Route::has_extended_syntax) { EXTENDED_ROUTES } else { ROUTES };
-            tenant(since, if it.put.is_empty() { AddsNot } else { AddsAlso }, Quota::Routes, Stamps, Writes)
-        };
+        PruneChanges(PruneChanges) = shard(AddsNot, Stamps, Writes);
+        WriteRoutes(WriteRoutes) -> () =
+            tenant(if it.put.is_empty() { AddsNot } else { AddsAlso }, Quota::Routes, Stamps, Writes);
         Idp(Box<idp::IdpCommand>) = it.declaration(), blank { it.blank_secrets(); };
-        SkipEntry(Box<SkipEntry>) = shard(FIRST, AddsNot, Stamps, Writes);
-        SetHistoryRetention(SetHistoryRetention) = shard(STORED_RETENTION, AddsNot, Stamps, Writes);
-        RotateWebhookSecret(RotateWebhookSecret) -> () = tenant(WEBHOOK_ROTATION, AddsNot, Free, Stamps, Writes),
+        SkipEntry(Box<SkipEntry>) = shard(AddsNot, Stamps, Writes);
+        SetHistoryRetention(SetHistoryRetention) = shard(AddsNot, Stamps, Writes);
+        RotateWebhookSecret(RotateWebhookSecret) -> () = tenant(AddsNot, Free, Stamps, Writes),
             blank { it.previous_sealed_secret.clear(); it.sealed_secret.clear(); };
         Shard(Box<crate::shard::ShardCommand>) = it.declaration(), blank { it.blank_secrets(); };
         ReplaceSubjects(ReplaceSubjects) -> Counts =
-            tenant(OBJECT_WRITES, it.adds(), Quota::Replacement(it), Stamps, RemovesAll);
+            tenant(it.adds(), Quota::Replacement(it), Stamps, RemovesAll);
         DeleteObject(DeleteObject) -> DeletedObject =
-            tenant(OBJECT_WRITES, AddsNot, Free, Stamps, RemovesObject(&it.object, None, Links::Delete));
-        CreateStore(CreateStore) -> () = cluster(OPENFGA, AddsOnly, Stamps, Writes);
-        WriteModel(WriteModel) -> () = tenant(OPENFGA, AddsAlso, Quota::Schema(&it.schema), Stamps, Writes);
+            tenant(AddsNot, Free, Stamps, RemovesObject(&it.object, None, Links::Delete));
+        CreateStore(CreateStore) -> () = cluster(AddsOnly, Stamps, Writes);
+        WriteModel(WriteModel) -> () = tenant(AddsAlso, Quota::Schema(&it.schema), Stamps, Writes);
         WriteTuples(WriteTuples) -> Counts =
-            tenant(OPENFGA, it.write.adds(), Quota::Updates(&it.write.updates), Stamps, Removes);
-        WriteAssertions(WriteAssertions) -> () = tenant(OPENFGA, AddsOnly, Bytes, Stamps, Writes);
+            tenant(it.write.adds(), Quota::Updates(&it.write.updates), Stamps, Removes);
+        WriteAssertions(WriteAssertions) -> () = tenant(AddsOnly, Bytes, Stamps, Writes);
         ApplyConfiguration(Box<configuration::ApplyConfiguration>) -> () =
-            tenant(CONFIGURATION, AddsAlso, Quota::Configuration(it), Stamps, Removes);
+            tenant(AddsAlso, Quota::Configuration(it), Stamps, Removes);
         #[strum(serialize = "OffboardSubject")]
         OffboardKeepingLinks(OffboardKeepingLinks) -> Box<Offboarded> = {
             let OffboardSubject { subject, max } = &it.offboarding;
-            tenant(KEPT_LINKS, AddsNot, Free, Stamps, RemovesObject(subject, Some(*max), Links::Keep))
+            tenant(AddsNot, Free, Stamps, RemovesObject(subject, Some(*max), Links::Keep))
         };
-        PruneAudit(PruneAudit) -> () = shard(AUDIT_PRUNING, AddsNot, Stamps, Writes);
+        PruneAudit(PruneAudit) -> () = shard(AddsNot, Stamps, Writes);
     }
 }
 
@@ -224,8 +222,6 @@ pub(crate) struct Context<'a, S> {
     pub(crate) agent_user: Option<&'a crate::Party>,
     /// Whether the rules of [admission](crate::invariant::admission) apply.
     pub(crate) is_gated: bool,
-    /// Whether the command is tested before it is proposed, when the refusals of later versions apply already.
-    pub(crate) is_precheck: bool,
     /// The roles and the schema that the command leaves, if it changes them together with what depends on them.
     pub(crate) end_state: Option<&'a configuration::EndState>,
     /// What the command's membership searches have read from `state`.
@@ -246,7 +242,6 @@ impl<'a, S> Context<'a, S> {
             groups: &[],
             agent_user: None,
             is_gated: true,
-            is_precheck: true,
             end_state: None,
             memberships: None,
             reason: None,

@@ -6,7 +6,18 @@ use serde::{Deserialize, Serialize};
 use crate::{Command, Precondition};
 
 /// The newest cluster version that this build supports.
-pub const VERSION_SUPPORTED: u32 = 13;
+pub const VERSION_SUPPORTED: u32 = 14;
+
+/// The oldest cluster version at which this build serves, which is that of the previous release. It applies entries of any version.
+pub const VERSION_MIN: u32 = 13;
+
+/// Returns the version of a command that is stamped while `active` is the active version.
+///
+/// Below the minimum, that is the minimum: a binary that is too old stops at the entry, and so cannot serve the state after the raise.
+/// The first entries of a Raft group have version 1, because they precede its audit log.
+pub fn version_to_stamp(active: u32) -> u32 {
+    if active == 1 { active } else { active.max(VERSION_MIN) }
+}
 
 /// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
 /// and new builds agree.

@@ -300,7 +300,6 @@ mod tests {
         let key = |name: &str| format!("{}({name})", "k".repeat(limit::IDEMPOTENCY_KEY_BYTES_MAX - 9));
         let [before, after] = ["user:al", "xxxxxxx"].map(|name| key(name).parse::<IdempotencyKey>().unwrap());
         assert_eq!(at(9, "user:al").of(&before), Some(after));
-        assert!(!at(9, "user:al").is_portable(&before));
     }
 
     #[test]

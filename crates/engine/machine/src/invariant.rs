@@ -6,7 +6,6 @@
 pub(crate) mod administrators;
 pub(crate) mod admission;
 pub(crate) mod custom_roles;
-pub(crate) mod escaped_ids;
 pub(crate) mod guards;
 pub(crate) mod lock_paths;
 pub(crate) mod observed;

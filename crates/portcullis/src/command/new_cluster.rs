@@ -16,7 +16,6 @@ use anyhow::{Context, bail};
 use portcullis_bootstrap::serving_state::ServingState;
 use portcullis_cli::values::now;
 use portcullis_cli::{hardening, output};
-use portcullis_machine::since;
 use portcullis_model::{Authority, ClusterId, NodeId, Reason, Revision, limit};
 use portcullis_node::{Contents, Rebuild, ShardPlace};
 use portcullis_pki::{ClusterKey, NodeName, PendingKey, authority};
@@ -210,7 +209,7 @@ fn reseal(previous: &Contents, key: Option<&ClusterKey>, id: ClusterId) -> anyho
 /// before the retention was stored.
 fn unknown_retention_s(reader: &Reader, last: Revision) -> anyhow::Result<Option<u64>> {
     const DAY_S: u64 = 24 * 60 * 60;
-    if reader.active_version()? >= since::STORED_RETENTION {
+    if reader.stores_retention()? {
         return Ok(None);
     }
     let first = reader.changes(reader.history_floor()?, last, ReadLimits { records: 1, bytes: 0 })?;

@@ -8,7 +8,6 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use portcullis_cli::{Output, connect, output};
 use portcullis_client::{Client, v1};
-use portcullis_machine::since;
 use portcullis_pki::Migration;
 
 /// `portcullis cluster prepare-tls`.
@@ -27,12 +26,6 @@ pub(crate) async fn run(client: &Client, output: Output, flags: &PrepareTls) -> 
     let authorities = client.list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities;
     ensure!(authorities.is_empty(), "the cluster already uses TLS: to replace its CA, run `cluster authority rotate`");
     let status = client.status(v1::StatusRequest {}).await?;
-    ensure!(
-        status.active_version >= since::SIGNING_KEYS,
-        "the cluster version is {}, and a migration needs {}: upgrade all nodes first",
-        status.active_version,
-        since::SIGNING_KEYS
-    );
     let cluster = status.cluster_id.parse().context("the cluster's answer")?;
     let migration = Migration::new(cluster, own.as_deref(), SystemTime::now())?;
     write_new(&flags.file, &migration.reveal()).with_context(|| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 use portcullis_machine::shard::Phase;
-use portcullis_node::{CallScope, Node, ViewError, Withheld};
+use portcullis_node::{CallScope, Node, Upgrading, ViewError, Withheld};
 use portcullis_node::{ROOT_GROUP, ShardError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -30,6 +30,8 @@ pub(crate) enum Unready {
     Unreached,
     #[error(transparent)]
     Shard(ShardError),
+    #[error("the node is upgrading: {0}")]
+    Upgrading(Upgrading),
     #[error("this node does not host that shard: see `shard list`")]
     NotHosted,
     #[error("the node answers from disk while it loads (relationships left: {0})")]
@@ -87,6 +89,7 @@ fn check_process(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Un
 async fn check_replica(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
     check_process(node, stopping)?;
     node.shards().may_serve(CallScope::Group).map_err(Unready::Shard)?;
+    node.shards().require_upgraded().map_err(Unready::Upgrading)?;
     // The proof waits for every pending write, which a dead lease holder stalls. Checks wait only for writes that affect them.
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
     match node.reach_fresh(Instant::now() + timeout).await {

@@ -169,8 +169,8 @@ settings! {
     /// Age in seconds after which archived change records are pruned; by default they are kept. Needs `archive-changes`. The
     /// leader's value applies, so use the same on all nodes.
     change_retention_s(value_name = "SECONDS"): u64 => Option<u64> = Ok;
-    /// Highest cluster version that this node activates as leader, which keeps a rollback to the previous build
-    /// possible. Use the same value on all nodes.
+    /// Highest cluster version that this node activates as leader, which keeps a rollback to the previous release
+    /// possible. It is at least that release's version. Use the same value on all nodes.
     active_version_max(value_name = "VERSION"): u32 => Option<u32> = Ok;
     /// Number of log entries between snapshots, which is also the number retained before the latest snapshot. Each is at
     /// most 256 MiB.

@@ -9,7 +9,7 @@ use portcullis_machine::shard::recovery::{
     Assignment, Decision, Evidence, Loss, Plan, Reconcile, Recoveries, Report, Round, directory,
 };
 use portcullis_machine::shard::{CopySystem, Phase, Put, Records, ShardCommand};
-use portcullis_machine::{Change, Command, Effect, State, VERSION_SUPPORTED};
+use portcullis_machine::{Change, Command, Effect, State};
 use portcullis_model::{GrantFilter, GroupId, Revision, TenantId, TupleFilter};
 
 use super::Mutant;
@@ -191,7 +191,7 @@ impl Cluster {
     }
 
     fn recover(&mut self) -> bool {
-        let Some(round) = Round::begin(self.root(), VERSION_SUPPORTED).unwrap() else { return false };
+        let Some(round) = Round::begin(self.root()).unwrap() else { return false };
         let mut evidence = Evidence::default();
         for shard in round.shards_to_ask().map(|shard| shard.id).chain([ROOT]) {
             evidence.reports.extend(self.groups.get(&shard).map(|group| (shard, group.report())));

@@ -52,8 +52,6 @@ const PROBES_PER_STEP: f64 = 0.015;
 pub struct Mutant {
     /// The enabled mutant.
     pub faults: Faults,
-    /// The cluster version at which the nodes stay, although the checks expect the rules of the newest.
-    pub version_max: Option<u32>,
 }
 
 /// The result of a history.
@@ -97,7 +95,7 @@ pub fn run(seed: u64, prints: bool, mutant: Mutant) -> Result<Report> {
     Ok(Report { findings, coverage })
 }
 
-fn run_once(seed: u64, mode: Mode, Mutant { faults, version_max }: Mutant) -> Result<Session> {
+fn run_once(seed: u64, mode: Mode, Mutant { faults }: Mutant) -> Result<Session> {
     let is_cluster = seed.is_multiple_of(KINDS) || seed % (2 * KINDS) == KINDS + WITH_SHARDS;
     let single = Shape { voters: 1, clock_error_ms: EXACT_CLOCK_ERROR_MS, ..Shape::plain() };
     // Most clusters are small, because each node costs as much as a whole run on a single one.
@@ -108,10 +106,8 @@ fn run_once(seed: u64, mode: Mode, Mutant { faults, version_max }: Mutant) -> Re
         Shape { clients: 1, ..if seed.is_multiple_of(4 * KINDS) { Shape::draw(seed) } else { Shape::plain() } }
     };
     let stall_ms_max = if is_cluster || seed % KINDS == WITH_STALLS { STALL_MS_MAX } else { 0 };
-    let mut run = Run::new(
-        seed,
-        Shape { serves_api: true, faults, version_max, stall_ms_max, ..if is_cluster { cluster } else { single } },
-    )?;
+    let mut run =
+        Run::new(seed, Shape { serves_api: true, faults, stall_ms_max, ..if is_cluster { cluster } else { single } })?;
     if !is_cluster {
         run.world.hosts[&1].clocks.run_at(0);
     }

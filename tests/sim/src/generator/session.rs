@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use portcullis_machine::since;
 use portcullis_model::GroupId;
 use portcullis_node::ROOT_GROUP;
 use portcullis_storage::state::ArchivedChange;
@@ -213,12 +212,7 @@ impl Session {
     }
 
     /// Sends a call in the next step.
-    pub(super) fn send(&mut self, node: u64, mut call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
-        if self.world.shape.version_max.is_some_and(|version| version < since::DECLARED_CONTAINERS) {
-            // The nodes would refuse most schemas.
-            let request = call.request.to_string().replace("portcullis_parent", "container");
-            call.request = serde_json::from_str(&request).expect("INVARIANT: only a name has changed");
-        }
+    pub(super) fn send(&mut self, node: u64, call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
         self.sent += 1;
         let (id, first) = (self.sent, self.revisions());
         self.note(format_args!("call {id} at node {node}, {call}"));

@@ -1,7 +1,7 @@
 //! Checks that generated histories find the faults that the product once had.
 //!
-//! Most of them are what an older cluster version still does, so the nodes are held at that version while the checks expect the
-//! rules of the newest. The seeds are those of any other run.
+//! Most of them are what an older cluster version did, so the nodes apply its rules while the checks expect those of the
+//! newest. The seeds are those of any other run.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -22,7 +22,7 @@ type Expected = (&'static str, &'static str);
 /// The flags of each mutant, with what it must break.
 const MUTANTS: [(&[&str], &[Expected]); 2] = [
     (
-        &["--cluster-version", "10", "--fault", "NoAdmission"],
+        &["--fault", "NoAdmission"],
         &[
             ("nobody lifts or leaves their own restriction", "DeleteLock"),
             ("a locked party cannot act", "ReviewAccessRequest"),

@@ -6,7 +6,6 @@ use anyhow::{Context, Result, ensure};
 use portcullis_consensus::{LeaseStatus, Timing};
 use portcullis_fault::Point;
 use portcullis_lease::Fault as Mutant;
-use portcullis_machine::since;
 use portcullis_sim::fault::Fault;
 use portcullis_sim::history::Operation;
 use portcullis_sim::host::Order;
@@ -27,16 +26,9 @@ const SETTLING: Duration = Duration::from_secs(6);
 
 #[test]
 fn a_lone_write_takes_one_append() -> Result<()> {
-    let (appends, heartbeats_max) = appends_for_lone_writes(None)?;
+    let (appends, heartbeats_max) = appends_for_lone_writes()?;
     assert!(heartbeats_max < WRITES / 2);
     assert!(appends.iter().all(|count| *count <= WRITES + heartbeats_max), "{appends:?}");
-    Ok(())
-}
-
-#[test]
-fn a_cluster_that_may_have_older_nodes_sends_each_commit() -> Result<()> {
-    let (appends, _) = appends_for_lone_writes(Some(since::COMMIT_ON_VISIBLE - 1))?;
-    assert!(appends.iter().all(|count| *count >= 2 * WRITES), "{appends:?}");
     Ok(())
 }
 
@@ -88,8 +80,8 @@ fn a_declaration_commits_no_entry_of_a_deposed_leader() -> Result<()> {
 }
 
 /// Returns the appends that a follower and a learner receive, and how many of them can be heartbeats.
-fn appends_for_lone_writes(version_max: Option<u32>) -> Result<([u64; 2], u64)> {
-    let mut run = start(Shape { version_max, ..Shape::plain() })?;
+fn appends_for_lone_writes() -> Result<([u64; 2], u64)> {
+    let mut run = start(Shape::plain())?;
     let received = |run: &Run| {
         [FOLLOWER, LEARNER]
             .map(|node| run.world.hosts[&node].trap.counts().count(Point::TransportAppendReceived).passed)

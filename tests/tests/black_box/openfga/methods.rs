@@ -84,19 +84,12 @@ async fn every_node_ignores_the_tuples_that_the_chosen_model_disallows() -> anyh
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_at_version_9_says_why_it_has_no_stores() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(1, &["--active-version-max", "9"]).await?;
+async fn a_tenant_is_no_store_even_if_its_id_could_be_one() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
     let api = Api::of(&cluster, 1);
-    let mut hurried = api.clone();
-    hurried.args.extend(["-H", "connect-timeout-ms: 2000"].map(str::to_owned));
-    let refused = hurried.send("POST", "", &json!({"name": "early"})).await?;
-    assert!(refused.status >= 400 && refused.body.contains("version 10"), "{refused:?}");
-    assert!(api.stores().await?.is_empty());
-
-    // A tenant is no store, even if its ID could be one's.
     let store = Store { api, id: "01J00000000000000000000000".to_owned(), model: String::new() };
     run(&cluster, &format!("tenant|create|{}", store.id)).await.done();
-    assert_ne!(store.at(&hurried).write_model(OLDER).await?.status, 201);
+    assert_ne!(store.write_model(OLDER).await?.status, 201);
     store.get("").await?.assert_refused(404, "store_id_not_found");
     assert_eq!(store.send("DELETE", "", &Value::Null).await?.status, 204);
     assert_fails(&cluster, &format!("tenant|create|{}", store.id), "exists").await;

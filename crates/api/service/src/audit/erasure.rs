@@ -5,7 +5,7 @@ use portcullis_machine::Operation;
 use portcullis_machine::command::ReactivateSubject;
 use portcullis_machine::erasure::Erasure;
 use portcullis_model::{Object, TenantId};
-use portcullis_node::{Erasing, ErasureError, ErasureStep, WriteError, WriteRequest};
+use portcullis_node::{Erasing, ErasureError, ErasureStep, WriteRequest};
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
@@ -87,7 +87,6 @@ pub(crate) async fn erase(
     let step = step.map(|step| if pass == Pass::Rename { step.unfinished() } else { step });
     let ErasureStep { reactivations, commands, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => reason::SUBJECT_IN_USE.error(problem.to_string()),
-        ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;
     if pass == Pass::Search

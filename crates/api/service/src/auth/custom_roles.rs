@@ -1,6 +1,6 @@
 //! Authorizes changes of roles. For custom roles, `define_roles` stands in for `define` and `escalate`.
 
-use portcullis_machine::{Fact, Observed, is_custom_role, since};
+use portcullis_machine::{Fact, Observed, is_custom_role};
 use portcullis_model::{RoleId, TenantId};
 use portcullis_node::Right;
 use portcullis_wire as wire;
@@ -50,11 +50,8 @@ impl RoleChange {
         if self.sets_elevated_only {
             return Err(self.denied(call, "cannot make a role elevated-only"));
         }
-        // The version and the fact are read from the present state, which must not be stale.
+        // The fact is read from the present state, which must not be stale.
         call.source(tenant, None).await?;
-        if !call.has_custom_roles() {
-            return Err(self.denied(call, &format!("needs cluster version {}", since::CUSTOM_ROLES)));
-        }
         let ids = self.ids.iter().map(|id| wire::field("id", id)).collect::<Result<Vec<RoleId>, _>>()?;
         let fact = |ids: &[RoleId]| Fact::CustomRoles(ids.iter().cloned().collect());
         let holds = |ids: &[RoleId]| call.node.reads().is_true(&Observed { tenant: tenant.clone(), fact: fact(ids) });
@@ -79,12 +76,5 @@ impl RoleChange {
     fn denied(&self, call: &CallContext, limit: &str) -> Error {
         let rights: Vec<&str> = self.rights.iter().map(|right| right.as_str()).collect();
         call.denied(format!("`define_roles` {limit}: have a caller with `{}` make this change", rights.join("` and `")))
-    }
-}
-
-impl CallContext {
-    /// Returns whether every node knows the right `define_roles`.
-    pub(crate) fn has_custom_roles(&self) -> bool {
-        self.node.active_version().is_some_and(|version| version >= since::CUSTOM_ROLES)
     }
 }

@@ -1,7 +1,7 @@
 //! Admits the guards of a write, and records them as decisions. The leader's evaluation alone decides the write.
 
 use futures::future::join_all;
-use portcullis_machine::{Guards, since};
+use portcullis_machine::Guards;
 use portcullis_model::TenantId;
 use portcullis_node::{CheckQuery, Freshness, Right, WriteError, WriteRequest, Written};
 
@@ -21,17 +21,7 @@ impl CallContext {
             let message = format!("`{who}` lacks the `check` permission in tenant `{tenant}`, which guards require");
             return Err(self.denied(message));
         }
-        // An older leader could not decode the request.
-        match self.node.active_version() {
-            Some(version) if version < since::GUARDS => {
-                let problem = format!(
-                    "a guard needs cluster version {}, and the active version is {version}: upgrade every node",
-                    since::GUARDS
-                );
-                Err(error::invalid("options.preconditions", &problem))
-            }
-            Some(_) | None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Like [`Self::write_on_premises`]. Meanwhile, this node checks the guards on its own state for the decision log and for detection.

@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use portcullis_machine::{Fact, Observed, Outcome, Precondition, Refusal, Target, since};
+use portcullis_machine::{Fact, Observed, Outcome, Precondition, Refusal};
 use portcullis_model::{Revision, RoleId, Subject, TenantId};
 use portcullis_node::{Admission, Freshness, Right, RightsError, WriteError, WriteRequest, Written};
 use tokio::time::Instant;
@@ -145,8 +145,7 @@ impl CallContext {
         freshness: Freshness,
         mut write_request: WriteRequest,
     ) -> Result<Outcome, Error> {
-        let admitted = self.node.writes().admit(&mut write_request, &self.admission, self.deadline).await;
-        admitted.map_err(|problem| self.record_failure(error::write(&problem)))?;
+        write_request.add_parties(&self.admission).map_err(|problem| self.record_failure(error::write(&problem)))?;
         self.clone()
             .preconditions(&write_request.tenant)
             .await
@@ -182,7 +181,7 @@ impl CallContext {
             write_request.preconditions.extend(preconditions);
             self.wait_for_named_tenants(&write_request).await?;
             let writes = self.node.writes();
-            let written = match writes.admit(&mut write_request, &self.admission, self.deadline).await {
+            let written = match write_request.add_parties(&self.admission) {
                 Ok(()) => writes.write_until(write_request, self.in_force, self.deadline).await,
                 Err(refused) => Err(refused),
             };
@@ -251,7 +250,7 @@ impl CallContext {
                     if !self.is_true(&observed).await? {
                         return Err(WriteError::RightsChanging);
                     }
-                    preconditions.extend(self.unchanged(observed));
+                    preconditions.push(Precondition::Observed(Box::new(observed)));
                 }
             }
         }
@@ -281,14 +280,10 @@ impl CallContext {
         if !problem.is_denial() {
             return Err(problem.into());
         }
-        if self.supports(since::OBSERVED_FACTS) {
-            self.node.reach_fresh(self.deadline).await?;
-        } else {
-            self.node.prove_fresh(self.deadline).await?;
-        }
+        self.node.reach_fresh(self.deadline).await?;
         let observed = Observed { tenant, fact: Fact::NoAdministrator(target.clone()) };
         if self.is_true(&observed).await? {
-            return Ok(self.unchanged(observed));
+            return Ok(Some(Precondition::Observed(Box::new(observed))));
         }
         Err(WriteError::RightLost(format!("restricting `{target}` would suspend an administrator, and {problem}")))
     }
@@ -300,15 +295,5 @@ impl CallContext {
         }
         self.node.reads().tenant_rows(&observed.tenant, self.deadline).await?;
         Ok(self.node.reads().is_true(observed)?)
-    }
-
-    /// Returns the precondition for a fact. An older cluster can test only that a grant is missing. It detects a revocation by the
-    /// precondition of the admission, after which the fact is tested again.
-    fn unchanged(&self, observed: Observed) -> Option<Precondition> {
-        if self.node.active_version().is_some_and(|version| version >= since::OBSERVED_FACTS) {
-            return Some(Precondition::Observed(Box::new(observed)));
-        }
-        let Fact::Grant(id, None) = observed.fact else { return None };
-        Some(Precondition::Missing(Target::Grant(id)))
     }
 }

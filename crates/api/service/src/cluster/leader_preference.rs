@@ -1,9 +1,7 @@
 //! `GetLeaderPreference` and `SetLeaderPreference` of `portcullis.v1.Cluster`.
 
 use portcullis_machine::command::SetLeaderPreference;
-use portcullis_machine::since;
 use portcullis_model::{Region, TenantId};
-use portcullis_node::AdministerError;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
@@ -21,14 +19,6 @@ pub(crate) async fn set(call: Call<v1::SetLeaderPreferenceRequest>) -> Result<v1
     let mut seen = std::collections::BTreeSet::new();
     if let Some(repeated) = regions.iter().find(|region| !seen.insert(*region)) {
         return Err(error::invalid("regions", &format!("`{repeated}` is listed twice: list each region once")));
-    }
-    // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
-    if let Some(active) = call.node.active_version().filter(|active| *active < since::LEADER_PREFERENCE) {
-        let needed = since::LEADER_PREFERENCE;
-        let why = format!(
-            "a leader preference needs cluster version {needed}, and the active version is {active}: upgrade every node"
-        );
-        return Err(error::administer(&AdministerError::Refused(why)));
     }
     let command = SetLeaderPreference { regions };
     let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;

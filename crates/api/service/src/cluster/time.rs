@@ -3,9 +3,8 @@
 use std::time::SystemTime;
 
 use portcullis_machine::command::ResetTime;
-use portcullis_machine::since;
 use portcullis_model::TenantId;
-use portcullis_node::{AdministerError, Node, TimeFinding, WriteError};
+use portcullis_node::{Node, TimeFinding, WriteError};
 use portcullis_wire::{self as wire, v1, wire_timestamp};
 
 use crate::call::{Call, check_dry_run, position};
@@ -32,13 +31,6 @@ pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetT
     };
     if report.last_correct.is_none() || call.message.dry_run {
         return Ok(response);
-    }
-    // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
-    if let Some(active) = call.node.active_version().filter(|active| *active < since::TIME_RESET) {
-        let needed = since::TIME_RESET;
-        let why =
-            format!("a reset needs cluster version {needed}, and the active version is {active}: upgrade every node");
-        return Err(error::administer(&AdministerError::Refused(why)));
     }
     let written = call.write(TenantId::system(), call.message.options.as_ref(), ResetTime).await?;
     response.position = Some(position(&call.node, &written));

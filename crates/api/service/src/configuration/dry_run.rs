@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_eval::compare::{Access, Change};
-use portcullis_machine::since;
 use portcullis_model::{Actor, TenantId, Verified, limit};
-use portcullis_node::{ComparedPage, WriteError};
+use portcullis_node::ComparedPage;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
@@ -37,10 +36,6 @@ impl Service {
         let time_limit = wire::optional_ms("time_limit", message.time_limit.as_ref())?.unwrap_or(TIME_LIMIT_MS);
         if time_limit > TIME_LIMIT_MS_MAX {
             return Err(error::invalid("time_limit", "give at most 4 minutes"));
-        }
-        if !call.supports(since::CONFIGURATION) {
-            let problem = format!("it needs cluster version {}: upgrade every node", since::CONFIGURATION);
-            return Err(error::write(&WriteError::Failed(problem)));
         }
         let mut write = call.write_request(tenant, None, Box::new(configuration_command(&change)?)).await?.untyped();
         // A dry run is often made by another caller than the one who will apply the change.

@@ -108,7 +108,9 @@ impl Import {
             actor: call.admission.actor.clone(),
             reason: self.reason,
             idempotency_key: Some(key.unwrap_or_else(|| call.node.process().new_key())),
-            preconditions: Vec::from_iter(self.first.get().and_then(|first| call.node.reads().same_tenant(*first))),
+            preconditions: Vec::from_iter(
+                self.first.get().copied().map(portcullis_machine::Precondition::TenantCreatedBy),
+            ),
             ack: self.ack,
             metadata,
             proposal: WriteRelationships { updates }.proposal(),
@@ -236,9 +238,7 @@ async fn validate(
     call.require_tenant(&source, &tenant).await?;
     let schema = call.node.published_schema(&tenant);
     let mut models = call.node.published_schemas(&tenant);
-    let is_active =
-        call.node.active_version().is_some_and(|version| version >= portcullis_machine::since::OLDER_MODELS);
-    models.retain(|schema| takes_older_models && is_active && schema.is_model());
+    models.retain(|schema| takes_older_models && schema.is_model());
     let check = move |tuple: &Tuple| {
         let is_allowed = || models.iter().any(|model| check_storable(Some(model), tuple).is_ok());
         check_storable(schema.as_ref(), tuple).or_else(|refusal| if is_allowed() { Ok(()) } else { Err(refusal) })

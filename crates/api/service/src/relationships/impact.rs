@@ -1,8 +1,7 @@
 //! Classifies updates, for callers that must order a change across several writes.
 
 use portcullis_machine::command::Update;
-use portcullis_machine::{Impact, Refusal, since};
-use portcullis_model::limit;
+use portcullis_machine::{Impact, Refusal};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::Call;
@@ -35,7 +34,6 @@ impl Service {
             Impact::Takes => v1::Impact::Takes,
             Impact::Both => v1::Impact::Both,
         });
-        let updates_max = if call.supports(since::LARGE_WRITES) { 0 } else { limit::UPDATES_MAX as u64 };
-        Ok(v1::ClassifyUpdatesResponse { impacts: impacts.map(i32::from).collect(), position, updates_max })
+        Ok(v1::ClassifyUpdatesResponse { impacts: impacts.map(i32::from).collect(), position, updates_max: 0 })
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use portcullis_machine::command::{CreateLock, DeleteLock, End, ReactivateSubject};
 use portcullis_machine::idp::{DeactivateAlias, Kind, Owner};
-use portcullis_machine::{Fact, Operation, Refusal, placeholder, since};
+use portcullis_machine::{Fact, Operation, Refusal, placeholder};
 use portcullis_model::{Lock, LockId, LockTarget, Object, Reason, Subject, TenantId, limit};
 use portcullis_node::{Freshness, LatestReader, WriteError};
 use tokio::time::Instant;
@@ -244,15 +244,12 @@ async fn read<T: Default + Send + 'static>(
     if uses_scim.await? { identity_providers::read(&renewed(call), tenant, find).await } else { Ok(T::default()) }
 }
 
-/// Reads this node's rows without waiting, if the cluster has aliases.
-async fn read_local<T: Default + Send + 'static>(
+/// Reads this node's rows without waiting.
+async fn read_local<T: Send + 'static>(
     call: &CallContext,
     tenant: &TenantId,
     find: impl FnOnce(&LatestReader, &TenantId) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    if !call.supports(since::SCIM_ALIASES) {
-        return Ok(T::default());
-    }
     let tenant = tenant.clone();
     let source = call.node.reads().source(Freshness::MinimizeLatency, call.deadline).await?;
     source.read_blocking(move |rows| find(rows, &tenant)).await?

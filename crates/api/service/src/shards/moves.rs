@@ -31,7 +31,6 @@ impl Service {
         if message.shard.is_empty() {
             return Err(error::invalid("shard", "a value is required: name a shard from `shard list`"));
         }
-        call.node.require_shards().map_err(|problem| error::write(&problem))?;
         call.require_unlocked(&tenant).await?;
         call.require_backup_location(&tenant, &message.shard).await?;
         let start = StartMove { tenant: tenant.clone(), to: message.shard.chars().take(100).collect() };

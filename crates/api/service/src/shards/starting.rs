@@ -15,9 +15,10 @@ use tokio::time::Instant;
 use super::routing::Home;
 use crate::auth::required_permissions::{RequiresPermissions, SYSTEM};
 use crate::call::with_leader_hint;
-use crate::{Error, Request, Service, error};
+use crate::{Error, Request, Service, error, reason};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const UPGRADE_WAIT: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Returns whether a message may be about a tenant in another shard. Other calls must work without a leader, so they do not wait.
@@ -55,12 +56,28 @@ impl Service {
         let shards = self.node.shards();
         match shards.serve_state() {
             ServeState::Empty => self.wait_for_state(is_read, deadline).await?,
-            ServeState::Forming | ServeState::AwaitsRunningShards(_) | ServeState::AwaitsLostShards(_) => {}
+            ServeState::Forming
+            | ServeState::Upgrading
+            | ServeState::AwaitsRunningShards(_)
+            | ServeState::AwaitsLostShards(_) => {}
             // Neither can answer from an outdated copy: the first has none, and the second answers nothing.
             ServeState::Ready | ServeState::Superseded => return Ok(()),
         }
         if !self.is_sharded() {
+            self.wait_for_upgrade(deadline).await?;
             shards.learn_of_shards(deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails while the active version is below the minimum. A leader raises it at once, so a call that races `cluster init` waits.
+    pub(crate) async fn wait_for_upgrade(&self, deadline: Instant) -> Result<(), Error> {
+        let deadline = deadline.min(Instant::now() + UPGRADE_WAIT);
+        while let Err(upgrading) = self.node.shards().require_upgraded() {
+            if self.node.leader().is_none() || Instant::now() + RETRY_PAUSE >= deadline {
+                return Err(reason::NOT_FRESH.error(format!("this node is upgrading: {upgrading}")));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         Ok(())
     }

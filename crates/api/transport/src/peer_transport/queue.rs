@@ -3,15 +3,12 @@
 //! Messages are cut into chunks, and the receiver acknowledges them as they arrive. The acknowledgements size the [`Window`], which
 //! keeps router queues short for heartbeats and lease messages on the same link. They also keep the connection's HTTP/2 keepalive
 //! from firing, so that keepalive is the only timeout, and it measures lack of progress rather than duration.
-//!
-//! Nodes before cluster version 9 lack the RPC. They get unary calls instead, one at a time where order matters.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use portcullis_consensus::{InFlight, TargetDelay, Traffic, Window};
+use portcullis_consensus::{InFlight, TargetDelay, Window};
 use portcullis_wire::peer::exchange_response::Kind;
 use portcullis_wire::peer::{Answer, CallRequest, ExchangeRequest, ExchangeResponse};
 use tokio::runtime::Handle;
@@ -29,20 +26,8 @@ const CHUNK_BYTES_MAX: usize = 32 * 1_024;
 const RECEIPT_EVERY_BYTES: usize = 8 * 1_024;
 /// How many calls may wait to be sent.
 const QUEUED_MAX: usize = 16_384;
-/// How long a node that lacks the RPC gets unary calls before it is asked again.
-const UNARY_FOR: Duration = Duration::from_mins(1);
 
 pub(super) type Reply = Result<Vec<u8>, Status>;
-
-/// The connections that a queue may use. None is opened before it is needed.
-#[derive(Clone)]
-pub(super) struct Channels {
-    pub(super) stream: Channel,
-    /// For small unary calls.
-    pub(super) control: Channel,
-    /// For large unary calls, whose keepalive probes wait behind the data.
-    pub(super) patient: Channel,
-}
 
 /// Sends calls to one node in order. Dropping it closes the stream.
 pub(super) struct Queue {
@@ -57,10 +42,10 @@ struct Call {
 }
 
 impl Queue {
-    pub(super) fn start(runtime: &Handle, channels: Channels, traffic: Traffic) -> Self {
+    pub(super) fn start(runtime: &Handle, channel: Channel) -> Self {
         let (calls, queued) = mpsc::channel(QUEUED_MAX);
         let receipts = Arc::default();
-        runtime.spawn(run(channels, traffic, queued, Arc::clone(&receipts)));
+        runtime.spawn(run(channel, queued, Arc::clone(&receipts)));
         Self { calls, receipts }
     }
 
@@ -84,50 +69,20 @@ impl Queue {
     }
 }
 
-async fn run(channels: Channels, traffic: Traffic, mut queued: mpsc::Receiver<Option<Call>>, receipts: Arc<AtomicU64>) {
-    let mut unary_until = None;
+async fn run(channel: Channel, mut queued: mpsc::Receiver<Option<Call>>, receipts: Arc<AtomicU64>) {
     while let Some(call) = queued.recv().await {
-        if unary_until.is_none_or(|until| Instant::now() >= until) {
-            // The window bounds what waits here.
-            let (chunks, sent) = mpsc::unbounded_channel();
-            match client(channels.stream.clone()).exchange(UnboundedReceiverStream::new(sent)).await {
-                Ok(responses) => {
-                    Stream::new(chunks, Arc::clone(&receipts)).run(call, responses.into_inner(), &mut queued).await;
-                    continue;
-                }
-                Err(status) if status.code() == Code::Unimplemented => unary_until = Some(Instant::now() + UNARY_FOR),
-                Err(status) => {
+        // The window bounds what waits here.
+        let (chunks, sent) = mpsc::unbounded_channel();
+        match client(channel.clone()).exchange(UnboundedReceiverStream::new(sent)).await {
+            Ok(responses) => {
+                Stream::new(chunks, Arc::clone(&receipts)).run(call, responses.into_inner(), &mut queued).await
+            }
+            Err(status) => {
+                fail(call, &status);
+                while let Ok(call) = queued.try_recv() {
                     fail(call, &status);
-                    while let Ok(call) = queued.try_recv() {
-                        fail(call, &status);
-                    }
-                    continue;
                 }
             }
-        }
-        let Some(call) = call else { continue };
-        let sent = call_unary(channels.clone(), call);
-        if traffic != Traffic::Log {
-            tokio::spawn(sent);
-        } else if !sent.await {
-            // The node may be restarting with a newer binary.
-            unary_until = None;
-        }
-    }
-}
-
-/// Returns `false` if the call failed.
-async fn call_unary(channels: Channels, call: Call) -> bool {
-    let Call { request, mut reply } = call;
-    let mut client = client(if request.body.len() > CHUNK_BYTES_MAX { channels.patient } else { channels.control });
-    tokio::select! {
-        biased;
-        () = reply.closed() => true,
-        response = client.call(request) => {
-            let succeeded = response.is_ok();
-            // The caller may have stopped waiting.
-            let _ = reply.send(response.map(|response| response.into_inner().body));
-            succeeded
         }
     }
 }

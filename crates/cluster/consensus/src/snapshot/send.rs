@@ -14,7 +14,7 @@ use portcullis_storage::codec;
 use portcullis_storage::state::{Chunk, Snapshot};
 use tokio::time::Instant;
 
-use super::{Form, run_blocking};
+use super::run_blocking;
 use crate::convert::{vote, wire_vote};
 use crate::link::Link;
 use crate::peer::{Request, Response, SnapshotAnswer, SnapshotPart, WireVote};
@@ -71,20 +71,18 @@ impl Transfer<'_> {
     }
 
     async fn resume(&mut self) -> io::Result<WireVote> {
-        let after = match self.enqueue(Form::Plain, None).await? {
+        let after = match self.enqueue(None).await? {
             SnapshotAnswer::Done { vote } => return Ok(vote),
             SnapshotAnswer::Continue { after } => after,
         };
         self.note_answer(0);
-        // The node has just answered, so a failure most likely means that it does not know the request.
-        let form = if self.enqueue(Form::Compressed, None).await.is_ok() { Form::Compressed } else { Form::Plain };
         tracing::info!(to = self.link.to, resumed = after.is_some(), "sending a snapshot");
-        let vote = self.send_chunks(form, after).await?;
+        let vote = self.send_chunks(after).await?;
         tracing::info!(to = self.link.to, "finished sending a snapshot");
         Ok(vote)
     }
 
-    async fn send_chunks(&mut self, form: Form, mut after: Option<Vec<u8>>) -> io::Result<WireVote> {
+    async fn send_chunks(&mut self, mut after: Option<Vec<u8>>) -> io::Result<WireVote> {
         // The transport would queue any amount, but the entries of other shards wait in the same queue.
         let mut window = Window::new(TargetDelay::RoundTrip);
         let mut in_flight = FuturesOrdered::new();
@@ -93,7 +91,7 @@ impl Transfer<'_> {
             if self.is_outdated() {
                 return Err(io::Error::other("the log after the snapshot has been purged"));
             }
-            let has_room = in_flight.is_empty() || (form == Form::Compressed && window.has_room(Instant::now()));
+            let has_room = in_flight.is_empty() || window.has_room(Instant::now());
             tokio::select! {
                 biased;
                 Some((answer, sent, end)) = in_flight.next() => {
@@ -105,7 +103,7 @@ impl Transfer<'_> {
                 () = std::future::ready(()), if has_more && has_room => {
                     self.link.leases.points.wait(Point::SnapshotSendBeforeChunk).await;
                     let snapshot = self.snapshot.clone();
-                    let (chunk, end) = run_blocking(move || read_chunk(&snapshot, form, after)).await??;
+                    let (chunk, end) = run_blocking(move || read_chunk(&snapshot, after)).await??;
                     after = end.clone();
                     has_more = !chunk.last;
                     if chunk.last && end > self.furthest {
@@ -115,7 +113,7 @@ impl Transfer<'_> {
                     }
                     self.link.leases.points.wait(Point::TransportSnapshotBeforeSend).await;
                     let sent = window.send(Instant::now(), chunk.rows.len());
-                    in_flight.push_back(self.enqueue(form, Some(chunk)).map(|answer| (answer, sent, end)));
+                    in_flight.push_back(self.enqueue(Some(chunk)).map(|answer| (answer, sent, end)));
                 }
                 // An outdated snapshot is released even if the peer is slow to answer.
                 () = tokio::time::sleep(RESUME_PAUSE), if !in_flight.is_empty() => {}
@@ -153,12 +151,9 @@ impl Transfer<'_> {
     }
 
     /// Queues a part at once, so that parts arrive in the order of the calls.
-    fn enqueue(&self, form: Form, piece: Option<Chunk>) -> BoxFuture<'static, io::Result<SnapshotAnswer>> {
+    fn enqueue(&self, piece: Option<Chunk>) -> BoxFuture<'static, io::Result<SnapshotAnswer>> {
         let part = Box::new(SnapshotPart { vote: self.leader, header: self.snapshot.header().clone(), piece });
-        let reply = self.link.enqueue(codec::encode(&match form {
-            Form::Plain => Request::Snapshot(part),
-            Form::Compressed => Request::CompressedSnapshot(part),
-        }));
+        let reply = self.link.enqueue(codec::encode(&Request::CompressedSnapshot(part)));
         async move {
             let Response::Snapshot(answer) = reply.await.map_err(io::Error::other)? else {
                 return Err(io::Error::other("unexpected reply type from the peer"));
@@ -170,13 +165,11 @@ impl Transfer<'_> {
 }
 
 /// Returns the chunk after a key as it is sent, and its last key. Its checksum is that of the uncompressed rows.
-fn read_chunk(snapshot: &Snapshot, form: Form, after: Option<Vec<u8>>) -> io::Result<(Chunk, Option<Vec<u8>>)> {
+fn read_chunk(snapshot: &Snapshot, after: Option<Vec<u8>>) -> io::Result<(Chunk, Option<Vec<u8>>)> {
     let (mut chunk, end) = snapshot.chunk_and_end(after).map_err(io::Error::other)?;
-    if form == Form::Compressed {
-        let mut frame = vec![0; zstd_safe::compress_bound(chunk.rows.len())];
-        let written = zstd_safe::compress(frame.as_mut_slice(), &chunk.rows, ZSTD_LEVEL);
-        frame.truncate(written.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?);
-        chunk.rows = frame;
-    }
+    let mut frame = vec![0; zstd_safe::compress_bound(chunk.rows.len())];
+    let written = zstd_safe::compress(frame.as_mut_slice(), &chunk.rows, ZSTD_LEVEL);
+    frame.truncate(written.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?);
+    chunk.rows = frame;
     Ok((chunk, end))
 }

@@ -274,11 +274,9 @@ impl<'n> Admin<'n> {
     async fn process_at(self, id: NodeId, address: &str) -> Option<u64> {
         let message = codec::encode(&Message::Process);
         let timeout = self.node.process.config.timing.query_timeout();
-        match codec::decode(&self.node.group.probe(id, address, message, timeout).await.ok()?) {
-            Ok(Answer::Process(process)) => Some(process),
-            // An older node does not know the message.
-            _ => Some(0),
-        }
+        let answer = self.node.group.probe(id, address, message, timeout).await.ok()?;
+        let Ok(Answer::Process(process)) = codec::decode(&answer) else { return None };
+        Some(process)
     }
 
     async fn peer_routes(self) -> Vec<(NodeId, String)> {

@@ -190,7 +190,6 @@ impl Admin<'_> {
         let Newcomer { id, addresses: (peer, client), region, command_version, key, admission, hosts_root } = newcomer;
         let change = match key {
             key if !hosts_root => {
-                self.node.require_shards().map_err(not_written)?;
                 Change::JoinOutside { id, peer: Peer { peer, client, region }, command_version, key, admission }
             }
             key if let Some(admission) = admission => {

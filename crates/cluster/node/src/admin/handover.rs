@@ -129,7 +129,7 @@ impl<'n> Admin<'n> {
         None
     }
 
-    /// Asks a voter whether it may or should lead. An older node that does not know the question is assumed to agree.
+    /// Asks a voter whether it may or should lead.
     pub(crate) async fn ask_voter(self, voter: &NodeStatus, question: &Message) -> bool {
         let message = codec::encode(question);
         let answer = self
@@ -138,11 +138,7 @@ impl<'n> Admin<'n> {
             .call(voter.id, &voter.peer, message, self.node.process.config.timing.query_timeout())
             .await
             .ok();
-        match answer.and_then(|answer| codec::decode(&answer).ok()) {
-            Some(Answer::MayLead(may)) => may,
-            Some(_) => true,
-            None => false,
-        }
+        answer.is_some_and(|answer| matches!(codec::decode(&answer), Ok(Answer::MayLead(true))))
     }
 }
 

@@ -18,8 +18,9 @@ use portcullis_consensus::clock::{Clock as _, SystemClock};
 use portcullis_consensus::{Peer, offline};
 use portcullis_lease::Faults;
 use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
-use portcullis_machine::{Applied, Command, Envelope, Stamp, since};
+use portcullis_machine::{Applied, Command, Envelope, Stamp, VERSION_MIN, version_to_stamp};
 use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
+use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::log::{self, Log, LogId};
 use portcullis_storage::state::{self, Store};
 
@@ -197,7 +198,7 @@ impl Rebuild {
     ) -> Result<u64, RebuildError> {
         let before = self.contents()?;
         let succession = self.succeed(&before, before.last)?;
-        self.raise_to(since::RESTORE)?;
+        self.raise_to_minimum()?;
         self.await_lost(lost, &before)?;
         let leaf = self.next_leaf()?;
         let restore = RestoreCluster { cluster, node: self.node, succession, authorities };
@@ -214,11 +215,11 @@ impl Rebuild {
         Ok(Succession { previous, committed, last, first })
     }
 
-    fn raise_to(&mut self, version: u32) -> Result<(), RebuildError> {
-        if self.store.reader().active_version().map_err(failed)? < version {
-            self.apply(TenantId::system(), Command::RaiseVersion(RaiseVersion { version }), None)?
-                .result
-                .map_err(failed)?;
+    /// A shard gets its version from the root once it runs.
+    fn raise_to_minimum(&mut self) -> Result<(), RebuildError> {
+        if self.group == ROOT_GROUP && self.store.reader().active_version().map_err(failed)? < VERSION_MIN {
+            let raise = Command::RaiseVersion(RaiseVersion { version: VERSION_MIN });
+            self.apply(TenantId::system(), raise, None)?.result.map_err(failed)?;
         }
         Ok(())
     }
@@ -236,7 +237,7 @@ impl Rebuild {
     ) -> Result<Applied, RebuildError> {
         let caller = format!("node:{}", self.node).parse().expect("INVARIANT: a node id is a subject");
         self.apply_envelope(Envelope {
-            version: self.store.reader().active_version().map_err(failed)?,
+            version: version_to_stamp(self.store.reader().active_version().map_err(failed)?),
             tenant,
             actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
             reason,

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use portcullis_consensus::ReadWatermark;
 use portcullis_eval::{self as eval, Bounds, Budget, KeyBinding, Query, Scratch, Snapshot};
 use portcullis_lease::{Fault, Faults};
-use portcullis_machine::{Precondition, key_object, since};
+use portcullis_machine::{Precondition, key_object};
 use portcullis_model::{
     Actor, Clock, Context, GrantId, KeyId, Object, Permission, PermissionName, RelationName, Revision, Right, RoleId,
     Subject, TenantId, Timestamp, Verified,
@@ -366,8 +366,6 @@ impl<'n> Auth<'n> {
         until: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Holding, DecideError> {
-        // Read the version before evaluating, because older cluster versions do not record lost access.
-        let is_noted = self.node.active_version().is_none_or(|version| version >= since::HOLDINGS);
         let nothing = Context::default();
         let is_unlimited = |grant: &GrantId| {
             let terms = self.node.reader.present().and_then(|present| present.terms(tenant, grant));
@@ -393,7 +391,7 @@ impl<'n> Auth<'n> {
         let ((exists, is_all), served) =
             self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?;
         let checked_at = served.view.revision;
-        let is_guarded = is_noted && *tenant != TenantId::system();
+        let is_guarded = *tenant != TenantId::system();
         Ok(match (exists, is_all) {
             (false, _) => Holding::NoRole(checked_at),
             (true, false) => Holding::Less,

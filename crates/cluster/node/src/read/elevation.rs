@@ -8,7 +8,7 @@ use portcullis_machine::elevation::{
     current_reviewers,
 };
 use portcullis_machine::membership::{Bound, Graph};
-use portcullis_machine::{Command, Effect, IdempotencyRecord, IdempotencyRecordKey, Outcome, since};
+use portcullis_machine::{Command, Effect, IdempotencyRecord, IdempotencyRecordKey, Outcome};
 use portcullis_model::{
     AccessRequest, Actor, Clock, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
     RequestId, Revision, RoleId, Separation, Subject, TenantId, Terms, limit,
@@ -137,11 +137,6 @@ impl Reads<'_> {
         id: &EntitlementId,
     ) -> Result<Listed<Option<Entitlement>>, ViewError> {
         source.read(|past| past.entitlement(tenant, id), |present| present.entitlement(tenant, id))
-    }
-
-    /// Returns whether the cluster version allows strict entitlements.
-    pub fn supports_strict(self) -> bool {
-        self.node.reader.active_version().is_ok_and(|version| version >= since::STRICT_ENTITLEMENTS)
     }
 
     pub fn is_strict(self, source: &Source, tenant: &TenantId, id: &EntitlementId) -> Result<bool, ViewError> {

@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_lease::Configuration;
-use portcullis_machine::{Observed, Precondition, StoredSchema, since};
+use portcullis_machine::{Observed, Precondition, StoredSchema};
 use portcullis_model::{
     Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId, Tenant, TenantId,
     Timestamp, Token, Tuple, TupleFilter,
@@ -127,12 +127,6 @@ impl<'n> Reads<'n> {
     /// Returns the revision at which a tenant was created, as published on this node.
     pub fn tenant_created(self, tenant: &TenantId) -> Option<Revision> {
         self.node.reader.view().resident.created(tenant)
-    }
-
-    /// Returns the precondition that a write goes to the tenant that had its name at `revision`, if the cluster supports it.
-    pub fn same_tenant(self, revision: Revision) -> Option<Precondition> {
-        let is_supported = self.node.active_version().is_some_and(|version| version >= since::OBSERVED_FACTS);
-        is_supported.then_some(Precondition::TenantCreatedBy(revision))
     }
 
     pub fn role(self, source: &Source, tenant: &TenantId, role: &RoleId) -> Result<Listed<Option<Role>>, ViewError> {

@@ -6,10 +6,9 @@
 //! contacted. Otherwise this node has the leader write a no-op (an empty revocation), which also serves all later reads
 //! of that timestamp on any node.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_machine::command::RevokeGrants;
+use portcullis_machine::shard::StampTime;
 use portcullis_model::{Revision, Timestamp, Token};
 use portcullis_storage::state::{ReadLimits, TimePosition};
 use tokio::time::Instant;
@@ -64,13 +63,7 @@ impl Node {
         let passed = time.plus_ms(2 * now.error_ms + 1);
         let left = Duration::from_millis(u64::try_from(passed.0.saturating_sub(now.reading.0)).unwrap_or(0));
         tokio::time::sleep_until((Instant::now() + left).min(deadline)).await;
-        // A revocation in `system` would involve other shards, and older nodes know no other command that changes nothing.
-        let nothing = if self.process.is_sharded() {
-            self.writes().internal_write_request(portcullis_machine::shard::StampTime)
-        } else {
-            self.writes().internal_write_request(RevokeGrants { ids: BTreeSet::new() })
-        };
-        let written = self.writes().write(nothing, deadline).await;
+        let written = self.writes().write_internal(StampTime, deadline).await;
         let written = written.map_err(|why| ViewError::TimeNotSettled { requested: time, why })?;
         Ok(self.group.wait_published(written.revision.0, deadline).await?)
     }

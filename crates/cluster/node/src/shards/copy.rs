@@ -14,9 +14,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use portcullis_fault::Fault;
+use portcullis_machine::Command;
 use portcullis_machine::shard::copy::Rows;
 use portcullis_machine::shard::{CopySystem, Phase, Progress, ShardCommand};
-use portcullis_machine::{Command, since};
 use portcullis_model::{GroupId, Revision, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::state::{StoreError, Supply};
@@ -160,7 +160,7 @@ async fn copy_once(
     }
     let copy = CopySystem { continues, position, reduces_rights, rows };
     let removals = (position == continues).then(|| copy.clone());
-    if removals.is_some() && (removals == *last_removals || !supports_early_removals(node)) {
+    if removals.is_some() && removals == *last_removals {
         return Ok(());
     }
     if propose(node, node.reached_clock(), Command::Shard(Box::new(ShardCommand::CopySystem(copy)))).await {
@@ -169,10 +169,6 @@ async fn copy_once(
     } else {
         Err(ShardError::failed(&"the copy was not applied"))
     }
-}
-
-fn supports_early_removals(node: &Node) -> bool {
-    node.active_version().is_some_and(|version| version >= since::EARLY_REMOVALS)
 }
 
 pub(super) async fn read<T: Send + 'static>(
@@ -285,8 +281,7 @@ impl<'n> Shards<'n> {
         let reached = node.group.wait_published(at_least.0, deadline.min(Instant::now() + ASK_EVERY)).await;
         reached.map_err(|error| self.unreachable(ROOT_GROUP, &error))?;
         let system = TenantId::system();
-        let supplies_early = supports_early_removals(node);
-        if supplies_early && let Some(index) = node.group.delayed() {
+        if let Some(index) = node.group.delayed() {
             node.group.try_overtake(&system, index).await;
         }
         let ahead = node.group.reader_of(&system);
@@ -303,7 +298,7 @@ impl<'n> Shards<'n> {
             }
             let position = supply.as_ref().map_or(after, |supply| supply.position);
             let ahead = ahead.present()?;
-            let is_ahead = supplies_early && ahead.revision() > rows.revision();
+            let is_ahead = ahead.revision() > rows.revision();
             if !is_ahead || supply.as_ref().is_some_and(|supply| supply.is_dump) {
                 return Ok(supply);
             }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_machine::since;
 use portcullis_model::{EventPlace, GroupId, TenantId};
 use tokio::time::Instant;
 
@@ -49,10 +48,6 @@ impl<'n> Shards<'n> {
     pub fn await_drained(self, shard: GroupId, deadline: Instant) -> BoxFuture<'n, u64> {
         async move {
             let mut draining = 0;
-            // A node of release 0.3.0 does not know the request.
-            if self.node.active_version().is_none_or(|version| version < since::GENERATIONS) {
-                return draining;
-            }
             while let Ok(Reply::Draining(count)) = self.call(shard, Request::Draining, deadline).await {
                 draining = count;
                 if count == 0 || Instant::now() + POLL_EVERY >= deadline {

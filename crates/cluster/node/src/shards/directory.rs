@@ -120,9 +120,7 @@ impl Directory {
     /// Returns whether a recovered root accepts the backup of a later shard in place of the one that it lists under that name.
     pub(crate) fn may_replace(&self, name: &str, later: GroupId) -> bool {
         let both = self.recovery.as_ref().zip(self.named(name));
-        self.version >= portcullis_machine::since::GENERATIONS
-            && !self.has_listed(later)
-            && both.is_some_and(|(recovery, listed)| recovery.may_replace(listed, later))
+        !self.has_listed(later) && both.is_some_and(|(recovery, listed)| recovery.may_replace(listed, later))
     }
 
     pub(crate) fn incarnation(&self, group: GroupId) -> Revision {

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use portcullis_machine::shard::CopiedHistory;
-use portcullis_machine::since;
 use portcullis_model::{GroupId, Revision, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
@@ -25,9 +24,6 @@ impl<'n> Shards<'n> {
     /// Returns whether a shard has copied changes that the root lacks, or `false` if the shard does not answer.
     pub fn has_other_history(self, shard: GroupId, deadline: Instant) -> BoxFuture<'n, Result<bool, ShardError>> {
         async move {
-            if self.node.active_version().is_none_or(|version| version < since::HISTORY_HASH) {
-                return Ok(false);
-            }
             let reply = self.call(shard, Request::ConfirmCopy(Revision(0)), deadline).await;
             let Ok(Reply::Copied(Some(copied))) = reply else { return Ok(false) };
             let reply = self.call(ROOT_GROUP, Request::MayFollow(copied), deadline).await?;
@@ -56,9 +52,6 @@ impl<'n> Shards<'n> {
 
     /// Returns whether a shard confirms in time that it has this root's changes up to `head`.
     pub(super) async fn confirms(self, shard: GroupId, head: Revision, deadline: Instant) -> bool {
-        if self.node.active_version().is_none_or(|version| version < since::HISTORY_HASH) {
-            return self.call(shard, Request::AwaitCopy(head), deadline).await.is_ok();
-        }
         match self.call(shard, Request::ConfirmCopy(head), deadline).await {
             Ok(Reply::Copied(Some(copied))) => self.may_follow(copied, deadline).await == Ok(true),
             Ok(Reply::Copied(None)) => true,

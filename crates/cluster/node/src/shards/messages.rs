@@ -42,7 +42,7 @@ pub(crate) enum Request {
     Write(Box<WriteRequest>, InForce),
     /// Asks the root for the position of its latest change that shards follow.
     Head,
-    /// Asks a shard to reply when a position of the root is visible in it.
+    /// Unused. It keeps the positions of the later variants.
     AwaitCopy(Revision),
     /// Tells a shard's leader that the root has reached a position.
     Wake(Revision),
@@ -62,7 +62,7 @@ pub(crate) enum Request {
     Directory,
     /// Asks the root to list a recovered shard.
     Reclaim(ReclaimShard),
-    /// Asks a shard for its tenants, after it has discarded what it was copying from `restored`.
+    /// Unused. It keeps the positions of the later variants.
     Claim {
         incarnation: Revision,
         restored: BTreeSet<GroupId>,
@@ -77,11 +77,11 @@ pub(crate) enum Request {
     IsErasing(Object),
     /// Asks a shard how many webhooks of deleted tenants have undelivered events.
     Draining,
-    /// Asks an incarnation of a shard for its evidence in a recovery. It replaces `Claim` from cluster version 11 on.
+    /// Asks an incarnation of a shard for its evidence in a recovery.
     Report(Revision),
     /// Asks the root whether it continues the history that a shard has copied.
     MayFollow(CopiedHistory),
-    /// Replaces `AwaitCopy` from cluster version 12 on. The reply names the history that the shard has copied.
+    /// Asks a shard to reply when a position of the root is visible in it. The reply names the history that the shard has copied.
     ConfirmCopy(Revision),
 }
 
@@ -133,13 +133,7 @@ impl Request {
     pub(super) fn may_be_large(&self) -> bool {
         matches!(
             self,
-            Self::Adopt(_)
-                | Self::Follow(_)
-                | Self::Supply { .. }
-                | Self::Directory
-                | Self::Claim { .. }
-                | Self::Report(_)
-                | Self::Rights
+            Self::Adopt(_) | Self::Follow(_) | Self::Supply { .. } | Self::Directory | Self::Report(_) | Self::Rights
         ) || matches!(self, Self::Move(it) if matches!(it.1, MoveRequest::Rows { .. } | MoveRequest::Events { .. }))
     }
 }
@@ -201,9 +195,7 @@ impl<'n> Shards<'n> {
 
 async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result<Reply, ShardError> {
     let shards = node.shards();
-    if node.is_root()
-        && !matches!(request, Request::Ping | Request::Claim { .. } | Request::Report(_) | Request::Health)
-    {
+    if node.is_root() && !matches!(request, Request::Ping | Request::Report(_) | Request::Health) {
         shards.may_serve(CallScope::Group)?;
     }
     match request {
@@ -222,16 +214,14 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             return Ok(Reply::Directory(Some(Directory::clone(&node.process.directory()).into()), None));
         }
         Request::Reclaim(shard) => shards.reclaim(shard, deadline).await?,
-        Request::Claim { incarnation, .. } | Request::Report(incarnation)
-            if node.incarnation() != Some(incarnation) =>
-        {
+        Request::Report(incarnation) if node.incarnation() != Some(incarnation) => {
             return Err(shards.unreachable(node.group_id, &format!("node {} has another incarnation", node.id())));
         }
-        Request::Claim { restored, .. } => {
-            return shards.report(&restored, deadline).await.map(|it| Reply::Claim(it.claim.into()));
+        Request::Claim { .. } | Request::AwaitCopy(_) => {
+            return Err(ShardError::failed(&"the request is from before the oldest cluster version that is served"));
         }
         Request::Report(_) => {
-            return shards.report(&BTreeSet::new(), deadline).await.map(|it| Reply::Report(it.into()));
+            return shards.report(deadline).await.map(|it| Reply::Report(it.into()));
         }
         Request::Rights => return shards.own_rights().await,
         Request::Supply { shard, incarnation, after, at_least } => {
@@ -246,7 +236,6 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             let head = node.reader.shard_head().map_err(|error| ShardError::failed(&error))?;
             return Ok(Reply::Head(head.unwrap_or_default()));
         }
-        Request::AwaitCopy(position) => shards.await_own_copy(position, deadline).await?,
         Request::ConfirmCopy(position) => {
             // Every history has position 0, so even a shard that has stopped copying answers.
             if position > Revision(0) {

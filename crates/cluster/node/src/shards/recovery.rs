@@ -7,17 +7,16 @@
 
 mod directory;
 
-use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::join_all;
-use portcullis_machine::shard::moves::{MoveStep, Stage};
+use portcullis_machine::Operation;
+use portcullis_machine::shard::moves::MoveStep;
 use portcullis_machine::shard::recovery::{
     Evidence, Owners, Plan, ReclaimShard, Reconcile, Report, RootRecovery, Round,
 };
 use portcullis_machine::shard::{Phase, Refusal, Shard};
-use portcullis_machine::{Operation, since};
 use portcullis_model::{GroupId, Revision, TenantId, Token};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
@@ -86,20 +85,10 @@ impl Shards<'_> {
         }
     }
 
-    /// Reports this shard's tenants. A root of release 0.3.0 names the `restored` sources, whose copies this shard must discard first.
-    pub(super) async fn report(self, restored: &BTreeSet<GroupId>, deadline: Instant) -> Result<Report, ShardError> {
+    /// Reports this shard's tenants.
+    pub(super) async fn report(self, deadline: Instant) -> Result<Report, ShardError> {
         let node = self.node;
         node.prove_fresh(deadline).await.map_err(|error| self.unreachable(node.group_id, &error))?;
-        let view = node.reader.view();
-        let arriving = view.resident.transits().filter(|it| matches!(it.stage, Stage::Arriving(_)));
-        let orphans: Vec<_> = arriving
-            .map(|it| it.tenant_move.clone())
-            .filter(|tenant_move| restored.contains(&tenant_move.from))
-            .collect();
-        drop(view);
-        for tenant_move in orphans {
-            self.step(&tenant_move, MoveStep::Discard, deadline).await?;
-        }
         let reader = node.reader.clone();
         read(node, move || reader.present()?.report()).await
     }
@@ -111,17 +100,9 @@ impl Shards<'_> {
         Ok(Reply::Rights(position, rows))
     }
 
-    /// Lists a restored shard. Under version 10, one that was not named would undo what the root has done since its recovery.
+    /// Lists a restored shard.
     pub(super) async fn reclaim(self, shard: ReclaimShard, deadline: Instant) -> Result<(), ShardError> {
         self.refresh(deadline).await?;
-        let is_late = !self.node.process.directory().has_listed(shard.id) && !self.root_recovery()?.is_pending();
-        if is_late && self.node.active_version().is_none_or(|version| version < since::GENERATIONS) {
-            return Err(ShardError::Failed(format!(
-                "the recovery of the root has ended without shard `{}`: activate cluster version {} first",
-                shard.name,
-                since::GENERATIONS
-            )));
-        }
         self.commit(shard, deadline).await
     }
 
@@ -156,12 +137,12 @@ impl Shards<'_> {
         // The root is read first, so that no report is older than what it lists.
         let reader = node.reader.clone();
         let Some(round) = read(node, move || reader.present()?.round()).await? else { return Ok(()) };
-        let has_generations = node.active_version().is_some_and(|version| version >= since::GENERATIONS);
-        let evidence = self.collect(&round, has_generations).await?;
+        let evidence = self.collect(&round).await?;
         round.require_one_history(&evidence).map_err(|fork| ShardError::failed(&fork))?;
-        let waits = || ShardError::failed(&"a shard that may have newer data of a tenant does not answer");
         match round.plan(&evidence) {
-            Plan::Wait => return Err(waits()),
+            Plan::Wait => {
+                return Err(ShardError::failed(&"a shard that may have newer data of a tenant does not answer"));
+            }
             Plan::Discard(moves) => {
                 for tenant_move in moves {
                     if tenant_move.to == ROOT_GROUP {
@@ -173,21 +154,11 @@ impl Shards<'_> {
                 return Ok(());
             }
             Plan::Decide(decision, losses) => {
-                let commands = if has_generations {
-                    vec![Reconcile::Decision(decision)]
-                } else {
-                    decision.for_version_10(round.recovery())
-                };
-                if commands.is_empty() {
-                    return Err(waits());
-                }
                 // A commit that times out may be applied, and the next round would no longer see these.
                 for (tenant, loss) in losses {
                     tracing::warn!(%tenant, "{loss}");
                 }
-                for command in commands {
-                    self.commit(command, Instant::now() + RIGHTS_TIMEOUT).await?;
-                }
+                self.commit(Reconcile::Decision(decision), Instant::now() + RIGHTS_TIMEOUT).await?;
             }
         }
         for shard in round.shards_to_ask().filter(|shard| is_restored(shard)) {
@@ -200,20 +171,12 @@ impl Shards<'_> {
         self.retire_former_members(round.recovery()).await
     }
 
-    async fn collect(self, round: &Round, has_generations: bool) -> Result<Evidence, ShardError> {
+    async fn collect(self, round: &Round) -> Result<Evidence, ShardError> {
         let ask = async |shard: &Shard| {
             let Shard { id, incarnation, .. } = *shard;
-            let request = if has_generations {
-                Request::Report(incarnation)
-            } else {
-                Request::Claim { incarnation, restored: BTreeSet::new() }
-            };
             // A lost shard is asked until it is restored, and then at its new node.
-            match self.call(id, request, Instant::now() + REPORT_TIMEOUT).await {
+            match self.call(id, Request::Report(incarnation), Instant::now() + REPORT_TIMEOUT).await {
                 Ok(Reply::Report(report)) => Some((id, *report)),
-                Ok(Reply::Claim(claim)) => {
-                    Some((id, Report { claim: *claim, is_serving: shard.state == Phase::Serving, ..Report::default() }))
-                }
                 Ok(_) | Err(_) => None,
             }
         };
@@ -227,7 +190,7 @@ impl Shards<'_> {
                  `shard delete`"
             )));
         }
-        evidence.reports.insert(ROOT_GROUP, self.report(&BTreeSet::new(), Instant::now() + STEP_TIMEOUT).await?);
+        evidence.reports.insert(ROOT_GROUP, self.report(Instant::now() + STEP_TIMEOUT).await?);
         for shard in round.copies_needed(&evidence) {
             let reply = if shard == ROOT_GROUP {
                 self.own_rights().await?

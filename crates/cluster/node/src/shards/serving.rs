@@ -1,6 +1,7 @@
 //! Decides which calls a replica may answer in each [`ServeState`].
 
 use portcullis_fault::Fault;
+use portcullis_machine::VERSION_MIN;
 use portcullis_machine::shard::Refusal;
 use portcullis_model::TenantId;
 use portcullis_storage::state::ServeState;
@@ -25,11 +26,25 @@ enum Obstacle {
     Forming,
     #[error("{}", Refusal::AwaitsShards(.0.clone()))]
     AwaitsShards(Vec<String>),
+    #[error(transparent)]
+    Upgrading(Upgrading),
     #[error("it was recovered without this node")]
     Superseded,
 }
 
+/// The replica's active version is below [`VERSION_MIN`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "its data is from before cluster version {VERSION_MIN}, and is served once a leader has raised the version: start a \
+     majority of the voters with this release, the root's first"
+)]
+pub struct Upgrading;
+
 impl Shards<'_> {
+    pub fn require_upgraded(self) -> Result<(), Upgrading> {
+        if self.serve_state() == ServeState::Upgrading { Err(Upgrading) } else { Ok(()) }
+    }
+
     pub fn serve_state(self) -> ServeState {
         let node = self.node;
         if node.is_superseded() {
@@ -65,6 +80,11 @@ fn decide(state: ServeState, scope: CallScope<'_>) -> Result<(), Obstacle> {
         ServeState::Empty | ServeState::Ready => Ok(()),
         ServeState::Forming => Err(Obstacle::Forming),
         ServeState::AwaitsRunningShards(shards) => Err(Obstacle::AwaitsShards(shards)),
+        ServeState::Upgrading => match scope {
+            // An operator needs the status, and a recovering root needs the answers of its shards.
+            CallScope::Group => Ok(()),
+            CallScope::Tenant(_) | CallScope::AnyTenant => Err(Obstacle::Upgrading(Upgrading)),
+        },
         ServeState::AwaitsLostShards(shards) => match scope {
             CallScope::Group => Ok(()),
             // These two cannot move, so no shard has a newer copy.
@@ -94,6 +114,7 @@ mod tests {
             (ServeState::Empty, [true, true, true, true, true]),
             (ServeState::Forming, [false, false, false, false, false]),
             (ServeState::AwaitsRunningShards(eu()), [false, false, false, false, false]),
+            (ServeState::Upgrading, [true, false, false, false, false]),
             (ServeState::AwaitsLostShards(eu()), [true, true, true, false, false]),
             (ServeState::Ready, [true, true, true, true, true]),
             (ServeState::Superseded, [false, false, false, false, false]),

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use data_encoding::HEXLOWER;
 use portcullis_consensus::Ack;
 use portcullis_machine::command::RaiseAlert;
-use portcullis_machine::{Change, Gain, IdempotencyRecordKey, Operation, Refusal, since};
+use portcullis_machine::{Change, Gain, IdempotencyRecordKey, Operation, Precondition, Refusal};
 use portcullis_model::{Actor, Alert, IdempotencyKey, RelationName, Revision, Subject, TenantId, Verified};
 use portcullis_storage::state::ReadLimits;
 use sha2::{Digest, Sha256};
@@ -24,9 +24,9 @@ const CALLER: &str = "cluster:signals";
 const READ_LIMITS: ReadLimits = ReadLimits { records: 256, bytes: 256 * 1_024 };
 
 impl Events<'_> {
-    /// Returns whether this node runs the rules over changes: it leads, and the cluster version supports alerts.
+    /// Returns whether this node runs the rules over changes, which the leader does.
     pub fn runs_detection_rules(self) -> bool {
-        self.node.leader() == Some(self.node.id()) && self.can_alert()
+        self.node.leader() == Some(self.node.id()) && self.node.shards().require_upgraded().is_ok()
     }
 
     /// Returns when a tenant's schema was written, and the relations that its arrows follow.
@@ -91,7 +91,7 @@ impl Events<'_> {
             actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
             reason: None,
             idempotency_key: Some(key),
-            preconditions: Vec::from_iter(self.node.reads().same_tenant(created)),
+            preconditions: vec![Precondition::TenantCreatedBy(created)],
             ack: Ack::Everywhere,
             metadata: None,
             proposal: RaiseAlert { alert }.proposal().untyped(),
@@ -104,10 +104,6 @@ impl Events<'_> {
             }
             written => written.map(|_| true),
         }
-    }
-
-    pub fn can_alert(self) -> bool {
-        self.node.reader.active_version().is_ok_and(|version| version >= since::ALERTS)
     }
 
     /// Returns whether the local state shows the same alert within the last day. A node that does not know yet proposes

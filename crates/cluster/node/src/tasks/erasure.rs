@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
+use portcullis_machine::Change;
 use portcullis_machine::command::EraseSubject;
-use portcullis_machine::{Change, since};
 use portcullis_model::{Object, Revision, TenantId};
 use portcullis_storage::codec;
 use portcullis_storage::state::{ErasureCount, ErasureSubscription, InUse, SubjectRows, UnfinishedErasure};
@@ -57,9 +57,6 @@ pub struct ErasureStep {
 pub enum ErasureError {
     #[error("`{0}` cannot be erased while it is in use:{1}")]
     InUse(Object, Blockers),
-    /// Applying the erasure would stop the nodes of an earlier release.
-    #[error("erasing `{0}` needs cluster version 10, because a key or an id contains the name: upgrade every node")]
-    NeedsUpgrade(Object),
     #[error(transparent)]
     View(#[from] ViewError),
 }
@@ -148,7 +145,7 @@ impl History<'_> {
         }
         let has_searched = !erasing.erases && found.iter().all(|found| found.next.is_none());
         let mut step = erasing.then(subjects, found);
-        if has_searched && self.resumes_erasures() {
+        if has_searched {
             // A resumed erasure drops any older not-before time, and one may have been set behind the scan.
             let may_begin = |it: &&Object| forgets_not_before || self.node.auth().published_not_before(it).is_none();
             let opening = |it: &Object| EraseSubject { subject: it.clone(), rows: Vec::new(), last: false };
@@ -159,16 +156,7 @@ impl History<'_> {
 
     async fn scan(self, subjects: &[Object], after: Option<Vec<u8>>) -> Result<Vec<SubjectRows>, ErasureError> {
         let (reader, whom) = (self.node.reader.clone(), subjects.to_vec());
-        let found = blocking(move || Ok(reader.named_in_each(&whom, after.as_deref())?)).await?;
-        match subjects.iter().zip(&found).find(|(_, found)| found.needs_upgrade) {
-            Some((subject, _)) => Err(ErasureError::NeedsUpgrade(subject.clone())),
-            None => Ok(found),
-        }
-    }
-
-    /// Returns whether the cluster version lets a leader resume an erasure.
-    pub fn resumes_erasures(self) -> bool {
-        self.node.active_version().is_some_and(|version| version >= since::RESUMED_ERASURE)
+        Ok(blocking(move || Ok(reader.named_in_each(&whom, after.as_deref())?)).await?)
     }
 
     /// Returns a record without the names that are being erased, or `None` if it has none.

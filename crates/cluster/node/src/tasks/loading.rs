@@ -13,7 +13,7 @@ impl Monitor<'_> {
         self.node.reader.load_progress()
     }
 
-    /// Leaves out the members that do not answer. Those of an earlier release answer only once they have loaded.
+    /// Leaves out the members that do not answer.
     pub async fn loading_members(self) -> Vec<(NodeId, LoadProgress)> {
         let node = self.node;
         let members = node.group_status().nodes;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use portcullis_machine::command::PruneChanges;
-use portcullis_machine::{Change, Command, since};
+use portcullis_machine::{Change, Command};
 use portcullis_model::{EventPlace, Revision, TenantId, Timestamp, Webhook};
 use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 
@@ -27,8 +27,7 @@ impl History<'_> {
     pub async fn prune_changes(self, retention: Duration, has_event: HasEvent) -> Result<bool, ViewError> {
         // A recovery merges the root's own changes from their records.
         let may_prune = self.node.leader() == Some(self.node.id())
-            && self.node.shards().root_recovery().is_ok_and(|recovery| !recovery.is_pending())
-            && self.node.active_version().is_some_and(|version| version >= since::CHANGE_PRUNING);
+            && self.node.shards().root_recovery().is_ok_and(|recovery| !recovery.is_pending());
         let Some(clock) = self.node.confirmed_clock() else { return Ok(false) };
         if !may_prune {
             return Ok(false);
@@ -36,8 +35,7 @@ impl History<'_> {
         let by = clock.earliest().minus_ms(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
         let floor = self.node.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
         let reader = self.node.reader.clone();
-        let may_release = self.node.active_version().is_some_and(|version| version >= since::SPARED_RECORDS);
-        let Some(command) = blocking(move || Ok(prunable(&reader, floor, by, has_event, may_release)?)).await? else {
+        let Some(command) = blocking(move || Ok(prunable(&reader, floor, by, has_event)?)).await? else {
             return Ok(false);
         };
         Ok(propose(&self.node.shared(), self.node.reached_clock(), Command::PruneChanges(command)).await)
@@ -49,14 +47,13 @@ impl History<'_> {
     }
 }
 
-/// Returns the command that prunes the next archived records before `floor` that were made at or before `by`. With
-/// `may_release`, it also deletes spared records that no webhook needs any more.
+/// Returns the command that prunes the next archived records before `floor` that were made at or before `by`. It also
+/// deletes spared records that no webhook needs any more.
 fn prunable(
     reader: &Reader,
     floor: Revision,
     by: Timestamp,
     has_event: HasEvent,
-    may_release: bool,
 ) -> Result<Option<PruneChanges>, StoreError> {
     let after = reader.pruned()?;
     let mut limit = reader.archived()?.unwrap_or_default().min(Revision(floor.0.saturating_sub(1)));
@@ -92,7 +89,7 @@ fn prunable(
     let changes = records.iter().map(|record| &record.change);
     let last = changes.take_while(|change| resets.time_of(change) <= by && !is_awaited(change)).last();
     let Some(upto) = last.map(|last| last.revision) else { return Ok(None) };
-    let released = if may_release { reader.spared_changes(after, &kept, STEP)? } else { Vec::new() };
+    let released = reader.spared_changes(after, &kept, STEP)?;
     let mut kept: Vec<Revision> = kept.into_iter().filter(|kept| *kept > after && *kept <= upto).collect();
     if !released.is_empty() {
         kept.push(PruneChanges::RELEASED);

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_fault::Point;
+use portcullis_machine::Command;
 use portcullis_machine::command::{CompactHistory, ExpireRelationships, SetHistoryRetention};
-use portcullis_machine::{Command, since};
 use portcullis_model::Revision;
 use portcullis_storage::state::CompactionRange;
 use tokio::time::Instant;
@@ -74,7 +74,6 @@ async fn store_retention(node: &Arc<Node>) {
     let seconds = node.process.config.history_retention.as_secs();
     if node.process.config.is_history_retention_set
         && node.leader() == Some(node.id())
-        && node.active_version().is_some_and(|version| version >= since::STORED_RETENTION)
         && node.reader.history_retention_s().is_ok_and(|stored| stored != Some(seconds))
     {
         propose(node, node.reached_clock(), Command::SetHistoryRetention(SetHistoryRetention { seconds })).await;
@@ -83,8 +82,7 @@ async fn store_retention(node: &Arc<Node>) {
 
 /// Returns the expired history after both the start of history and `seen`, if this node leads.
 fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
-    let leads = node.leader() == Some(node.id());
-    if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {
+    if node.leader() != Some(node.id()) {
         return None;
     }
     let retention = match node.reader.history_retention_s().ok()? {

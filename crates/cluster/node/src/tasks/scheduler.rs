@@ -187,7 +187,7 @@ async fn try_propose(node: &Node, clock: Clock, command: Command) -> Proposal {
 }
 
 async fn submit(node: &Node, clock: Clock, tenant: TenantId, command: Command) -> Result<Revision, Proposal> {
-    let Ok(Some(version)) = node.version_to_propose() else { return Err(Proposal::Interrupted) };
+    let Ok(Some(version)) = node.version_to_propose(&command) else { return Err(Proposal::Interrupted) };
     let caller: Subject = format!("node:{}", node.id()).parse().expect("INVARIANT: a node id is a subject");
     let envelope = Envelope {
         version,

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use portcullis_machine::since;
 use portcullis_model::{GrantId, GrantState, Label, TenantId};
 use tokio::time::Instant;
 
@@ -36,7 +35,7 @@ impl TargetScan {
     /// Scans the targets if that is due, and returns the alarm. A scan that fails leaves the alarm unchanged.
     pub(super) async fn alarm(&mut self, node: &Node) -> Option<Alarm> {
         let started = Instant::now();
-        if !node.group_status().leads || node.active_version().is_none_or(|version| version < since::TARGETS) {
+        if !node.group_status().leads {
             *self = Self::default();
         } else if self.next.is_none_or(|next| next <= started) {
             if let Err(error) = self.scan(node, started).await {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use portcullis_machine::command::{Deliveries, NoteDeliveries};
 use portcullis_machine::event::{About, Event, event, events};
-use portcullis_machine::{Change, Command, Effect, since};
+use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::{
     DeadLetter, EventKind, EventPlace, Grant, GrantId, GroupId, Revision, TenantId, Webhook, WebhookId,
     WebhookProgress, limit,
@@ -97,9 +97,7 @@ impl Events<'_> {
 
     /// A stopped replica may still name itself the leader, and its delivery tasks would keep it alive.
     fn delivers(self) -> bool {
-        self.node.represents_cluster()
-            && !self.node.is_stopping.load(std::sync::atomic::Ordering::Acquire)
-            && self.node.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS)
+        self.node.represents_cluster() && !self.node.is_stopping.load(std::sync::atomic::Ordering::Acquire)
     }
 
     /// Only a tenant's owner sends its events, and a recovering shard does not know yet which tenants it owns.

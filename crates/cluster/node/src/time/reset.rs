@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_machine::command::ResetTime;
 use portcullis_machine::elevation::{Elevation, Put};
-use portcullis_machine::{Change, Command, Effect, since};
+use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::{Grant, GrantState, RequestState, Revision, TenantId, Timestamp};
 use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 use tokio::time::Instant;
@@ -98,7 +98,6 @@ pub(crate) async fn reset_after_first_sync(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         let now = node.now();
         let may_reset = node.leader() == Some(node.id())
-            && node.active_version().is_some_and(|version| version >= since::TIME_RESET)
             && now.is_confirmed()
             && logged_at_start <= now.latest
             && node.log_ahead_ms(&now).is_some()

@@ -74,7 +74,9 @@ impl Writes<'_> {
     pub(crate) async fn precompile(self, request: &WriteRequest) -> Result<Option<Precompiled>, Overloaded> {
         let Some(WriteSchema { text }) = request.schema() else { return Ok(None) };
         // Proposing reports why there is no version.
-        let Some(version) = self.node.version_to_propose().ok().flatten() else { return Ok(None) };
+        let Some(version) = self.node.version_to_propose(request.proposal.command()).ok().flatten() else {
+            return Ok(None);
+        };
         let tenant = &request.tenant;
         let done = self
             .node
@@ -91,7 +93,7 @@ impl Writes<'_> {
             let calls = others
                 .map(|(id, peer)| self.node.group.enqueue(*id, peer, Traffic::LargeWrites, message.clone(), wait));
             let calls: Vec<_> = calls.collect();
-            // A member that is down, or of an earlier release, must not prevent the write.
+            // A member that is down must not prevent the write.
             drop(timeout(wait, join_all(calls)).await);
         }
         Ok(Some(done))

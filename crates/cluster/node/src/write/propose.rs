@@ -11,7 +11,9 @@ use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::command::{Adds, QuotaClass, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Command, Guards, Operation, Outcome, Output, Proposal, Refusal, RefusalKind, shard};
+use portcullis_machine::{
+    Command, Guards, Operation, Outcome, Output, Proposal, Refusal, RefusalKind, VERSION_MIN, shard,
+};
 use portcullis_model::{Actor, NodeId, Revision, Subject, TenantId, Verified, limit};
 use portcullis_storage::codec;
 use tokio::time::Instant;
@@ -26,6 +28,7 @@ use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{Cost, Overloaded, Priority, SlotLimits};
 use crate::write::guards::UNDECIDED_WAIT;
 use crate::write::permits::{HeldPermits, Permits};
+use crate::write::traced::forwarding;
 use crate::write::write_budget::SMALL_WRITE_BYTES_MAX;
 use crate::write::write_request::WriteRequest;
 
@@ -238,12 +241,6 @@ impl<'n> Writes<'n> {
         let concerns_shards =
             self.node.is_root() && in_force == InForce::InAllShards && proposal.command().waits_for_shards(tenant);
         let waits_for_shards = concerns_shards && *ack == Ack::Everywhere;
-        // The leader checks this too, but an older leader could not decode the request.
-        if let (Some(_), Some(version)) = (self.node.cluster(), self.node.active_version()) {
-            write_request.check_ids(version).map_err(|error| WriteError::Failed(error.to_string()))?;
-            let refused = |refusal| WriteError::Refused { revision: self.node.reader.view().revision, refusal };
-            write_request.check_containers(version).map_err(refused)?;
-        }
         let selects = self.node.is_root() && *tenant == TenantId::system() && proposal.command().selects_removals();
         let lost = if selects { self.node.shards().lost()? } else { None };
         if lost.is_some() {
@@ -366,7 +363,7 @@ impl<'n> Writes<'n> {
         };
         let mut span = Span::child("write.forward", Kind::Client);
         span.set("portcullis.leader", Value::Number(leader.0));
-        let message = self.forwarding(write_request, awaited.as_ref().map(|_| ticket), &span);
+        let message = forwarding(write_request, awaited.as_ref().map(|_| ticket), &span);
         let timeout = deadline.saturating_duration_since(Instant::now());
         let message = codec::encode(&message);
         let called = if message.len() > SMALL_WRITE_BYTES_MAX {
@@ -435,23 +432,16 @@ impl<'n> Writes<'n> {
             Ok(clock) => clock,
             Err(by_ms) => return Answer::ClockDeviates(by_ms),
         };
-        let version = match self.node.version_to_propose() {
+        let version = match self.node.version_to_propose(write_request.proposal.command()) {
             Ok(Some(version)) => version,
             Ok(None) => return Answer::NotLeader,
             Err(error) => return Answer::Failed(error.to_string()),
         };
-        let needed = write_request.since();
-        if needed > version {
+        let needed = write_request.proposal.declaration().since;
+        if needed > version.max(VERSION_MIN) {
             return Answer::Failed(format!(
-                "it needs version {needed}, and the active version of the cluster is {version}: upgrade every \
-                 node"
+                "it needs version {needed}, and the active version of the cluster is {version}: upgrade every node"
             ));
-        }
-        if let Err(problem) = write_request.check_containers(version) {
-            return Answer::Failed(problem.to_string());
-        }
-        if let Err(problem) = write_request.check_ids(version) {
-            return Answer::Failed(problem.to_string());
         }
         let ack = write_request.ack;
         let envelope =

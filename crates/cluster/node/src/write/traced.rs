@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use portcullis_consensus::{Ack, Acked, ProposalBasis, ProposeError, Proposed, Ticket};
-use portcullis_machine::{Envelope, since};
+use portcullis_machine::Envelope;
 use portcullis_model::NodeId;
 
 use crate::facets::Writes;
@@ -11,18 +11,16 @@ use crate::internal::{Answer, Message};
 use crate::span::{Context, Kind, Span, Value};
 use crate::write::write_request::WriteRequest;
 
-impl Writes<'_> {
-    /// Returns the message that forwards a write. It names `span` only if the leader can decode that.
-    pub(super) fn forwarding(self, write_request: &WriteRequest, ticket: Option<Ticket>, span: &Span) -> Message {
-        let write_request = Box::new(write_request.clone());
-        match span.context() {
-            Some(parent) if self.node.active_version().is_some_and(|version| version >= since::TRACED_WRITES) => {
-                Message::TracedWrite(write_request, ticket, parent)
-            }
-            Some(_) | None => Message::Write(write_request, ticket),
-        }
+/// Returns the message that forwards a write, as part of the trace of `span`.
+pub(super) fn forwarding(write_request: &WriteRequest, ticket: Option<Ticket>, span: &Span) -> Message {
+    let write_request = Box::new(write_request.clone());
+    match span.context() {
+        Some(parent) => Message::TracedWrite(write_request, ticket, parent),
+        None => Message::Write(write_request, ticket),
     }
+}
 
+impl Writes<'_> {
     /// Handles a forwarded write as part of the sender's trace.
     pub(crate) async fn write_in_trace(
         self,

@@ -2,16 +2,17 @@
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{Adds, DeleteTenant, WriteSchema};
+use portcullis_machine::elevation::Elevation;
 use portcullis_machine::import::Record;
 use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::shard::ShardCommand;
-use portcullis_machine::{
-    Command, Envelope, Fact, Idempotency, Operation, Outcome, Precondition, Proposal, Refusal, Stamp, Target, since,
-};
-use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId, Verified};
+use portcullis_machine::{Command, Envelope, Idempotency, Operation, Outcome, Precondition, Proposal, Stamp};
+use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId};
 use portcullis_storage::codec;
 
+use crate::Admission;
 use crate::write::fair_queue::{Cost, Priority};
+use crate::write::propose::WriteError;
 
 /// The number of updates that delay other writers about as much as one single-update write.
 pub(super) const UPDATES_PER_SLOT: usize = 64;
@@ -38,17 +39,6 @@ pub struct WriteRequest<O = Outcome> {
 
 portcullis_machine::encode_with_metadata!(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, [proposal] });
 
-/// A write that some node of the cluster may be unable to decode.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the escaped id `{id}` needs version {}, and the active version of the cluster is {version}: upgrade every node",
-    since::ESCAPED_IDS
-)]
-pub(crate) struct EscapedId {
-    id: String,
-    version: u32,
-}
-
 impl<O> WriteRequest<O> {
     /// Forgets the type of the output, so that the write path is compiled only once.
     pub fn untyped(self) -> WriteRequest {
@@ -67,6 +57,25 @@ impl<O> WriteRequest<O> {
 }
 
 impl WriteRequest {
+    /// Adds the token groups of the caller, and an agent's user.
+    pub fn add_parties(&mut self, caller: &Admission) -> Result<(), WriteError> {
+        if let Some(user) = caller.other_party() {
+            // All its users would share the right, and `system` does not see that a tenant or a shard restricts this user.
+            if self.tenant == TenantId::system() && is_self_service(self.proposal.command()) {
+                return Err(WriteError::RightLost(
+                    "a token that a user delegated to an agent may not request or extend rights in `system`: let a \
+                     person request them, with the agent as `--beneficiary`"
+                        .to_owned(),
+                ));
+            }
+            self.preconditions.push(Precondition::AgentUser(Box::new(user.clone())));
+        }
+        if !caller.token_groups().is_empty() {
+            self.preconditions.push(Precondition::TokenGroups(caller.token_groups().to_vec()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn adds(&self) -> Adds {
         self.proposal.declaration().adds
     }
@@ -80,10 +89,10 @@ impl WriteRequest {
 
     /// Builds the command envelope with the values that the leader chooses.
     pub(crate) fn stamp(self, version: u32, clock: Clock, salt: [u8; 16], new_id: [u8; 16]) -> Envelope {
-        let digest = self.digest(version);
+        let digest = self.digest();
         let idempotency = self.idempotency_key.map(|key| Idempotency { key, digest });
         let mut preconditions = self.preconditions;
-        if self.ack == Ack::Quorum && version >= since::SCHEMAS {
+        if self.ack == Ack::Quorum {
             // Whether an addition revokes access depends on the schema at apply time.
             preconditions.push(Precondition::OnlyAdds);
         }
@@ -101,34 +110,6 @@ impl WriteRequest {
         }
     }
 
-    /// Returns the minimum cluster version that this write requires.
-    pub(crate) fn since(&self) -> u32 {
-        let of_metadata = if self.metadata.is_some() { since::TUPLE_FILTERS } else { 1 };
-        let of_precondition = |precondition: &Precondition| match precondition {
-            Precondition::Exists(Target::Tuples(_))
-            | Precondition::Missing(Target::Tuples(_))
-            | Precondition::At(Target::Tuples(_), _) => since::TUPLE_FILTERS,
-            Precondition::HoldingsSince(..) => since::HOLDINGS,
-            Precondition::TokenGroups(_) => since::ADMISSION,
-            Precondition::AgentUser(_) => since::AGENT_USERS,
-            Precondition::Guards(_) => since::GUARDS,
-            Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
-            Precondition::Observed(observed) if matches!(observed.fact, Fact::CustomRoles(_)) => since::CUSTOM_ROLES,
-            Precondition::Observed(_) | Precondition::TenantCreatedBy(_) => since::OBSERVED_FACTS,
-            Precondition::Exists(_)
-            | Precondition::Missing(_)
-            | Precondition::At(..)
-            | Precondition::OnlyAdds
-            | Precondition::RightsSince(_) => 1,
-        };
-        let of_preconditions = self.preconditions.iter().map(of_precondition).max().unwrap_or(1);
-        let of_actor = match self.actor.verified {
-            Verified::Internal | Verified::Assumed => 1,
-            Verified::ApiKey(_) | Verified::Certificate | Verified::Token => since::CALLERS,
-        };
-        self.proposal.declaration().since.max(of_metadata).max(of_preconditions).max(of_actor)
-    }
-
     /// Returns the schema that the write stores, if any.
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other command compiles a schema")]
     pub(crate) fn schema(&self) -> Option<&WriteSchema> {
@@ -141,35 +122,8 @@ impl WriteRequest {
         }
     }
 
-    /// Refuses a schema that declares containers while the cluster may have nodes that ignore them. The state machine cannot do so,
-    /// because those nodes accept the schema.
-    pub(crate) fn check_containers(&self, version: u32) -> Result<(), Refusal> {
-        let declares = |record: &Record| matches!(record, Record::Model(model) if WriteSchema { text: model.schema.clone() }.names_containers());
-        let imports_model =
-            || matches!(self.proposal.command(), Command::ImportRecords(import) if import.records.iter().any(declares));
-        if version < since::DECLARED_CONTAINERS
-            && (self.schema().is_some_and(WriteSchema::names_containers) || imports_model())
-        {
-            return Err(Refusal::SchemaInvalid(format!(
-                "`portcullis_parent` needs cluster version {}, and the active version is {version}: upgrade every node",
-                since::DECLARED_CONTAINERS
-            )));
-        }
-        Ok(())
-    }
-
-    /// Refuses a write with an escaped ID while the cluster may have nodes that cannot decode it.
-    pub(crate) fn check_ids(&self, version: u32) -> Result<(), EscapedId> {
-        if version < since::ESCAPED_IDS
-            && let Some(id) = portcullis_machine::escaped_id(self)
-        {
-            return Err(EscapedId { id, version });
-        }
-        Ok(())
-    }
-
     /// Hashes the request for idempotency. Excludes the idempotency key and the caller, which identify the record.
-    fn digest(&self, version: u32) -> [u8; 32] {
+    fn digest(&self) -> [u8; 32] {
         if matches!(self.proposal.command(), Command::RaiseAlert(_)) {
             return ALERT_DIGEST;
         }
@@ -181,10 +135,8 @@ impl WriteRequest {
             && let ShardCommand::ReleaseTenant(release) = &**step
         {
             Some(DeleteTenant { id: release.id.clone() }.proposal().untyped())
-        } else if version >= since::DIGEST_WITHOUT_CLAIMS {
-            self.proposal.without_claims()
         } else {
-            None
+            self.proposal.without_claims()
         };
         let action = WithMetadata(self.metadata.as_ref(), unclaimed.as_ref().unwrap_or(&self.proposal));
         let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, action));
@@ -192,11 +144,18 @@ impl WriteRequest {
     }
 }
 
+fn is_self_service(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Elevate(Elevation::Request(_) | Elevation::RequestWithKeepAlive(_) | Elevation::Extend(_))
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use portcullis_machine::command::{CreateGrant, End};
     use portcullis_machine::{Operation, placeholder};
-    use portcullis_model::Timestamp;
+    use portcullis_model::{Timestamp, Verified};
 
     use super::*;
 

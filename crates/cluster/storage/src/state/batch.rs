@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::erasure::Erasure;
-use portcullis_machine::{Change, Command, since};
+use portcullis_machine::{Change, Command};
 use portcullis_model::{Revision, TenantId, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -103,11 +103,10 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Keeps a change for the archive if its record is not enough to replay it: it is an erasure, or it was stamped
-    /// before the cluster version was raised, which selects the form of its audit leaf.
-    pub(super) fn keep_if_irregular(&mut self, change: &Change, version: u32) -> Result<(), StoreError> {
-        let is_outdated = version < since::DECLARED_ERASURE && Some(version) < self.reads.get(&VERSION, Global, ())?;
-        if self.erasure.is_some() || is_outdated { self.keep_original(change, Some(version)) } else { Ok(()) }
+    /// Keeps a change for the archive if its record is not enough to replay it: it is an erasure, or its version, which selects the
+    /// form of its audit leaf, is not the one that was active before it.
+    pub(super) fn keep_if_irregular(&mut self, change: &Change, version: u32, active: u32) -> Result<(), StoreError> {
+        if self.erasure.is_some() || version != active { self.keep_original(change, Some(version)) } else { Ok(()) }
     }
 
     /// Finishes the change by writing the tenant totals, and returns the state hash.

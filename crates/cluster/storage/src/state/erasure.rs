@@ -12,8 +12,8 @@ use std::path::Path;
 
 use aho_corasick::AhoCorasick;
 use memchr::memmem;
+use portcullis_machine::Change;
 use portcullis_machine::erasure::{Erasure, Personal};
-use portcullis_machine::{Change, since};
 use portcullis_model::{Object, ObjectKey, Revision, Subject, TenantId, limit};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -40,8 +40,6 @@ pub struct SubjectRows {
     /// The live references that block the erasure.
     pub in_use: Vec<InUse>,
     pub deactivated_in: Vec<TenantId>,
-    /// Whether a node of release 0.2.0 could not erase one of the rows.
-    pub needs_upgrade: bool,
     /// The key after which the scan continues, or `None` at the end.
     pub next: Option<Vec<u8>>,
 }
@@ -60,9 +58,6 @@ pub(super) enum ErasureAction {
 impl SubjectRows {
     fn add(&mut self, row: &Row<'_>) -> Result<(), StoreError> {
         let Row { reads, erasure, key, value } = *row;
-        if erasure.version() < since::DECLARED_ERASURE && keys::tag(key) == Some(CHANGE.info.tag) {
-            self.needs_upgrade |= !erasure.is_portable(&decode::<Change>(key, value)?);
-        }
         match reads.erasure_action(erasure, key, value)? {
             ErasureAction::Goes | ErasureAction::Becomes(..) => self.rows.push(key.to_vec()),
             ErasureAction::InUse(what) => self.in_use.push(what),

@@ -259,6 +259,11 @@ impl Reader {
         self.reads().get(&HISTORY_RETENTION_S, Global, ())
     }
 
+    /// Returns whether the state is of a version that records a retention which was set.
+    pub fn stores_retention(&self) -> Read<bool> {
+        Ok(self.active_version()? >= portcullis_machine::since::STORED_RETENTION)
+    }
+
     /// Returns the certificate authorities and join tokens for nodes.
     pub fn trust(&self) -> Read<Trust> {
         self.reads().trust()
@@ -419,15 +424,6 @@ impl Reader {
     /// See [`portcullis_machine::configuration::digest`]. Blocks on disk I/O.
     pub fn configuration_digest(&self, tenant: &TenantId) -> Read<[u8; 32]> {
         portcullis_machine::configuration::digest(&**self.reads(), tenant)
-    }
-
-    /// See [`portcullis_machine::admit`]. Blocks on disk I/O.
-    pub fn admit(
-        &self,
-        revision: Revision,
-        envelope: &portcullis_machine::Envelope,
-    ) -> Read<Option<portcullis_machine::Refusal>> {
-        portcullis_machine::admit(&**self.reads(), revision, envelope)
     }
 
     /// A change record, if there was a command at that revision.

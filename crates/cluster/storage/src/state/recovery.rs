@@ -47,7 +47,7 @@ impl Reader {
 impl LatestReader {
     /// Returns `None` if the root has no unfinished recovery.
     pub fn round(&self) -> Result<Option<Round>, StoreError> {
-        Round::begin(&self.rows, self.rows.get(&VERSION, Global, ())?.unwrap_or_default()).map_err(unreadable)
+        Round::begin(&self.rows).map_err(unreadable)
     }
 
     pub fn report(&self) -> Result<Report, StoreError> {

@@ -8,11 +8,13 @@
 //!
 //! The rules S5, V1 and V2 are those of [`portcullis_machine::shard::copy`] and [`portcullis_machine::shard::recovery`].
 
+use portcullis_machine::VERSION_MIN;
+
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
 use super::source::Source;
 use super::table::Global;
-use super::tables::cluster::ID;
+use super::tables::cluster::{ID, VERSION};
 use super::tables::shards::{PROGRESS, RECOVERY};
 use crate::ROOT_GROUP;
 
@@ -24,6 +26,8 @@ pub enum ServeState {
     Forming,
     /// A recovered root that has yet to hear from a running shard, which may know of a revoked caller (V2). It lists all awaited shards.
     AwaitsRunningShards(Vec<String>),
+    /// A replica whose active version is below [`VERSION_MIN`], so that its rules may have known faults or write no audit log.
+    Upgrading,
     /// A recovered root that has yet to hear from these lost shards, which may have newer copies of its tenants (V2).
     AwaitsLostShards(Vec<String>),
     Ready,
@@ -43,16 +47,18 @@ impl ServeState {
     }
 
     pub(super) fn of(rows: &Reads) -> Result<Self, StoreError> {
-        if rows.keys.group != ROOT_GROUP {
-            let is_confirmed = rows.get(&PROGRESS, Global, ())?.is_some_and(|progress| progress.is_serving);
-            return Ok(if is_confirmed { Self::Ready } else { Self::Forming });
+        let is_root = rows.keys.group == ROOT_GROUP;
+        if !is_root && !rows.get(&PROGRESS, Global, ())?.is_some_and(|progress| progress.is_serving) {
+            return Ok(Self::Forming);
         }
         if rows.get(&ID, Global, ())?.is_none() {
             return Ok(Self::Empty);
         }
-        let recovery = rows.get(&RECOVERY, Global, ())?.unwrap_or_default();
+        let recovery = if is_root { rows.get(&RECOVERY, Global, ())?.unwrap_or_default() } else { <_>::default() };
         Ok(if !recovery.running.is_empty() {
             Self::AwaitsRunningShards(recovery.awaited())
+        } else if rows.get(&VERSION, Global, ())? < Some(VERSION_MIN) {
+            Self::Upgrading
         } else if !recovery.lost.is_empty() {
             Self::AwaitsLostShards(recovery.awaited())
         } else {

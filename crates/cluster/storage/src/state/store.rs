@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Fault, Point};
-use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, since};
+use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, VERSION_SUPPORTED, since};
 use portcullis_model::{Revision, TenantId, Timestamp};
 use rocksdb::checkpoint::Checkpoint;
 
@@ -170,6 +170,9 @@ impl Store {
         {
             // That version knows no fences.
             envelope.version = since::SHARDS - 1;
+        }
+        if self.options.faults.has(Fault::NoAdmission) {
+            envelope.version = version.min(since::ADMISSION - 1);
         }
         let is_fatal = |command: &Command| matches!(command, Command::DeleteRole(_));
         assert!(!(self.options.faults.has(Fault::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
@@ -447,10 +450,15 @@ impl Store {
         assert!(id.index >= next, "INVARIANT: entry {id:?} was applied before, the next is {next}");
         self.whole = false;
         let is_first = self.unflushed.is_none();
+        let active = match change {
+            // No other version can be active then, which saves a read.
+            None | Some((_, VERSION_SUPPORTED)) => VERSION_SUPPORTED,
+            Some(_) => self.reads.active_version().map_err(portcullis_machine::Fatal::from)?,
+        };
         let mut batch = Batch::new(&mut self.reads, Revision(id.index), self.sum);
         if let Some((change, version)) = change {
             batch.change(change)?;
-            batch.keep_if_irregular(change, version)?;
+            batch.keep_if_irregular(change, version, active)?;
             if self.options.faults.has(Fault::LeafOutsideBatch) {
                 if let Some(before) = self.leafless.replace(Box::new(change.clone())) {
                     batch.evidence(&before, version)?;

@@ -6,10 +6,10 @@ use super::{ImportRecords, Links, ReplaceSubjects, SetRisk, Update, WriteSchema}
 use crate::elevation::{ReviewRequest, RevokeLabelled};
 use crate::idp::Provision;
 
-/// What is known about a command without reading the state. Only `parties` has a default, so a new command must decide the rest.
+/// What is known about a command without reading the state. Only `since` and `parties` have defaults, so a new command must decide the rest.
 #[derive(Clone, Copy, Debug)]
 pub struct Declaration<'a> {
-    /// The oldest cluster version in which every node can apply the command.
+    /// The cluster version that must be active. It is above the minimum only for a command that the previous release lacks.
     pub since: u32,
     pub scope: Scope,
     pub adds: Adds,
@@ -145,29 +145,28 @@ pub(crate) mod terms {
     pub(crate) use super::QuotaClass::{self as Quota, Bytes, Free, Narrows};
     pub(crate) use super::TimeUse::{Grants, Resets, Restricts, Stamps};
     use super::{Adds, Declaration, Intent, Scope, TimeUse};
-    pub(crate) use crate::since::*;
+    use crate::VERSION_MIN;
 
     /// Declares a command of [`Scope::Cluster`], which no quota measures.
-    pub(crate) fn cluster(since: u32, adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
-        Declaration { since, scope: Scope::Cluster, adds, quota: Free, time, parties: Parties::None, intent }
+    pub(crate) fn cluster(adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
+        Declaration { since: VERSION_MIN, scope: Scope::Cluster, adds, quota: Free, time, parties: Parties::None, intent }
     }
 
-    pub(crate) fn rights(since: u32, adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
-        Declaration { scope: Scope::Rights, ..cluster(since, adds, time, intent) }
+    pub(crate) fn rights(adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
+        Declaration { scope: Scope::Rights, ..cluster(adds, time, intent) }
     }
 
-    pub(crate) fn shard(since: u32, adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
-        Declaration { scope: Scope::Shard, ..cluster(since, adds, time, intent) }
+    pub(crate) fn shard(adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
+        Declaration { scope: Scope::Shard, ..cluster(adds, time, intent) }
     }
 
     pub(crate) fn tenant<'a>(
-        since: u32,
         adds: Adds,
         quota: Quota<'a>,
         time: TimeUse,
         intent: Intent<'a>,
     ) -> Declaration<'a> {
-        Declaration { since, scope: Scope::Tenant, adds, quota, time, parties: Parties::None, intent }
+        Declaration { since: VERSION_MIN, scope: Scope::Tenant, adds, quota, time, parties: Parties::None, intent }
     }
 }
 

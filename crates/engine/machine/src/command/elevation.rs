@@ -97,32 +97,29 @@ use crate::outcome::{GrantOrRequest, WrittenExternal, WrittenRole};
 commands! {
     /// An elevation command. In the audit log, each is named after its API call.
     pub enum Elevation as it in crate::Command::Elevate {
-        PutEntitlement(Box<PutEntitlement>) -> Box<Entitlement> = {
-            let has_zone = it.policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some());
-            let since = if has_zone { SCHEDULE_ZONES } else { ELEVATION };
-            tenant(since, AddsAlso, Quota::Entitlement(it, None), Stamps, Writes)
-        };
-        DeleteEntitlement(DeleteEntitlement) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Removes);
+        PutEntitlement(Box<PutEntitlement>) -> Box<Entitlement> =
+            tenant(AddsAlso, Quota::Entitlement(it, None), Stamps, Writes);
+        DeleteEntitlement(DeleteEntitlement) -> () = tenant(AddsNot, Free, Stamps, Removes);
         #[strum(serialize = "CreateAccessRequest")]
         Request(Box<RequestAccess>) -> Box<AccessRequest> =
-            tenant(ELEVATION, AddsAlso, Quota::Approval, Grants, Writes).involving(Everyone);
+            tenant(AddsAlso, Quota::Approval, Grants, Writes).involving(Everyone);
         #[strum(serialize = "ReviewAccessRequest")]
         Review(ReviewRequest) -> Box<AccessRequest> = match it.verdict {
-            Verdict::Approve => tenant(ELEVATION, AddsAlso, Quota::Review(it), Grants, Writes).involving(Everyone),
-            Verdict::Deny => tenant(ELEVATION, AddsNot, Quota::Review(it), Stamps, Removes).involving(Caller),
+            Verdict::Approve => tenant(AddsAlso, Quota::Review(it), Grants, Writes).involving(Everyone),
+            Verdict::Deny => tenant(AddsNot, Quota::Review(it), Stamps, Removes).involving(Caller),
         };
         #[strum(serialize = "CloseAccessRequest")]
         Close(CloseRequest) -> Box<AccessRequest> = {
             let parties = if it.how == portcullis_model::Close::Withdraw { CallerUnlessHolder } else { Parties::None };
-            tenant(ELEVATION, AddsNot, Free, Stamps, Removes).involving(parties)
+            tenant(AddsNot, Free, Stamps, Removes).involving(parties)
         };
         #[strum(serialize = "ExpireAccessRequests")]
-        ExpireRequests(ExpireRequests) = shard(ELEVATION, AddsNot, Stamps, Ignored);
+        ExpireRequests(ExpireRequests) = shard(AddsNot, Stamps, Ignored);
         #[strum(serialize = "ExtendGrant")]
         Extend(Box<ExtendGrant>) -> GrantOrRequest = {
             // A renewal may become a request, so its caller is a party even if it acts by a right.
             let parties = if it.by_right && it.how == Extension::KeepAlive { Holder } else { Everyone };
-            tenant(ELEVATION, AddsAlso, Free, Grants, Writes).involving(parties)
+            tenant(AddsAlso, Free, Grants, Writes).involving(parties)
         };
         #[strum(serialize = "EndGrant")]
         End(EndGrant) -> GrantOrRequest = {
@@ -130,61 +127,61 @@ commands! {
                 Ending::Relinquish => (Ends, if it.by_right { Parties::None } else { CallerUnlessHolder }),
                 Ending::Consume => (Writes, if it.by_right { Holder } else { Caller }),
             };
-            tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(parties)
+            tenant(AddsNot, Free, Stamps, intent).involving(parties)
         };
         #[strum(serialize = "CreateGrant")]
-        Grant(Box<GrantLabelled>) -> Box<Grant> = tenant(ELEVATION, AddsOnly, Quota::Grant, Grants, Writes);
+        Grant(Box<GrantLabelled>) -> Box<Grant> = tenant(AddsOnly, Quota::Grant, Grants, Writes);
         #[strum(serialize = "RevokeGrants")]
         Revoke(RevokeLabelled) -> Vec<GrantId> = {
             let has_label = it.session.is_some() || it.tag.is_some();
-            tenant(ELEVATION, AddsNot, Free, Stamps, if has_label { EndsLabelled(it) } else { RemovesAll })
+            tenant(AddsNot, Free, Stamps, if has_label { EndsLabelled(it) } else { RemovesAll })
         };
         #[strum(serialize = "CreateSeparation")]
-        Separate(CreateSeparation) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        Separate(CreateSeparation) -> () = tenant(AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "DeleteSeparation")]
-        Join(DeleteSeparation) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        Join(DeleteSeparation) -> () = tenant(AddsNot, Free, Stamps, Writes);
         WriteRole(WriteRole) -> WrittenRole = match &it.role {
-            RoleContents::New(_) => tenant(ELEVATION, AddsOnly, Bytes, Stamps, Removes),
+            RoleContents::New(_) => tenant(AddsOnly, Bytes, Stamps, Removes),
             RoleContents::Changed(role) => {
-                tenant(ELEVATION, AddsNot, Quota::Role(role, Some(it.elevated_only)), Stamps, Removes)
+                tenant(AddsNot, Quota::Role(role, Some(it.elevated_only)), Stamps, Removes)
             }
         };
         #[strum(serialize = "CreateExternalSubject")]
-        RegisterExternal(RegisterExternal) -> WrittenExternal = tenant(ELEVATION, AddsNot, Free, Stamps, MayEnd);
+        RegisterExternal(RegisterExternal) -> WrittenExternal = tenant(AddsNot, Free, Stamps, MayEnd);
         #[strum(serialize = "UpdateExternalSubject")]
         ChangeContract(ChangeContract) -> WrittenExternal =
-            tenant(ELEVATION, AddsNot, Free, Stamps, if it.until.is_some() { MayEnd } else { Writes });
+            tenant(AddsNot, Free, Stamps, if it.until.is_some() { MayEnd } else { Writes });
         #[strum(serialize = "DeleteExternalSubject")]
-        RemoveExternal(RemoveExternal) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        RemoveExternal(RemoveExternal) -> () = tenant(AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "CreateAccessReview")]
-        CreateReview(Box<CreateReview>) -> Box<AccessReview> = tenant(ELEVATION, AddsOnly, Narrows, Grants, Writes);
+        CreateReview(Box<CreateReview>) -> Box<AccessReview> = tenant(AddsOnly, Narrows, Grants, Writes);
         #[strum(serialize = "DecideAccessReview")]
         DecideReview(DecideReview) -> Box<AccessReview> = {
             let intent = if it.fate == portcullis_model::Fate::Revoke { Ends } else { Writes };
-            tenant(ELEVATION, AddsNot, Free, Stamps, intent).involving(Caller)
+            tenant(AddsNot, Free, Stamps, intent).involving(Caller)
         };
         #[strum(serialize = "EndAccessReview")]
-        EndReview(EndReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, MayEnd);
+        EndReview(EndReview) -> Box<AccessReview> = tenant(AddsNot, Free, Stamps, MayEnd);
         #[strum(serialize = "CompleteAccessReview")]
-        CompleteReview(CompleteReview) = shard(ELEVATION, AddsNot, Stamps, Removes);
+        CompleteReview(CompleteReview) = shard(AddsNot, Stamps, Removes);
         #[strum(serialize = "PutEntitlement")]
         WriteEntitlement(Box<WriteEntitlement>) -> Box<Entitlement> =
-            tenant(STRICT_ENTITLEMENTS, AddsAlso, Quota::Entitlement(&it.put, Some(it.strict)), Stamps, Writes);
+            tenant(AddsAlso, Quota::Entitlement(&it.put, Some(it.strict)), Stamps, Writes);
         EditEntitlement(EditEntitlement) -> Box<Entitlement> =
-            tenant(EDITS, AddsAlso, Quota::EntitlementEdit(it), Stamps, Writes);
-        EditRole(Box<EditRole>) -> WrittenRole = tenant(EDITS, AddsNot, Quota::RoleEdit(it), Stamps, Removes);
+            tenant(AddsAlso, Quota::EntitlementEdit(it), Stamps, Writes);
+        EditRole(Box<EditRole>) -> WrittenRole = tenant(AddsNot, Quota::RoleEdit(it), Stamps, Removes);
         #[strum(serialize = "ReviewAccessRequest")]
         ReviewRenewal(Box<ReviewRenewal>) -> Box<AccessRequest> = match it.review.verdict {
-            Verdict::Approve => tenant(STRICT_ENTITLEMENTS, AddsAlso, Free, Grants, Writes).involving(Everyone),
-            Verdict::Deny => tenant(STRICT_ENTITLEMENTS, AddsNot, Free, Stamps, Removes).involving(Caller),
+            Verdict::Approve => tenant(AddsAlso, Free, Grants, Writes).involving(Everyone),
+            Verdict::Deny => tenant(AddsNot, Free, Stamps, Removes).involving(Caller),
         };
         RetractReview(RetractReview) -> Box<AccessRequest> =
-            tenant(EDITS, AddsNot, Free, Stamps, Removes).involving(Caller);
-        ReportTarget(Box<ReportTarget>) -> Vec<GrantId> = tenant(TARGETS, AddsNot, Free, Stamps, Writes);
-        DeleteTarget(DeleteTarget) -> Vec<GrantId> = tenant(TARGETS, AddsNot, Free, Stamps, Writes);
+            tenant(AddsNot, Free, Stamps, Removes).involving(Caller);
+        ReportTarget(Box<ReportTarget>) -> Vec<GrantId> = tenant(AddsNot, Free, Stamps, Writes);
+        DeleteTarget(DeleteTarget) -> Vec<GrantId> = tenant(AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "CreateAccessRequest")]
         RequestWithKeepAlive(Box<RequestWithKeepAlive>) -> Box<AccessRequest> =
-            tenant(REQUESTED_KEEP_ALIVE, AddsAlso, Quota::Approval, Grants, Writes).involving(Everyone);
+            tenant(AddsAlso, Quota::Approval, Grants, Writes).involving(Everyone);
     }
 }
 

@@ -43,27 +43,27 @@ commands! {
     /// A command about an identity provider.
     pub enum IdpCommand as it in crate::Command::Idp {
         ConfigureScim(ConfigureScim) -> () =
-            tenant(IDENTITY_PROVIDERS, if it.settings.is_some() { AddsAlso } else { AddsNot }, Free, Stamps, Writes);
-        Provision(Provision) -> () = tenant(IDENTITY_PROVIDERS, it.adds(), Quota::Members(it), Stamps, Provisions(it));
+            tenant(if it.settings.is_some() { AddsAlso } else { AddsNot }, Free, Stamps, Writes);
+        Provision(Provision) -> () = tenant(it.adds(), Quota::Members(it), Stamps, Provisions(it));
         Deprovision(Deprovision) -> Deleted = {
             let intent = match it.relation {
                 _ if it.max == 0 => Writes,
                 Some(_) => RemovesUpTo(it.max),
                 None => RemovesObject(&it.object, Some(it.max), crate::command::Links::Delete),
             };
-            tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, intent)
+            tenant(AddsNot, Free, Stamps, intent)
         };
         ConfigureTransmitter(ConfigureTransmitter) -> () = match it {
-            ConfigureTransmitter::Put(transmitter) => tenant(transmitter.since(), AddsAlso, Free, Stamps, Writes),
-            ConfigureTransmitter::Delete(_) => tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, Writes),
+            ConfigureTransmitter::Put(_) => tenant(AddsAlso, Free, Stamps, Writes),
+            ConfigureTransmitter::Delete(_) => tenant(AddsNot, Free, Stamps, Writes),
         };
-        ReceiveSignal(ReceiveSignal) -> () = tenant(IDENTITY_PROVIDERS, AddsNot, Free, Restricts, Writes);
-        AdvanceNotBefore(AdvanceNotBefore) -> () = rights(IDENTITY_PROVIDERS, AddsNot, Restricts, Removes);
+        ReceiveSignal(ReceiveSignal) -> () = tenant(AddsNot, Free, Restricts, Writes);
+        AdvanceNotBefore(AdvanceNotBefore) -> () = rights(AddsNot, Restricts, Removes);
         ProvisionWithAliases(ProvisionWithAliases) -> () =
-            tenant(SCIM_ALIASES, it.user.adds(), Quota::Members(&it.user), Stamps, Writes);
-        ReceiveDatedSignal(ReceiveDatedSignal) -> () = tenant(DATED_SIGNALS, AddsNot, Free, Restricts, Writes);
+            tenant(it.user.adds(), Quota::Members(&it.user), Stamps, Writes);
+        ReceiveDatedSignal(ReceiveDatedSignal) -> () = tenant(AddsNot, Free, Restricts, Writes);
         #[strum(serialize = "DeactivateSubject")]
-        DeactivateAlias(DeactivateAlias) -> () = tenant(SCIM_ALIASES, AddsNot, Free, Stamps, Removes);
+        DeactivateAlias(DeactivateAlias) -> () = tenant(AddsNot, Free, Stamps, Removes);
     }
 }
 

@@ -43,25 +43,25 @@ pub const ROOT_NAME: &str = "root";
 
 commands! {
     pub enum ShardCommand as it in crate::Command::Shard {
-        RegisterNode(RegisterNode) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
-        CreateShard(CreateShard) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
-        ChangeShard(ChangeShard) -> () = cluster(SHARDS, AddsNot, Stamps, Writes);
-        PlaceTenant(PlaceTenant) -> portcullis_model::Tenant = cluster(SHARDS, AddsAlso, Stamps, Writes);
-        ReleaseTenant(ReleaseTenant) -> () = rights(SHARDS, AddsNot, Stamps, Removes);
+        RegisterNode(RegisterNode) -> () = cluster(AddsNot, Stamps, Writes);
+        CreateShard(CreateShard) -> () = cluster(AddsNot, Stamps, Writes);
+        ChangeShard(ChangeShard) -> () = cluster(AddsNot, Stamps, Writes);
+        PlaceTenant(PlaceTenant) -> portcullis_model::Tenant = cluster(AddsAlso, Stamps, Writes);
+        ReleaseTenant(ReleaseTenant) -> () = rights(AddsNot, Stamps, Removes);
         // A new group has the first version, and this command raises it.
-        InitialiseShard(InitialiseShard) -> () = shard(FIRST, AddsNot, Stamps, Writes);
-        CopySystem(CopySystem) = shard(SHARDS, AddsNot, Stamps, Writes);
-        BlockCaller(BlockCaller) -> () = shard(SHARDS, AddsNot, Stamps, Writes);
-        StampTime(StampTime) -> () = shard(SHARDS, AddsNot, Stamps, Writes);
-        StartMove(StartMove) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
-        AdvanceMove(AdvanceMove) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
-        StepMove(StepMove) -> () = shard(SHARDS, AddsNot, Stamps, Ignored);
-        ReceiveRows(ReceiveRows) = tenant(SHARDS, AddsNot, Free, Stamps, Ignored);
-        TakeOver(TakeOver) = tenant(SHARDS, AddsNot, Free, Stamps, Ignored), blank { it.blank_secrets(); };
-        AwaitShards(AwaitShards) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
-        RecoverGroup(RecoverGroup) -> () = shard(SHARDS, AddsNot, Stamps, Ignored);
-        ReclaimShard(ReclaimShard) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
-        Reconcile(Reconcile) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored), blank { it.blank_secrets(); };
+        InitialiseShard(InitialiseShard) -> () = shard(AddsNot, Stamps, Writes);
+        CopySystem(CopySystem) = shard(AddsNot, Stamps, Writes);
+        BlockCaller(BlockCaller) -> () = shard(AddsNot, Stamps, Writes);
+        StampTime(StampTime) -> () = shard(AddsNot, Stamps, Writes);
+        StartMove(StartMove) -> () = cluster(AddsNot, Stamps, Ignored);
+        AdvanceMove(AdvanceMove) -> () = cluster(AddsNot, Stamps, Ignored);
+        StepMove(StepMove) -> () = shard(AddsNot, Stamps, Ignored);
+        ReceiveRows(ReceiveRows) = tenant(AddsNot, Free, Stamps, Ignored);
+        TakeOver(TakeOver) = tenant(AddsNot, Free, Stamps, Ignored), blank { it.blank_secrets(); };
+        AwaitShards(AwaitShards) -> () = cluster(AddsNot, Stamps, Ignored);
+        RecoverGroup(RecoverGroup) -> () = shard(AddsNot, Stamps, Ignored);
+        ReclaimShard(ReclaimShard) -> () = cluster(AddsNot, Stamps, Ignored);
+        Reconcile(Reconcile) -> () = cluster(AddsNot, Stamps, Ignored), blank { it.blank_secrets(); };
     }
 }
 

@@ -15,7 +15,7 @@ use super::Erasure;
 
 /// The fields of objects and filters that hold a type and, below, an id.
 const TYPES: [&str; 2] = ["object_type", "resource_type"];
-pub(crate) const KEYS: [&str; 4] = ["key", "resource_key", "resource_prefix", "which"];
+const KEYS: [&str; 4] = ["key", "resource_key", "resource_prefix", "which"];
 /// Free-text fields, and the attributes of provisioned users.
 const TEXTS: [&str; 3] = ["reason", "ticket", "profile"];
 /// Fields with caller metadata and identity provider claims.
@@ -38,21 +38,9 @@ enum Texts {
 }
 
 impl Erasure {
-    /// Returns whether release 0.2.0 can erase the subject from a value. Applying an entry that needs more stops its nodes.
-    pub fn is_portable<T: Serialize + DeserializeOwned>(&self, value: &T) -> bool {
-        self.erase_v9(value).is_none_or(|(_, texts)| match texts {
-            Texts::All => true,
-            Texts::ExceptIds => self.version >= crate::since::ESCAPED_IDS,
-            Texts::Masked | Texts::None => false,
-        })
-    }
 
     /// Returns the value with the subject erased, or `None` if it does not contain the subject.
     pub(super) fn of_v9<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
-        self.erase_v9(value).map(|(erased, _)| erased)
-    }
-
-    fn erase_v9<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<(T, Texts)> {
         let erase = |texts| {
             let mut content =
                 Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written");
@@ -64,7 +52,7 @@ impl Erasure {
         // A name that is part of another string may leave that string invalid, so each attempt changes less.
         for texts in [Texts::All, Texts::ExceptIds, Texts::Masked, Texts::None] {
             if let Ok(erased) = erase(texts)? {
-                return Some((erased, texts));
+                return Some(erased);
             }
         }
         None
@@ -115,7 +103,7 @@ impl Erasure {
 
 /// Returns the string inside any options and newtypes.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
-pub(crate) fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
+fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
     match value {
         Value::String(text) => Some(text),
         Value::Option(Some(inner)) => text_of(inner),
@@ -143,7 +131,7 @@ fn clear_identifying_fields(value: &mut Value<'_>) {
 }
 
 /// Visits each direct child of a value, with its field name if it has one.
-pub(crate) fn each(value: &mut Value<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
+fn each(value: &mut Value<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
     match value {
         Value::Seq(values) | Value::Tuple(values) => values.iter_mut().for_each(|value| show("", value)),
         Value::Map(entries) => entries.iter_mut().for_each(|(key, value)| {

@@ -5,7 +5,7 @@
 //! lock on one of those groups still covers them. An agent's user counts for the current command, and is not kept.
 //!
 //! The gate runs after the command's own rules, so that a caller who is no party learns nothing about locks. `apply` runs it from
-//! [`since::ADMISSION`] on. In older clusters, the node runs it [before it proposes](crate::admit).
+//! [`since::ADMISSION`] on.
 //!
 //! Callers that act by a right are not tested here: their authorization has done that, with its exemptions for administrators.
 
@@ -21,7 +21,7 @@ use crate::command::{Context, Parties, Stop};
 use crate::elevation::{Put, Refusal, RequestTerms};
 use crate::erasure::{Personal, Visitor};
 use crate::membership::Graph;
-use crate::{Effect, Read, State, since};
+use crate::{Effect, Read, State};
 
 /// A subject whose locks, deactivations, blocks and not-before time refuse a credential, but whose rights the credential lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,9 +63,6 @@ pub(crate) fn check<S: State>(context: &Context<'_, S>, parties: Parties, effect
             {
                 if old.state == RequestState::Pending {
                     check_requester(context, request)?;
-                }
-                if context.version < since::ADMISSION && !request.is_open() {
-                    check_approvers(context, request)?;
                 }
             }
         }
@@ -114,16 +111,6 @@ fn check_requester<S: State>(context: &Context<'_, S>, request: &AccessRequest) 
         .map_or(Ok(()), |(who, _)| Err(Refusal::PartyLocked(who).into()))
 }
 
-/// From [`since::ADMISSION`] on, the review has discarded such approvals. An older version cannot, so the request must wait.
-fn check_approvers<S: State>(context: &Context<'_, S>, request: &AccessRequest) -> Result<(), Stop> {
-    let is_strict = RequestTerms::of(context, &request.id)?.is_strict(context, request)?;
-    for review in request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
-        if let Some(who) = restricted_approver(context, &request.id, &review.by, is_strict)? {
-            return Err(Refusal::PartyLocked(who).into());
-        }
-    }
-    Ok(())
-}
 
 /// Returns the name under which an approver is restricted in `system` or, if `is_strict`, in the tenant.
 pub(crate) fn restricted_approver<S: State>(
@@ -147,7 +134,7 @@ pub(crate) fn keep_groups<S: State>(
     effects: &[Effect],
 ) -> Read<Vec<Effect>> {
     let mut kept = Vec::new();
-    if parties != Parties::Everyone || context.version < since::ADMISSION {
+    if parties != Parties::Everyone {
         return Ok(kept);
     }
     let caller = &context.actor.caller;

@@ -20,8 +20,7 @@ use crate::idp::Owner;
 use crate::shard::Put::NoPlacement;
 use crate::{
     Change, Command, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect,
-    since,
-};
+    };
 
 /// The change record that reapplies a removal.
 #[derive(Clone, Debug)]
@@ -103,11 +102,8 @@ impl Removals {
         let ineligible = end_ineligible(&new.context(state, &change.tenant), &write_set, &effects)?;
         effects.extend(ineligible);
         // The new record holds the command, so the cluster must not admit a node that cannot decode it.
-        let mut version = change.command.declaration().since;
-        if effects.iter().any(|effect| matches!(effect, Effect::Idp { put: idp::Put::DeactivationOwner(_), .. })) {
-            version = version.max(since::DEACTIVATION_OWNERS);
-        }
-        if !effects.is_empty() && version > state.active_version()?.max(since::RESTORE) {
+        let version = change.command.declaration().since;
+        if !effects.is_empty() && version > state.active_version()? {
             effects.insert(0, Effect::ActiveVersion(version));
         }
         Ok(effects)
@@ -233,13 +229,7 @@ impl Reapplication {
                         .is_none_or(|restored| restored.gives_way_to(owner, VERSION_SUPPORTED)) =>
             {
                 let deactivation = Deactivation { created: self.revision, ..Deactivation::clone(deactivation) };
-                // An older version would go by a misleading reason, so the row is worth raising the version for.
-                let is_misleading = Owner::resolve(None, &deactivation) != owner;
-                owner.store(
-                    tenant,
-                    deactivation,
-                    if is_misleading { since::DEACTIVATION_OWNERS } else { state.active_version()? },
-                )
+                owner.store(tenant, deactivation, VERSION_SUPPORTED)
             }
             Effect::DeleteRoute { tenant, id } => only_if(state.routes(tenant)?.iter().any(|route| route.id() == id)),
             Effect::DeleteRisk { tenant, subject } => only_if(state.risk(tenant, subject)?.is_some()),

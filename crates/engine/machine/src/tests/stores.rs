@@ -179,19 +179,3 @@ fn an_import_refuses_a_store_that_no_command_produces() {
 }
 
 /// The leader refuses a command whose version the cluster has not reached.
-#[test]
-fn nothing_about_a_store_is_proposed_at_version_9() {
-    let model = format!("write-model 3 {OLDER}");
-    let texts = [
-        "in system\ncreate-store blog Blog",
-        &model,
-        "write-tuples delete doc:a#viewer@user:ann",
-        "write-assertions 1",
-    ];
-    let own = export().into_iter().filter(|record| !matches!(record, Record::Schema(_) | Record::Relationship(_)));
-    let content = Content { checksum: [0; 32], records: 1 };
-    let imports = own.map(|record| Command::ImportRecords(ImportRecords { content, offset: 0, records: vec![record] }));
-    for command in texts.map(|text| last_of(text).0.command).into_iter().chain(imports) {
-        assert_eq!(command.declaration().since, 10, "{command:?}");
-    }
-}

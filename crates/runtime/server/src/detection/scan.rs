@@ -422,9 +422,6 @@ impl Scanner {
         while self.raising.len() < RAISING_MAX
             && let Some(finding) = self.outbox.start()
         {
-            if !node.events().can_alert() {
-                return self.outbox.fail(&finding);
-            }
             let node = Arc::clone(node);
             let secret = self.secret;
             self.raising.spawn(async move {

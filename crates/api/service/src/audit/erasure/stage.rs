@@ -26,7 +26,7 @@ pub(super) struct Stage {
 pub(super) enum Pass {
     /// Looks for live references.
     Search = 0,
-    /// Does the work of the next two, in a cluster that has no shards or does not resume erasures.
+    /// Does the work of the next two, in a cluster that has no shards.
     Erase = 1,
     /// Replaces the name. The root's erasure stays unfinished meanwhile, so that its leader can resume in every shard.
     Rename = 2,
@@ -41,21 +41,21 @@ impl Stage {
         let (&[pass, ref shard @ ..], within) = rest.split_first_chunk::<5>()?;
         let (last_move, within) = within.split_first_chunk()?;
         let last_move = Revision(u64::from_be_bytes(*last_move));
-        let pass = [Pass::Search, Pass::Erase, Pass::Rename, Pass::Finish].into_iter().find(|it| *it as u8 == pass)?;
+        let pass = [Pass::Search, Pass::Rename, Pass::Finish].into_iter().find(|it| *it as u8 == pass)?;
         Some((Some(Self { shard: GroupId(u32::from_be_bytes(*shard)), pass, last_move }), within))
     }
 
     pub(super) async fn first(root: &CallContext) -> Result<Self, Error> {
         root.node.shards().refresh(root.deadline).await?;
-        Self::beginning(root, &root.node.process().directory())
+        Self::beginning(&root.node.process().directory())
     }
 
-    fn beginning(call: &CallContext, directory: &Directory) -> Result<Self, Error> {
+    fn beginning(directory: &Directory) -> Result<Self, Error> {
         if let Some(tenant) = directory.moves.keys().next() {
             return Err(error::refused(&Refusal::MoveUnfinished(tenant.clone()).into()));
         }
         let search = Self { shard: ROOT_GROUP, pass: Pass::Search, last_move: directory.last_move };
-        Ok(search.following(call, directory).expect("INVARIANT: a pass follows the search"))
+        Ok(search.following(directory).expect("INVARIANT: a pass follows the search"))
     }
 
     pub(super) fn cursor(self, within: &[u8]) -> Vec<u8> {
@@ -67,20 +67,19 @@ impl Stage {
         call.node.shards().refresh(call.deadline).await?;
         let directory = call.node.process().directory();
         if directory.last_move == self.last_move {
-            Ok(self.following(call, &directory))
+            Ok(self.following(&directory))
         } else {
-            Self::beginning(call, &directory).map(Some)
+            Self::beginning(&directory).map(Some)
         }
     }
 
-    fn following(self, call: &CallContext, directory: &Directory) -> Option<Self> {
+    fn following(self, directory: &Directory) -> Option<Self> {
         let later = directory.shards().find(|shard| shard.id > self.shard && shard.state != Phase::Forming);
         if let Some(shard) = later {
             return Some(Self { shard: shard.id, ..self });
         }
         let pass = match self.pass {
-            Pass::Search if call.node.history().resumes_erasures() => Pass::Rename,
-            Pass::Search => Pass::Erase,
+            Pass::Search => Pass::Rename,
             Pass::Rename => Pass::Finish,
             Pass::Erase | Pass::Finish => return None,
         };

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use portcullis_consensus::{Peer, offline};
+use portcullis_machine::Command;
 use portcullis_machine::shard::recovery::{AwaitShards, RecoverGroup};
 use portcullis_machine::shard::{InitialiseShard, Phase, Registration, ShardCommand};
-use portcullis_machine::{Command, since};
 use portcullis_model::{ClusterId, NodeId, Reason, Revision, TenantId};
 use portcullis_storage::log::{self, LogId};
 
@@ -174,7 +174,6 @@ impl Rebuild {
         if lost.is_empty() && listed.iter().all(portcullis_machine::shard::Shard::is_deleted) {
             return Ok(());
         }
-        self.raise_to(since::SHARDS)?;
         let awaited = AwaitShards {
             known: before.committed.max(self.reviewed_upto),
             running: BTreeSet::new(),
@@ -194,7 +193,7 @@ impl Rebuild {
     ) -> Result<(ClusterId, u64), RebuildError> {
         let before = self.contents()?;
         let succession = self.succeed(&before, listed)?;
-        self.raise_to(since::SHARDS)?;
+        self.raise_to_minimum()?;
         if let Some(awaited) = awaited {
             self.apply_step(ShardCommand::AwaitShards(awaited), None)?;
         }

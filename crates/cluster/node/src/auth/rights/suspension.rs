@@ -6,7 +6,7 @@
 use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{self as eval, Bounds, Budget};
-use portcullis_machine::{NotSuspended, Precondition, key_object, since};
+use portcullis_machine::{NotSuspended, Precondition, key_object};
 use portcullis_model::{Actor, Contextual, KeyId, Object, Right, Subject, TenantId, Timestamp, Verified};
 use tokio::time::Instant;
 
@@ -97,10 +97,6 @@ pub(super) fn key_of(actor: &Actor) -> Option<KeyId> {
 impl<'n> Auth<'n> {
     /// Returns the preconditions for a caller's writes: its rights have not been suspended since it was authorized.
     pub fn unsuspended(self, admission: &Admission) -> Vec<Precondition> {
-        let is_supported = self.node.active_version().is_some_and(|version| version >= since::SUSPENSION_RECHECK);
-        if !is_supported {
-            return Vec::new();
-        }
         let Some(decided) = admission.decided.as_ref() else { return Vec::new() };
         let Decided { request, served, is_exempt, .. } = &**decided;
         let since = self.authorized_through(served);

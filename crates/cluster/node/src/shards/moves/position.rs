@@ -9,7 +9,7 @@
 //! INVARIANT: a reader continues only if that is proven. In any doubt, it fails with [`ViewError::Moved`].
 
 use portcullis_machine::shard::moves::{Move, Put, Stage};
-use portcullis_machine::{Effect, Item, since};
+use portcullis_machine::{Effect, Item};
 use portcullis_model::{Revision, TenantId, Timestamp, Token};
 use tokio::time::Instant;
 
@@ -55,9 +55,6 @@ impl Shards<'_> {
             Position::Token(token) => Since::Revision(token.revision),
             Position::Time(time) => Since::Time(time),
         };
-        if self.node.active_version().is_none_or(|version| version < since::TRANSPARENT_MOVES) {
-            return Err(moved);
-        }
         let generation = Revision::default();
         let tenant_move =
             Move { tenant: tenant.clone(), id: arrival.id, generation, from: arrival.from, to: self.node.group_id };

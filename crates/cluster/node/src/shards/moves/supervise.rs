@@ -13,7 +13,6 @@ use std::time::Duration;
 use portcullis_fault::Fault;
 use portcullis_machine::shard::moves::{AdvanceMove, ListedMove, Move, MovePhase, MoveStep, Stage};
 use portcullis_machine::shard::{Phase, Shard};
-use portcullis_machine::since;
 use portcullis_model::GroupId;
 use tokio::time::Instant;
 
@@ -107,7 +106,6 @@ async fn next_phase(shards: Shards<'_>, tenant_move: &Move, phase: MovePhase) ->
 /// root already does while it waits for lost shards.
 fn may_skip_destination(shards: Shards<'_>) -> bool {
     shards.root_recovery().is_ok_and(|recovery| !recovery.is_pending())
-        && shards.node.active_version().is_some_and(|version| version >= since::TRANSPARENT_MOVES)
 }
 
 /// A recovery decides from what both parties have, and may list another phase.

@@ -220,7 +220,6 @@ impl From<ErasureError> for ResumeError {
     fn from(error: ErasureError) -> Self {
         match error {
             ErasureError::InUse(..) => Self::InUse,
-            ErasureError::NeedsUpgrade(_) => Self::Refused,
             ErasureError::View(error) => Self::View(error),
         }
     }

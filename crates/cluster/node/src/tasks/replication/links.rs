@@ -137,9 +137,8 @@ impl Monitor<'_> {
         match self.node.group.call(member.id, &member.peer, message, timeout).await.map(|answer| codec::decode(&answer))
         {
             Ok(Ok(Answer::Reaches(false))) => Probe::CallBackFailed,
-            // An older node does not know the message.
-            Ok(_) => Probe::Passed,
-            Err(_) => Probe::Unanswered,
+            Ok(Ok(Answer::Reaches(true))) => Probe::Passed,
+            Ok(_) | Err(_) => Probe::Unanswered,
         }
     }
 }

@@ -37,10 +37,10 @@ pub(super) fn is_relay<S: State>(
     // A move revokes the older grants, and translates the tenant's revision.
     let tenant_created = if state.arrival(tenant)?.is_some() { Revision::default() } else { created };
     let right = Right { context, scope, tenant_created };
-    if context.version >= since::RELAY_AS_RIGHT {
-        return right.is_held(actor, groups);
+    if context.version < since::RELAY_AS_RIGHT {
+        return right.is_held_v11(&actor.caller);
     }
-    Ok(right.is_held_v11(&actor.caller)? && (!context.is_precheck || right.is_held(actor, groups)?))
+    right.is_held(actor, groups)
 }
 
 impl<S: State> Right<'_, '_, S> {

@@ -286,7 +286,7 @@ fn check_time<S: State>(context: &Context<'_, S>, request: &AccessRequest, verdi
             return Err(Refusal::RequestExpired { request: request.id.clone(), expires: request.expires }.into());
         }
     } else if verdict == Verdict::Approve
-        && (context.version >= since::EMERGENCY_START || context.is_precheck)
+        && context.version >= since::EMERGENCY_START
         && let Some(grant) = state.grant(tenant, &request.id)?.filter(|grant| grant.state.is_live())
         && let Some(start) = grant.window.start.filter(|start| clock.earliest() < *start)
     {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal, require_scim};
 use crate::command::{Context, Decided, Stop};
-use crate::{State, WriteSet, since};
+use crate::{State, WriteSet};
 
 pub const TRANSMITTERS_MAX: usize = 20;
 /// Precedes the accepted issuers of subjects in [`Transmitter::subject`].
@@ -60,10 +60,6 @@ pub enum ConfigureTransmitter {
 }
 
 impl Transmitter {
-    /// Returns the cluster version from which every node can interpret the transmitter.
-    pub fn since(&self) -> u32 {
-        if self.subject.contains(SUBJECT_ISSUERS) { since::SUBJECT_ISSUERS } else { since::IDENTITY_PROVIDERS }
-    }
 }
 
 impl ConfigureScim {

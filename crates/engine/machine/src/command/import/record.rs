@@ -10,7 +10,6 @@ use crate::command::{CreateWebhook, WriteAssertions, WriteSchema};
 use crate::elevation::{RequestGroups, RequestTerms, StrictRequest};
 use crate::idp::{Alias, Entry, Ownership, ScimSettings, Transmitter};
 use crate::openfga::{Model, Store};
-use crate::since;
 
 /// The maximum total [weight](Record::weight) of the records in one command.
 pub const WEIGHT_MAX: usize = 1_000;
@@ -146,36 +145,6 @@ impl Record {
         }
     }
 
-    /// Returns the cluster version that the record needs.
-    pub fn since(&self) -> u32 {
-        match self {
-            Self::RequestGroups(_) => since::ADMISSION,
-            Self::RequestTerms(_) => since::UNIFORM_ELEVATION,
-            Self::DeactivationOwner(_) => since::DEACTIVATION_OWNERS,
-            Self::Store(_) | Self::Model(_) | Self::Assertions(_) => since::OPENFGA,
-            Self::ScimAlias(_) => since::SCIM_ALIASES,
-            Self::Transmitter(transmitter) => transmitter.since(),
-            Self::Route(route) if route.has_extended_syntax() => since::EXTENDED_ROUTES,
-            Self::Schema(_)
-            | Self::Role(..)
-            | Self::Separation(_)
-            | Self::Entitlement(..)
-            | Self::Lock(_)
-            | Self::Deactivation(_)
-            | Self::External(_)
-            | Self::Risk(_)
-            | Self::Relationship(_)
-            | Self::Grant(_)
-            | Self::Request(_)
-            | Self::ReviewedGrant(_)
-            | Self::AccessReview(_)
-            | Self::Quotas(_)
-            | Self::Webhook(_)
-            | Self::Route(_)
-            | Self::ScimSettings(_)
-            | Self::ScimResource(_) => since::TENANT_IMPORT,
-        }
-    }
 
     /// Returns whether the record can follow `earlier` in one command, which is validated against the state before it.
     pub fn can_follow(&self, earlier: &[Self]) -> bool {

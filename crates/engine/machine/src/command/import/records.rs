@@ -7,7 +7,7 @@ use super::validate::Importer;
 use super::{Content, Defect, Record, RecordKind, Refusal, WEIGHT_MAX};
 use crate::command::{Context, Decided, Stop};
 use crate::outcome::Imported;
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Adds the next records of an import. They are of one kind, and do not depend on each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,9 +19,6 @@ pub struct ImportRecords {
 }
 
 impl ImportRecords {
-    pub(crate) fn since(&self) -> u32 {
-        self.records.iter().map(Record::since).fold(since::TENANT_IMPORT, u32::max)
-    }
 
     pub(crate) fn blank_secrets(&mut self) {
         for record in &mut self.records {

@@ -78,15 +78,6 @@ impl Update {
 }
 
 impl WriteRelationships {
-    pub(crate) fn since(&self) -> u32 {
-        let of_update = |update: &Update| match update {
-            Update::Create(_) | Update::Touch(_) | Update::Delete(_) => since::FIRST,
-            Update::CreateQualified(_) | Update::TouchQualified(_) => since::SCHEMAS,
-            Update::CreateIfAbsent(_) => since::CREATE_IF_ABSENT,
-        };
-        let of_size = if self.updates.len() > limit::UPDATES_MAX { since::LARGE_WRITES } else { since::FIRST };
-        self.updates.iter().map(of_update).fold(of_size, u32::max)
-    }
 
     pub(crate) fn adds(&self) -> Adds {
         let of_update = |update: &Update| match update {

@@ -28,11 +28,6 @@ impl WriteSchema {
         [decided, stored]
     }
 
-    /// Returns whether the schema uses the name that declares containers, which nodes before cluster version 12 ignore.
-    pub fn names_containers(&self) -> bool {
-        let has_name = |schema: Schema| schema.definitions().any(|definition| definition.member(CONTAINERS).is_some());
-        self.text.contains(CONTAINERS) && Shared::compile(Edition::LATEST, &self.text).schema().is_ok_and(has_name)
-    }
 
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {

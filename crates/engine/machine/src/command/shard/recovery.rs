@@ -32,8 +32,7 @@
 //! * V7. Every shard learns which revisions each recovery has lost, and which tenants have returned to an older copy.
 //!   Otherwise it would accept the token of a lost revocation.
 //!
-//! Copies from cluster version 10 have the generations only of their own shard's tenants, so V4 ends more rights. While
-//! that version is active, a restored shard with a disputed tenant waits as a whole, and V7 does not hold.
+//! Copies from cluster version 10 have the generations only of their own shard's tenants, so V4 ends more rights.
 
 mod evidence;
 mod plan;

@@ -36,7 +36,7 @@ use crate::command::Update;
 use crate::shard::copy::Row;
 use crate::shard::moves::Move;
 use crate::shard::{Phase, Put, ROOT_NAME, Records, Shard, ShardCommand};
-use crate::{Change, Command, Effect, Read, State, since};
+use crate::{Change, Command, Effect, Read, State};
 
 /// The root's state at the start of a round.
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ struct SkippedCopy<'a> {
 
 impl Round {
     /// Returns `None` if no recovery is unfinished.
-    pub fn begin<S: Records>(root: &S, version: u32) -> Read<Option<Self>> {
+    pub fn begin<S: Records>(root: &S) -> Read<Option<Self>> {
         let recovery = root.root_recovery()?.unwrap_or_default();
         let recoveries = root.recoveries()?;
         let mut shards = root.shards()?;
@@ -128,9 +128,9 @@ impl Round {
         let all = root.shards()?;
         let deleted = all.iter().filter(|shard| shard.is_deleted()).map(|shard| shard.id).collect();
         // Delete `eu`, back up the root, create another `eu`, and lose both. The restored root lists `eu` as deleted, but must wait
-        // for the new one. Version 10 does not record that a shard was given up, so it cannot wait.
+        // for the new one.
         let needs_no_report =
-            |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name) && version >= since::GENERATIONS);
+            |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name));
         let names = all.into_iter().filter(needs_no_report).map(|shard| shard.name).collect();
         Ok(Some(Self {
             head: root.shard_head()?.unwrap_or_default(),

@@ -174,29 +174,6 @@ impl Reconcile {
 }
 
 impl Decision {
-    /// Returns the commands for a root of cluster version 10, whose shards cannot withhold single tenants and wait instead.
-    pub fn for_version_10(mut self, before: &RootRecovery) -> Vec<Reconcile> {
-        for Assignment { tenant, after, .. } in &mut self.owners.assignments {
-            // That version cannot create a tenant here, and must not keep the rows of another generation under its name.
-            if self.created.contains(tenant) {
-                after.owner = None;
-            }
-        }
-        let waiting: BTreeSet<&GroupId> = self.recoveries.disputes.values().flatten().collect();
-        self.serving.retain(|(shard, _)| !waiting.contains(shard));
-        let mut commands = Vec::new();
-        if self.adopted > before.adopted || !self.rows.is_empty() {
-            let position = self.adopted.max(Revision(before.adopted.0 + 1));
-            commands.push(Reconcile::Rights { head: self.head, position, rows: self.rows });
-        }
-        if self.owners != Owners::default() {
-            commands.push(Reconcile::Owners(self.owners));
-        }
-        if !self.serving.is_empty() {
-            commands.push(Reconcile::Serve(self.serving));
-        }
-        commands
-    }
 
     fn effects<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
         let state = context.state;
