@@ -5,6 +5,7 @@ mod doctests;
 pub(crate) mod links;
 mod machine_paths;
 mod modules;
+mod old_rules;
 mod size;
 mod waits;
 mod words;
@@ -16,6 +17,7 @@ const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
     words::check,
     waits::check,
     modules::check,
+    old_rules::check,
     crate_docs::check,
     machine_paths::check,
     links::check,

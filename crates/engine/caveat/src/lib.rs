@@ -28,9 +28,9 @@ mod kind;
 mod message;
 mod meter;
 mod missing;
+mod old_rules;
 mod parse;
 mod pattern;
-mod phrases_v8;
 mod problem;
 mod program;
 mod similar;
@@ -40,7 +40,6 @@ mod token;
 mod tree;
 mod types;
 mod value;
-mod wording_v8;
 mod zone;
 
 pub use bounded::{compile_bounded, compile_stored};

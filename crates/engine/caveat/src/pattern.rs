@@ -5,8 +5,6 @@
 mod alphabet;
 mod budget;
 mod re2;
-mod v8;
-
 use std::fmt;
 
 use regex_automata::meta::Regex;
@@ -56,7 +54,7 @@ impl Pattern {
             if is_current && let Some(translated) = re2::translated(source) { parse(translated)? } else { None };
         let parsed = match parsed {
             Some(parsed) => parsed,
-            None => parse(v8::translated(source))?.ok_or(PatternProblem::Syntax)?,
+            None => parse(crate::old_rules::pattern::translated(source))?.ok_or(PatternProblem::Syntax)?,
         };
         budget.charge_alphabet(&parsed)?;
         let alphabet = if is_current { Alphabet::of(&parsed) } else { None };

@@ -9,12 +9,12 @@ use crate::invariant::{administrators, admission, restriction, rights};
 use crate::shard::moves;
 use crate::{
     Change, Command, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome,
-    Precondition, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, diagnostics, import, shard, since,
+    Precondition, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, diagnostics, import, old_rules, shard,
 };
 
 /// The most idempotency records that one command evicts: one more than it adds. Each costs a read from disk and two tombstones.
 const EVICTIONS_MAX: usize = 2;
-/// The same before [`since::GRADUAL_EVICTION`].
+/// The same before [`old_rules::GRADUAL_EVICTION`].
 const EVICTIONS_MAX_V10: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +125,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
         Change { revision, tenant, actor, reason, at, salt, metadata, command, result: stored, repeats, effects };
     // A reset undoes the clamp above. It comes last, because a refused or repeated reset must not move the time back.
     // Older versions ignored a reset with metadata, and their entries must replay the same way.
-    if change.is_accepted_reset() && (change.metadata.is_none() || version >= since::RESET_WITH_METADATA) {
+    if change.is_accepted_reset() && (change.metadata.is_none() || version >= old_rules::RESET_WITH_METADATA) {
         change.at = Clock::from(stamp).reading;
     }
     Ok(Applied { revision: decided_at, result, change })
@@ -141,7 +141,6 @@ pub fn rehearse<S: State>(state: &S, revision: Revision, envelope: &Envelope) ->
     let decided = decided(&context(state, revision, envelope, clamped(state, envelope.stamp.into())?), envelope)?;
     Ok(decided.map(|(_, effects)| effects))
 }
-
 
 /// Raises a clock to the log's time. A new leader's clock may lag, and what has expired must not become valid again.
 pub(crate) fn clamped<S: State>(state: &S, clock: Clock) -> Read<Clock> {
@@ -163,7 +162,7 @@ pub(crate) fn context<'a, S>(state: &'a S, revision: Revision, envelope: &'a Env
         actor,
         groups: groups.unwrap_or_default(),
         agent_user,
-        is_gated: *version >= since::ADMISSION,
+        is_gated: *version >= old_rules::ADMISSION,
         end_state: None,
         memberships: None,
         reason: reason.as_ref(),
@@ -199,7 +198,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
         }));
     }
     // `Head::only_tenant` relies on this: outside `system`, a command changes no other tenant.
-    if envelope.version >= since::SYSTEM_ONLY && command.is_system_command() && *tenant != TenantId::system() {
+    if envelope.version >= old_rules::SYSTEM_ONLY && command.is_system_command() && *tenant != TenantId::system() {
         return Err(Stop::Refused(Refusal::TenantNotSystem(tenant.clone())));
     }
     // This precedes the preconditions, which would otherwise be evaluated on partial data.
@@ -240,13 +239,13 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     // precede the next step, which must see every loss of access.
     let ineligible = crate::elevation::end_ineligible(context, &write_set, &effects)?;
     effects.extend(ineligible);
-    if *version >= since::CALLERS {
+    if *version >= old_rules::CALLERS {
         for reduced in rights::reduced_in(state, tenant, &effects)? {
             if reduced != TenantId::system() {
                 // A deleted tenant must keep no rows, and `Precondition::HoldingsSince` notices the deletion by itself.
                 let is_dropped =
                     effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if *gone == reduced));
-                if *version >= since::HOLDINGS && !is_dropped {
+                if *version >= old_rules::HOLDINGS && !is_dropped {
                     effects.push(Effect::HoldingsReduced(reduced, revision));
                 }
                 continue;
@@ -281,7 +280,7 @@ fn movable_key<S: State>(state: &S, envelope: &Envelope) -> Read<Option<Idempote
         return Ok(None);
     };
     let tenant = &configure.id;
-    if envelope.version < since::TRANSPARENT_MOVES
+    if envelope.version < old_rules::TRANSPARENT_MOVES
         || *tenant == envelope.tenant
         || !state.has_tenant(tenant)?
         || moves::is_held(state, envelope.version, tenant)?
@@ -325,7 +324,7 @@ fn evictions<S: State>(state: &S, tenant: &TenantId, clock: Clock, version: u32)
     // Most commands have nothing to evict, so check only the oldest record first.
     let must_evict =
         state.oldest_idempotency_records(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_expired(old, clock));
-    let max = if version >= since::GRADUAL_EVICTION { EVICTIONS_MAX } else { EVICTIONS_MAX_V10 };
+    let max = if version >= old_rules::GRADUAL_EVICTION { EVICTIONS_MAX } else { EVICTIONS_MAX_V10 };
     let oldest = if must_evict { state.oldest_idempotency_records(tenant, max)? } else { Vec::new() };
     let outdated = (0_u64..).zip(oldest).take_while(|(index, (_, old))| is_expired(old, clock) || *index < too_many);
     let effects = outdated.map(|(_, (key, old))| Effect::Forget {

@@ -54,7 +54,7 @@ impl Change {
 
     /// Returns whether this change set the time of the log to its own stamp. `previous` is the time of the log before it.
     pub fn resets_time(&self, previous: Timestamp) -> bool {
-        // Before `since::RESET_WITH_METADATA`, a reset with metadata left the time as it was. A record does not have its version.
+        // Before `old_rules::RESET_WITH_METADATA`, a reset with metadata left the time as it was. A record does not have its version.
         self.is_accepted_reset() && (self.metadata.is_none() || self.at < previous)
     }
 

@@ -1,7 +1,7 @@
 //! Keeps diagnostic text out of the replicated state.
 //!
 //! A refusal is stored in the change record and in the idempotency record, and both are hashed. From
-//! [`since::UNSTORED_DIAGNOSTICS`] on they hold the refusal without its prose, so builds that word a diagnostic differently still
+//! [`old_rules::UNSTORED_DIAGNOSTICS`] on they hold the refusal without its prose, so builds that word a diagnostic differently still
 //! agree. The caller receives the whole refusal.
 //!
 //! A retry with the same idempotency key is answered from the stored refusal. Its text is produced again by deciding the command
@@ -12,14 +12,14 @@
 use crate::command::{Context, Stop};
 use crate::elevation::{self, access_review};
 use crate::invariant::precondition::Expected;
-use crate::{Envelope, Guards, Precondition, Read, Refusal, State, Target, since};
+use crate::{Envelope, Guards, Precondition, Read, Refusal, State, Target, old_rules};
 
 /// Replaces the text in the reply to a retry if the state has changed so that the command is no longer refused in the same way.
 const NOT_KEPT: &str = "(details were given in the first reply to this idempotency key)";
 
 /// Returns the refusal of a command in the form that is stored.
 pub(crate) fn stored<S: State>(context: &Context<'_, S>, envelope: &Envelope, refusal: &Refusal) -> Read<Refusal> {
-    if envelope.version < since::UNSTORED_DIAGNOSTICS {
+    if envelope.version < old_rules::UNSTORED_DIAGNOSTICS {
         return Ok(refusal.clone());
     }
     let mut stored = without_text(refusal.clone());
@@ -44,7 +44,7 @@ pub(crate) fn stored<S: State>(context: &Context<'_, S>, envelope: &Envelope, re
 /// Returns the reply to a retry of a command whose refusal is stored.
 pub(crate) fn restored<S: State>(context: &Context<'_, S>, envelope: &Envelope, stored: &Refusal) -> Read<Refusal> {
     let mut refusal = stored.clone();
-    if envelope.version < since::UNSTORED_DIAGNOSTICS {
+    if envelope.version < old_rules::UNSTORED_DIAGNOSTICS {
         return Ok(refusal);
     }
     if let Refusal::PreconditionFailed { what, expected } = stored

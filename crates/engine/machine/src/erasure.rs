@@ -10,7 +10,6 @@
 
 mod declared;
 mod field;
-pub(crate) mod v9;
 
 use std::collections::BTreeSet;
 
@@ -19,7 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::idp::Owner;
-use crate::{VERSION_SUPPORTED, since};
+use crate::{VERSION_SUPPORTED, old_rules};
 pub use field::{Field, Personal, Visitor};
 
 /// The idempotency key in a record from which the real one was erased.
@@ -32,7 +31,7 @@ pub struct Erasure {
     /// The pseudonym.
     stand_in: Object,
     /// The subject and the pseudonym as strings.
-    texts: (String, String),
+    pub(crate) texts: (String, String),
     /// The active cluster version.
     version: u32,
 }
@@ -74,7 +73,7 @@ impl Erasure {
 
     /// Returns the value with the subject erased, or `None` if it does not contain the subject.
     pub fn of<T: Personal + Clone + Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
-        if self.version < since::DECLARED_ERASURE {
+        if self.version < old_rules::DECLARED_ERASURE {
             return self.of_v9(value);
         }
         let mut erased = value.clone();
@@ -152,14 +151,14 @@ impl Erasure {
         *key == self.subject.key && object_type.is_none_or(|object_type| *object_type == self.subject.object_type)
     }
 
-    fn replace(&self, text: &str, stand_in: &str) -> Option<String> {
+    pub(crate) fn replace(&self, text: &str, stand_in: &str) -> Option<String> {
         let name = &self.texts.0;
         let is_of_type = |last: char| last.is_ascii_alphanumeric() || "_/".contains(last);
         let continues = |next: char| next.is_ascii_alphanumeric() || "/_|-=+@".contains(next);
         // A dot after the name may end a sentence, or be part of a longer name.
         let goes_on = |after: &str| {
             let next = after.trim_start_matches(['.', ':']);
-            next.starts_with(continues) || (self.version >= since::ESCAPED_IDS && starts_with_escape(next))
+            next.starts_with(continues) || (self.version >= old_rules::ESCAPED_IDS && starts_with_escape(next))
         };
         let mut renamed = String::new();
         let mut rest = text;
@@ -231,7 +230,7 @@ mod tests {
     fn an_escape_continues_a_name_from_its_version_on() {
         let (new, text) = (erasure("user:o"), "user:o%27brien");
         assert_eq!(new.in_text(text), None);
-        assert_eq!(at(since::ESCAPED_IDS - 1, "user:o").in_text(text), Some(format!("{}%27brien", new.stand_in())));
+        assert_eq!(at(old_rules::ESCAPED_IDS - 1, "user:o").in_text(text), Some(format!("{}%27brien", new.stand_in())));
         assert_eq!(erasure(text).in_text(text), Some(new.stand_in().to_string()));
     }
 
@@ -336,7 +335,7 @@ mod tests {
                 // From version 10, evicting the subject's idempotency record does not cost a change its reason.
                 let mut own = applied.change.clone();
                 own.effects.retain(|effect| !matches!(effect, Effect::Forget { .. } | Effect::TokenGroups { .. }));
-                let keeps_reason = self.1.version >= since::DECLARED_ERASURE && !has(format!("{own:?}"));
+                let keeps_reason = self.1.version >= old_rules::DECLARED_ERASURE && !has(format!("{own:?}"));
                 assert_eq!(erased.reason, if keeps_reason { own.reason } else { None });
                 assert_eq!((erased.revision, erased.at), (applied.change.revision, applied.change.at));
                 assert_eq!(self.1.of(&erased), None);

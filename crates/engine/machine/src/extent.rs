@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::command::declaration::Scope;
 use crate::elevation::Elevation;
 use crate::shard::ShardCommand;
-use crate::{Command, Envelope, Head, Idempotency, NotSuspended, Precondition, Stamp, Touch, since};
+use crate::{Command, Envelope, Head, Idempotency, NotSuspended, Precondition, Stamp, Touch, old_rules};
 
 /// What an entry may read and change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Extent {
         stamp: Stamp,
     ) -> Option<Self> {
         // Before that version, handlers relied on facts that no precondition states.
-        if version < since::ADMISSION {
+        if version < old_rules::ADMISSION {
             return None;
         }
         let changes_system = tenants.contains(&TenantId::system());

@@ -7,7 +7,8 @@
 //! INVARIANT: a command changes only what its [`WriteSet`] declares. [`apply`] refuses any other command, because
 //! readers rely on the declared write sets of pending commands.
 //!
-//! `command/` has the commands by feature, and `invariant/` the rules that hold for all of them.
+//! `command/` has the commands by feature, and `invariant/` the rules that hold for all of them. `old_rules/` has
+//! what differs for entries of earlier cluster versions.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -34,6 +35,7 @@ pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
 pub mod memory;
 pub mod metadata;
+pub mod old_rules;
 pub mod outcome;
 mod proposal;
 mod refusal;
@@ -51,7 +53,7 @@ pub use demand::Demand;
 pub use due::Due;
 pub use effect::description::{Description, Direction, Item, Stored};
 pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
-pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_MIN, VERSION_SUPPORTED, since, version_to_stamp};
+pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_MIN, VERSION_SUPPORTED, version_to_stamp};
 pub use expansion::{AGENT_USER, AuthorGroups, Gain, Holdings, authors, expansion};
 pub use extent::{EntryFilter, Extent, Preamble, Selected};
 pub use impact::{Classifier, Impact};

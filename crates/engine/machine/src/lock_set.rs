@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use portcullis_model::{Lock, LockId, RelationName, Subject, TenantId, TypeName, limit};
 
 use crate::idp::is_signal_lock;
-use crate::since;
+use crate::old_rules;
 
 /// The locks that operators may hold in a tenant other than `system`, which every shard copies.
 const MANY_LOCKS_MAX: usize = 100_000;
@@ -117,7 +117,7 @@ impl LocksOfKind {
 
 /// Returns how many locks the operators of a tenant may hold.
 pub(crate) fn locks_max(version: u32, tenant: &TenantId) -> usize {
-    if version >= since::MANY_LOCKS && *tenant != TenantId::system() { MANY_LOCKS_MAX } else { limit::LOCKS_MAX }
+    if version >= old_rules::MANY_LOCKS && *tenant != TenantId::system() { MANY_LOCKS_MAX } else { limit::LOCKS_MAX }
 }
 
 fn kind_of(target: &Subject) -> TargetKind {

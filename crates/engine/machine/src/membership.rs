@@ -12,7 +12,6 @@ mod containers;
 pub(crate) mod reach;
 mod relationships;
 mod search;
-pub(crate) mod v9;
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
@@ -26,7 +25,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
 use crate::openfga::older_models;
-use crate::{Effect, LockSet, Read, State, since};
+use crate::{Effect, LockSet, Read, State, old_rules};
 pub(crate) use cache::Cache;
 use cache::GroupIndex;
 pub(crate) use containers::Containers;
@@ -287,7 +286,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
 
     fn containers_of(&self, object: &Object) -> impl Iterator<Item = RelationName> {
         let schema =
-            self.schema.iter().filter(|_| self.relationships.edition >= Edition::of(since::DECLARED_CONTAINERS));
+            self.schema.iter().filter(|_| self.relationships.edition >= Edition::of(old_rules::DECLARED_CONTAINERS));
         let declared = schema.flat_map(|schema| schema.declared_containers(&object.object_type));
         let more = self.more_containers.into_iter().flatten().filter(|(of, _)| *of == object.object_type);
         PARENT.parse().into_iter().chain(declared.chain(more.map(|(_, name)| name)).cloned())
@@ -417,7 +416,7 @@ pub(crate) fn is_among<S: State>(
     targets: &BTreeSet<Subject>,
 ) -> Result<bool, Stop> {
     let Subject::Object(who) = who else { return Ok(false) };
-    if context.version < since::MEMBERSHIP_BOUNDS {
+    if context.version < old_rules::MEMBERSHIP_BOUNDS {
         return Ok(
             crate::elevation::Memberships::of(context.state, context.tenant, who, context.clock)?.is_among(targets)
         );
@@ -427,7 +426,7 @@ pub(crate) fn is_among<S: State>(
 
 /// Returns whether `inner` certainly is `outer` or one of its descendants, by the rules of the command's version.
 pub(crate) fn lies_within<S: State>(context: &Context<'_, S>, inner: &Object, outer: &Object) -> Result<bool, Stop> {
-    if context.version < since::MEMBERSHIP_BOUNDS {
+    if context.version < old_rules::MEMBERSHIP_BOUNDS {
         return crate::elevation::lies_within(context.state, context.tenant, inner, outer, context.clock);
     }
     Ok(Graph::of(context)?.is_within(inner, &|object| object == outer, Bound::Lower)?)

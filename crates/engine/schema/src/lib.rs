@@ -32,9 +32,9 @@ mod layout;
 mod lint;
 mod location;
 mod name;
+mod old_rules;
 mod openfga;
 mod parse;
-mod phrases_v8;
 mod polarity;
 mod print;
 mod problem;
@@ -44,7 +44,6 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod token;
-mod wording_v8;
 
 pub use bypass::Bypass;
 pub use caveat::{Caveat, Parameter, ParameterType};

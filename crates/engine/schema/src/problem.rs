@@ -7,7 +7,8 @@ use portcullis_caveat::Edition;
 use portcullis_model::{NameError, unicode};
 
 use crate::excerpt::Excerpt;
-use crate::{limit, phrases_v8, wording_v8};
+use crate::limit;
+use crate::old_rules::{phrases, wording};
 
 /// A compile error. Correct the schema and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,7 +234,7 @@ impl Problems {
 
     /// Returns the `Display` output in the wording of `edition`.
     pub fn message(&self, edition: Edition) -> String {
-        if edition == Edition::V8 { wording_v8::problems(&phrases_v8::problems(self)) } else { self.to_string() }
+        if edition == Edition::V8 { wording::problems(&phrases::problems(self)) } else { self.to_string() }
     }
 }
 

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use portcullis_audit::{Leaf, commitments, tree};
-use portcullis_machine::since;
+use portcullis_machine::old_rules;
 use portcullis_model::{Object, Revision};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -156,7 +156,7 @@ impl Batch<'_> {
     }
 
     pub(super) fn may_prune_audit(&self) -> Result<bool, StoreError> {
-        Ok(self.reads.get(&VERSION, Global, ())? >= Some(since::AUDIT_PRUNING))
+        Ok(self.reads.get(&VERSION, Global, ())? >= Some(old_rules::AUDIT_PRUNING))
     }
 
     fn leaf_rows(&self, first: u64) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'_> {

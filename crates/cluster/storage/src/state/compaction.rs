@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::elevation::Put;
-use portcullis_machine::{Effect, since};
+use portcullis_machine::{Effect, old_rules};
 use portcullis_model::{Revision, Timestamp};
 
 use super::batch::Batch;
@@ -85,7 +85,7 @@ impl Batch<'_> {
     /// Makes history begin at `floor`, and deletes the versions that are then unreachable.
     pub(super) fn compact_history(&mut self, floor: Revision) -> Result<(), StoreError> {
         let rows = replaced_rows(self.reads, floor)?;
-        if rows.len() > EFFECTS_MAX && self.reads.get(&VERSION, Global, ())? >= Some(since::DEFERRED_COMPACTION) {
+        if rows.len() > EFFECTS_MAX && self.reads.get(&VERSION, Global, ())? >= Some(old_rules::DEFERRED_COMPACTION) {
             for (nth, slice) in (0..).zip(rows.chunks(SLICE_ROWS)) {
                 let keys = slice.iter().map(|key| key.as_bytes().to_vec()).collect();
                 self.put(&COMPACTION_BACKLOG, Global, (floor, nth), &keys)?;

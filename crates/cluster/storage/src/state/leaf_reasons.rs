@@ -9,7 +9,7 @@
 use memchr::memmem;
 use portcullis_audit::{Leaf, Salt, commit};
 use portcullis_machine::erasure::{Erasure, names};
-use portcullis_machine::{Change, Command, since};
+use portcullis_machine::{Change, Command, old_rules};
 use portcullis_model::{Object, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -99,7 +99,7 @@ impl Reads {
     /// Adds the size of what it reads to `cost_bytes`, because a record can be far larger than its leaf.
     fn named(&self, erasure: &Erasure, key: &[u8], leaf: &[u8], cost_bytes: &mut usize) -> Result<Named, StoreError> {
         let is_in_leaf = contains(leaf, erasure.stand_in().to_string().as_bytes());
-        if erasure.version() < since::DECLARED_ERASURE {
+        if erasure.version() < old_rules::DECLARED_ERASURE {
             return Ok(Named::from_match(is_in_leaf));
         }
         let revision = Revision(Leaf::from_bytes(leaf).map_err(|_| StoreError::malformed(key))?.revision);
@@ -162,7 +162,7 @@ pub(super) fn erase_reason(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     if erasure.in_text(&reason).is_some() {
         return Ok(ErasureAction::Goes);
     }
-    if erasure.version() >= since::DECLARED_ERASURE && erasure.is_mentioned(&reason) {
+    if erasure.version() >= old_rules::DECLARED_ERASURE && erasure.is_mentioned(&reason) {
         return Ok(ErasureAction::Goes);
     }
     let key = LEAF.prefix(reads.keys, Global).bytes(suffix(row.key));

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::command::PruneChanges;
-use portcullis_machine::{Change, since};
+use portcullis_machine::{Change, old_rules};
 use portcullis_model::Revision;
 
 use super::batch::Batch;
@@ -75,9 +75,9 @@ impl Batch<'_> {
             return Ok(());
         }
         let version = self.reads.get(&VERSION, Global, ())?;
-        let keeps_names = version >= Some(since::DECLARED_ERASURE);
+        let keeps_names = version >= Some(old_rules::DECLARED_ERASURE);
         let mut released: BTreeSet<Revision> = BTreeSet::new();
-        if version >= Some(since::SPARED_RECORDS) {
+        if version >= Some(old_rules::SPARED_RECORDS) {
             let listed = kept.iter().copied().skip_while(|revision| *revision != PruneChanges::RELEASED).skip(1);
             released.extend(listed.filter(|revision| *revision <= after));
         }

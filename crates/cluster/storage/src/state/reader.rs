@@ -261,7 +261,7 @@ impl Reader {
 
     /// Returns whether the state is of a version that records a retention which was set.
     pub fn stores_retention(&self) -> Read<bool> {
-        Ok(self.active_version()? >= portcullis_machine::since::STORED_RETENTION)
+        Ok(self.active_version()? >= portcullis_machine::old_rules::STORED_RETENTION)
     }
 
     /// Returns the certificate authorities and join tokens for nodes.

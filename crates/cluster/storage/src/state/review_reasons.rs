@@ -6,7 +6,7 @@ use memchr::memmem;
 use portcullis_audit::Leaf;
 use portcullis_machine::elevation::{Elevation, Put};
 use portcullis_machine::erasure::{Erasure, Personal, names};
-use portcullis_machine::{Change, Command, Effect, since};
+use portcullis_machine::{Change, Command, Effect, old_rules};
 use portcullis_model::{GrantId, Object, ReviewedGrant, Revision, TenantId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -107,7 +107,7 @@ where
     let renamed = erasure.of(value);
     // An earlier step of the same erasure may have renamed the grant.
     let is_about = about.contains(erasure.subject()) || about.contains(erasure.stand_in());
-    if !is_about || erasure.version() < since::DECLARED_ERASURE {
+    if !is_about || erasure.version() < old_rules::DECLARED_ERASURE {
         return renamed;
     }
     let mut cleared = renamed.unwrap_or_else(|| value.clone());

@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Fault, Point};
-use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, VERSION_SUPPORTED, since};
+use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, VERSION_SUPPORTED, old_rules};
 use portcullis_model::{Revision, TenantId, Timestamp};
 use rocksdb::checkpoint::Checkpoint;
 
@@ -169,10 +169,10 @@ impl Store {
             && !matches!(envelope.command, Command::Shard(_))
         {
             // That version knows no fences.
-            envelope.version = since::SHARDS - 1;
+            envelope.version = old_rules::SHARDS - 1;
         }
         if self.options.faults.has(Fault::NoAdmission) {
-            envelope.version = version.min(since::ADMISSION - 1);
+            envelope.version = version.min(old_rules::ADMISSION - 1);
         }
         let is_fatal = |command: &Command| matches!(command, Command::DeleteRole(_));
         assert!(!(self.options.faults.has(Fault::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
@@ -463,7 +463,7 @@ impl Store {
                 if let Some(before) = self.leafless.replace(Box::new(change.clone())) {
                     batch.evidence(&before, version)?;
                 }
-            } else if version >= since::AUDIT {
+            } else if version >= old_rules::AUDIT {
                 batch.evidence(change, version)?;
             }
         }

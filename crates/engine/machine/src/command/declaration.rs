@@ -149,7 +149,15 @@ pub(crate) mod terms {
 
     /// Declares a command of [`Scope::Cluster`], which no quota measures.
     pub(crate) fn cluster(adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
-        Declaration { since: VERSION_MIN, scope: Scope::Cluster, adds, quota: Free, time, parties: Parties::None, intent }
+        Declaration {
+            since: VERSION_MIN,
+            scope: Scope::Cluster,
+            adds,
+            quota: Free,
+            time,
+            parties: Parties::None,
+            intent,
+        }
     }
 
     pub(crate) fn rights(adds: Adds, time: TimeUse, intent: Intent<'_>) -> Declaration<'_> {
@@ -160,12 +168,7 @@ pub(crate) mod terms {
         Declaration { scope: Scope::Shard, ..cluster(adds, time, intent) }
     }
 
-    pub(crate) fn tenant<'a>(
-        adds: Adds,
-        quota: Quota<'a>,
-        time: TimeUse,
-        intent: Intent<'a>,
-    ) -> Declaration<'a> {
+    pub(crate) fn tenant<'a>(adds: Adds, quota: Quota<'a>, time: TimeUse, intent: Intent<'a>) -> Declaration<'a> {
         Declaration { since: VERSION_MIN, scope: Scope::Tenant, adds, quota, time, parties: Parties::None, intent }
     }
 }

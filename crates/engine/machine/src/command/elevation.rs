@@ -10,7 +10,7 @@
 pub mod access_review;
 mod approval;
 mod close;
-mod condition;
+pub(crate) mod condition;
 mod edit_entitlement;
 mod edit_role;
 mod elevated_role;
@@ -23,23 +23,22 @@ mod external;
 mod holding;
 mod labelled;
 mod locked;
-mod membership;
+pub(crate) mod membership;
 mod narrowing;
-mod period;
+pub(crate) mod period;
 mod preview;
 mod refusal;
-mod relay;
+pub(crate) mod relay;
 mod renewal;
 mod request;
 mod request_terms;
 mod retract;
 mod review;
-mod rules;
+pub(crate) mod rules;
 mod separation;
 mod strict;
 mod target;
 mod weakening;
-mod wording;
 
 use portcullis_model::{
     AccessRequest, AccessReview, Entitlement, EntitlementId, External, Grant, GrantId, Label, Object, ReviewedGrant,

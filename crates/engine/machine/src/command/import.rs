@@ -23,7 +23,7 @@ pub use records::ImportRecords;
 pub use refusal::{Defect, Refusal};
 
 use crate::command::{Context, Stop};
-use crate::{Command, State, since};
+use crate::{Command, State, old_rules};
 
 /// Identifies the content that is imported, so that an interrupted import continues only with the same content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ impl Progress {
 /// Refuses every write in an incomplete tenant except its import. A revocation could precede the record that it revokes.
 pub(crate) fn check_complete<S: State>(context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
     let Context { state, tenant, version, .. } = *context;
-    if version >= since::TENANT_IMPORT
+    if version >= old_rules::TENANT_IMPORT
         && !matches!(command, Command::ImportRecords(_))
         && state.import(tenant)?.is_some_and(|progress| progress.is_incomplete())
     {

@@ -27,7 +27,7 @@ pub(crate) use write_model::compile;
 pub use write_tuples::WriteTuples;
 
 use crate::command::{Context, Stop};
-use crate::{Effect, Read, State, since};
+use crate::{Effect, Read, State, old_rules};
 
 /// What a store has beyond its tenant, whose ID is the store's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,7 +172,7 @@ impl Exclusions {
 ///
 /// INVARIANT: no result depends on their order, which differs between nodes.
 pub(crate) fn older_models<S: State>(state: &S, tenant: &TenantId) -> Read<Vec<Schema>> {
-    if state.active_version()? < since::OLDER_MODELS {
+    if state.active_version()? < old_rules::OLDER_MODELS {
         return Ok(Vec::new());
     }
     replaced_models(state, tenant)

@@ -9,7 +9,7 @@
 //! INVARIANT: once the directory has a row, each change of the root that a shard or node follows ends with [`Put::Head`], which
 //! names the previous such change. A shard therefore finds them without reading the changes of the root's tenants.
 
-mod block;
+pub(crate) mod block;
 pub mod copy;
 mod directory;
 mod history;
@@ -36,7 +36,7 @@ use self::recovery::{AwaitShards, Incarnation, ReclaimShard, Reconcile, RecoverG
 use crate::command::declaration::commands;
 use crate::command::{Context, Decided, Scope, Stop};
 use crate::elevation::Elevation;
-use crate::{Command, Effect, Read, State, WriteSet, since};
+use crate::{Command, Effect, Read, State, WriteSet, old_rules};
 
 /// The name of the root shard, which no other shard can have.
 pub const ROOT_NAME: &str = "root";
@@ -362,7 +362,7 @@ pub(crate) fn check_group<S: State>(context: &Context<'_, S>, command: &Command)
     {
         return Err(Refusal::Disputed(tenant_move.tenant.clone()).into());
     }
-    if context.version < since::SHARDS || !command.belongs_to_root(context.tenant) {
+    if context.version < old_rules::SHARDS || !command.belongs_to_root(context.tenant) {
         return Ok(());
     }
     if context.state.shard_progress()?.is_some() {
@@ -381,13 +381,15 @@ pub(crate) fn advance_head<S: State>(
     effects: &[Effect],
 ) -> Read<Option<Effect>> {
     let Context { state, version, revision, .. } = *context;
-    let lists_tenants = version >= since::GENERATIONS && context.tenant.as_str() == "system";
+    let lists_tenants = version >= old_rules::GENERATIONS && context.tenant.as_str() == "system";
     let is_followed = |effect| copy::is_followed(effect) || (lists_tenants && copy::listed_tenant(effect).is_some());
     // A recovery repeats these even if they had no effect, and its decision is refused once the head has moved.
     let is_repeated = lists_tenants
         && matches!(command, Command::RevokeByFilter(_) | Command::WriteRelationships(_))
         && state.root_recovery()?.is_some_and(|recovery| recovery.is_pending());
-    if version < since::SHARDS || !(is_repeated || effects.iter().any(is_followed)) || state.shard_progress()?.is_some()
+    if version < old_rules::SHARDS
+        || !(is_repeated || effects.iter().any(is_followed))
+        || state.shard_progress()?.is_some()
     {
         return Ok(None);
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::Context;
 use crate::erasure::{Field, Personal, Visitor};
-use crate::{Change, Effect, Party, since};
+use crate::{Change, Effect, Party, old_rules};
 
 /// The field of a write's metadata that names an agent's user. No caller may set it, so that an auditor can rely on it.
 pub const AGENT_USER: &str = "portcullis_agent_user";
@@ -76,6 +76,7 @@ pub(crate) fn record_groups<S>(context: &Context<'_, S>, effects: &[Effect]) -> 
                     | Effect::DeleteRelationship { .. }
             )
     };
-    let is_needed = context.version >= since::RECORDED_GROUPS && !authors.is_empty() && effects.iter().any(may_give);
+    let is_needed =
+        context.version >= old_rules::RECORDED_GROUPS && !authors.is_empty() && effects.iter().any(may_give);
     is_needed.then(|| Effect::TokenGroups { tenant: context.tenant.clone(), authors })
 }

@@ -11,7 +11,7 @@ use portcullis_model::{
 
 use crate::command::{Context, Stop};
 use crate::invariant::rights;
-use crate::{Command, Effect, Read, Refusal, State, since};
+use crate::{Command, Effect, Read, Refusal, State, old_rules};
 
 /// The object type of API keys.
 pub(crate) const KEY_TYPE: &str = "api_key";
@@ -43,7 +43,7 @@ pub(crate) fn check_command<S: State>(
 
 /// Returns whether the effects take away the administrators' last key, or their last key without an expiry.
 pub(crate) fn loses_last_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<bool> {
-    if context.version < since::ADMINISTRATOR_KEYS {
+    if context.version < old_rules::ADMINISTRATOR_KEYS {
         return Ok(false);
     }
     let after = best_key(context, effects)?;
@@ -52,7 +52,7 @@ pub(crate) fn loses_last_key<S: State>(context: &Context<'_, S>, effects: &[Effe
 
 /// Removes the administrators' keys from grants that are about to be revoked.
 pub(crate) fn spare_keys<S: State>(context: &Context<'_, S>, grants: &mut Vec<Grant>) -> Read<()> {
-    if context.version >= since::ADMINISTRATOR_KEYS {
+    if context.version >= old_rules::ADMINISTRATOR_KEYS {
         let owners = administrators(context, &[])?;
         grants.retain(|grant| !(is_admin_key(grant) && owners.contains(&grant.scope)));
     }

@@ -5,7 +5,7 @@
 //! lock on one of those groups still covers them. An agent's user counts for the current command, and is not kept.
 //!
 //! The gate runs after the command's own rules, so that a caller who is no party learns nothing about locks. `apply` runs it from
-//! [`since::ADMISSION`] on.
+//! [`old_rules::ADMISSION`] on.
 //!
 //! Callers that act by a right are not tested here: their authorization has done that, with its exemptions for administrators.
 
@@ -110,7 +110,6 @@ fn check_requester<S: State>(context: &Context<'_, S>, request: &AccessRequest) 
     restricted(context, &request.requested_by, &groups)?
         .map_or(Ok(()), |(who, _)| Err(Refusal::PartyLocked(who).into()))
 }
-
 
 /// Returns the name under which an approver is restricted in `system` or, if `is_strict`, in the tenant.
 pub(crate) fn restricted_approver<S: State>(

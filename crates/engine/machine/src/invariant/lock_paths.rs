@@ -16,7 +16,7 @@ use portcullis_schema::{Expression, Member, Relation, Schema};
 use crate::command::{Context, Stop};
 use crate::membership::reach::{MemberSources, ReferrerSearch, Relations, has, object_of};
 use crate::membership::{Containers, Graph, GraphSource};
-use crate::{Read, Refusal, State, since};
+use crate::{Read, Refusal, State, old_rules};
 
 /// The locks that cover others through one object.
 pub(crate) struct LockPaths<'a> {
@@ -39,7 +39,7 @@ struct LockedKind {
 impl<'a> LockPaths<'a> {
     pub(crate) fn through<S: State>(context: &Context<'_, S>, object: &'a Object) -> Read<Self> {
         let Context { state, tenant, .. } = *context;
-        let locks = if context.version >= since::LOCK_PATHS { state.locks(tenant)? } else { <_>::default() };
+        let locks = if context.version >= old_rules::LOCK_PATHS { state.locks(tenant)? } else { <_>::default() };
         let containers = Containers::for_locks(state, tenant, &locks)?;
         let mut paths = Self { object, containers, above: None, usersets: Vec::new() };
         if locks.is_empty() {
@@ -112,7 +112,7 @@ impl LockedKind {
         };
         let Some(lock) = lock_fed_by(&mut new_search(), object)? else { return Ok(None) };
         let mut parents = BTreeMap::new();
-        if context.version >= since::LINKS_INSIDE_LOCKS {
+        if context.version >= old_rules::LINKS_INSIDE_LOCKS {
             let is_direct = |link: &Relationship| leads_on(link) && object_of(&link.subject) == Some(object);
             let mut direct = new_search();
             direct.find(object, &is_direct, &|_| false)?;
@@ -127,27 +127,6 @@ impl LockedKind {
     }
 }
 
-/// Refuses to delete a SCIM group, before [`since::LOCKED_GROUP_DELETION`], if a lock covers its members. `next` are the
-/// relationships of the next step.
-pub(crate) fn check_group_v12<S: State>(
-    context: &Context<'_, S>,
-    group: &Object,
-    next: &[Relationship],
-    memberships: &TupleFilter,
-) -> Result<(), Stop> {
-    if context.version >= since::LOCKED_GROUP_DELETION {
-        return Ok(());
-    }
-    let paths = LockPaths::through(context, group)?;
-    paths.check(next)?;
-    if !paths.is_empty() {
-        // The handler takes the group out of parents of other types, unless a dry run of this command is refused.
-        let any_parent = TupleFilter { subject: memberships.subject.clone(), ..TupleFilter::default() };
-        paths.check(&context.state.links_of(context.tenant, &any_parent, 1, &|link| paths.lock_on(link).is_some())?)?;
-    }
-    Ok(())
-}
-
 /// Refuses a schema that may take something out of a lock.
 pub(crate) fn check_schema<S: State>(context: &Context<'_, S>, old: &Schema, new: &Schema) -> Result<(), Stop> {
     check_dropped_containers(context, old, new)?;
@@ -156,7 +135,7 @@ pub(crate) fn check_schema<S: State>(context: &Context<'_, S>, old: &Schema, new
 
 /// Refuses a schema that may take members out of a locked userset, as changing `member = lead + staff` to `member = lead` does.
 fn check_locked_definitions<S: State>(context: &Context<'_, S>, old: &Schema, new: &Schema) -> Result<(), Stop> {
-    if context.version < since::LOCK_PATHS {
+    if context.version < old_rules::LOCK_PATHS {
         return Ok(());
     }
     let mut kinds = BTreeSet::new();
@@ -208,7 +187,7 @@ fn has_changed_caveat(old: &Schema, new: &Schema, relation: &Relation) -> bool {
 /// Refuses a schema that drops a container through which a lock covers an object, or changes its caveat. A store needs no such rule,
 /// because its locks apply under its older models too.
 fn check_dropped_containers<S: State>(context: &Context<'_, S>, old: &Schema, new: &Schema) -> Result<(), Stop> {
-    if context.version < since::DECLARED_CONTAINERS {
+    if context.version < old_rules::DECLARED_CONTAINERS {
         return Ok(());
     }
     let containers = old.stored_relations().filter(|(of, name, _)| old.is_container(of, name.as_str()));

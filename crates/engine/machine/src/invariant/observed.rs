@@ -16,7 +16,7 @@ use crate::elevation::effective_permissions;
 use crate::idp::{Kind, Owner, ScimSettings};
 use crate::invariant::administrators::{KEY_TYPE, is_key, key_of_secret};
 use crate::invariant::custom_roles;
-use crate::{Read, State, VERSION_SUPPORTED, since};
+use crate::{Read, State, VERSION_SUPPORTED, old_rules};
 
 /// The maximum number of members or scopes that are followed. Beyond it, an administrator is assumed to be among them.
 const REACHED_MAX: usize = 10_000;
@@ -97,7 +97,7 @@ fn suspends_administrator<S: State>(state: &S, version: u32, tenant: &TenantId, 
     let administrators = reach(state, holders(state, scopes)?, MEMBER)?;
     let covered = reach(state, targets, MEMBER)?;
     let Some((administrators, covered)) = administrators.zip(covered) else { return Ok(true) };
-    if version >= since::ADMISSION && is_key(target) {
+    if version >= old_rules::ADMISSION && is_key(target) {
         for owner in &administrators {
             let Subject::Object(owner) = owner else { continue };
             let secrets = active(state, &GrantFilter { scope: Some(owner.clone()), ..GrantFilter::default() })?;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::admission;
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
-use crate::membership::{Graph, v9};
-use crate::{Effect, LockSet, Refusal, State, inert_effect, since};
+use crate::membership::Graph;
+use crate::{Effect, LockSet, Refusal, State, inert_effect, old_rules};
 
 /// Something that limits a subject's access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ impl std::fmt::Display for Restriction {
 
 /// Returns whether the rules against self-service apply to a command.
 pub(crate) fn applies<S>(context: &Context<'_, S>) -> bool {
-    admission::is_authenticated(context.actor) && context.version >= since::NO_SELF_SERVICE
+    admission::is_authenticated(context.actor) && context.version >= old_rules::NO_SELF_SERVICE
 }
 
 /// Refuses effects that weaken a restriction on the actor.
@@ -138,8 +138,10 @@ fn weakened<S: State>(
 
 /// Returns whether a lock may cover the subject.
 fn is_covered<S: State>(context: &Context<'_, S>, lock: &Lock, who: &Object, groups: &[Object]) -> Result<bool, Stop> {
-    if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
-        return Ok(v9::groups(context.state, context.tenant, who, &[])?.contains(lock.target.as_subject()));
+    if context.version < old_rules::MEMBERSHIP_BOUNDS && groups.is_empty() {
+        return Ok(
+            old_rules::locks::groups(context.state, context.tenant, who, &[])?.contains(lock.target.as_subject())
+        );
     }
     let locks = LockSet::from_iter([lock.clone()]);
     Ok(Graph::of(context)?.with_token_groups(groups).lock_on_subject(&locks, who)?.is_some())
@@ -170,9 +172,9 @@ fn left_lock<S: State>(
     }
     let counts =
         |lock: &Lock| matches!(lock.target.as_subject(), Subject::Userset { .. }) && is_imposed(context, lock, who);
-    if context.version < since::MEMBERSHIP_BOUNDS && groups.is_empty() {
+    if context.version < old_rules::MEMBERSHIP_BOUNDS && groups.is_empty() {
         let locks: Vec<Lock> = locks.iter().filter(|lock| counts(lock)).cloned().collect();
-        return if locks.is_empty() { Ok(None) } else { v9::left_lock(context, &locks, who, effects) };
+        return if locks.is_empty() { Ok(None) } else { old_rules::locks::left_lock(context, &locks, who, effects) };
     }
     let graph = Graph::of(context)?.with_token_groups(groups);
     Ok(graph.lock_left(&locks, &counts, who, effects)?.map(|lock| lock.id.clone()))

@@ -8,9 +8,9 @@ use portcullis_model::{
 };
 
 use crate::command::{Context, Stop};
-use crate::membership::{Containers, Graph, v9};
+use crate::membership::{Containers, Graph};
 use crate::openfga::Exclusions;
-use crate::{Direction, Effect, LockSet, Read, Refusal, State, since};
+use crate::{Direction, Effect, LockSet, Read, Refusal, State, old_rules};
 
 /// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
 pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<BTreeSet<TenantId>> {
@@ -91,8 +91,9 @@ pub(crate) fn is_locked<S: State>(
     if locks.is_empty() {
         return Ok(false);
     }
-    if context.version < since::MEMBERSHIP_BOUNDS {
-        return v9::Locked { state, locks, added: added(&system, effects).collect() }.covers(subject, scope);
+    if context.version < old_rules::MEMBERSHIP_BOUNDS {
+        return old_rules::locks::Locked { state, locks, added: added(&system, effects).collect() }
+            .covers(subject, scope);
     }
     let graph = Graph::stored(context, &system)?.after(effects);
     Ok(graph.lock_on_subject(locks, subject)?.is_some() || graph.lock_on_resource(locks, scope)?.is_some())
@@ -161,7 +162,7 @@ pub(crate) fn check_last_administrator<S: State>(context: &Context<'_, S>, effec
 
 /// Refuses to change a built-in role.
 pub(crate) fn check_role<S>(context: &Context<'_, S>, role: &RoleId) -> Result<(), Stop> {
-    if context.version >= since::CALLERS && is_system(context.tenant) && BuiltInRole::named(role).is_some() {
+    if context.version >= old_rules::CALLERS && is_system(context.tenant) && BuiltInRole::named(role).is_some() {
         return Err(Refusal::RoleBuiltIn(role.clone()).into());
     }
     Ok(())

@@ -8,8 +8,8 @@ use portcullis_model::{Lock, Object, Revision, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Stop};
-use crate::membership::{Graph, v9};
-use crate::{Refusal, State};
+use crate::membership::Graph;
+use crate::{LockSet, Refusal, State, old_rules};
 
 /// The condition that nothing has suspended a subject's rights over a tenant since a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,27 +42,9 @@ impl NotSuspended {
             return Ok(None);
         }
         let is_on_group = |lock: &Lock| matches!(lock.target.as_subject(), Subject::Userset { .. });
-        let may_cover = |lock: &&Lock| {
-            is_on_group(lock) || matches!(lock.target.as_subject(), Subject::Object(target) if target == subject)
-        };
         let locks = state.locks(tenant)?;
-        if !is_exempt && locks.one_of_each_kind().any(is_on_group) {
-            let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
-                let names = super::admission::names(context, context.actor, context.groups);
-                let found = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
-                let groups = found.map_or_default(|(_, groups)| groups);
-                let graph = Graph::stored(context, tenant)?.with_token_groups(groups);
-                graph.lock_on_subject(&locks, subject)?.is_some()
-            } else {
-                match v9::groups(state, tenant, subject, &[]) {
-                    Ok(groups) => locks.iter().filter(may_cover).any(|lock| groups.contains(lock.target.as_subject())),
-                    Err(Stop::Refused(_)) => true,
-                    Err(unreadable) => return Err(unreadable),
-                }
-            };
-            if is_member {
-                return Ok(Some(reduced));
-            }
+        if !is_exempt && locks.one_of_each_kind().any(is_on_group) && self.is_locked(context, &locks)? {
+            return Ok(Some(reduced));
         }
         let deactivated = state.deactivation(tenant, subject)?.map(|deactivation| deactivation.created);
         let on_groups = locks.userset_kinds().flat_map(|(.., of_kind)| of_kind.iter());
@@ -72,5 +54,16 @@ impl NotSuspended {
             .map(|lock| lock.created)
             .chain(deactivated)
             .max())
+    }
+
+    fn is_locked<S: State>(&self, context: &Context<'_, S>, locks: &LockSet) -> Result<bool, Stop> {
+        let Self { tenant, subject, .. } = self;
+        if context.version < old_rules::MEMBERSHIP_BOUNDS {
+            return old_rules::locks::may_suspend(context.state, tenant, subject, locks);
+        }
+        let names = super::admission::names(context, context.actor, context.groups);
+        let found = names.into_iter().find(|(who, _)| context.is_gated && who == subject);
+        let groups = found.map_or_default(|(_, groups)| groups);
+        Ok(Graph::stored(context, tenant)?.with_token_groups(groups).lock_on_subject(locks, subject)?.is_some())
     }
 }

@@ -4,7 +4,7 @@ use portcullis_model::{Relationship, TenantId};
 use portcullis_schema::{Schema, is_container_link, may_extend_lock};
 
 use super::GraphSource;
-use crate::{LockSet, Read, State, since};
+use crate::{LockSet, Read, State, old_rules};
 
 /// The schemas under which a tenant's locks apply: its own, and a store's older models.
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl Containers {
             return Ok(Self::default());
         }
         let schemas = state.schemas_of(tenant)?;
-        Ok(Self { schemas, is_honoured: state.active_version()? >= since::DECLARED_CONTAINERS })
+        Ok(Self { schemas, is_honoured: state.active_version()? >= old_rules::DECLARED_CONTAINERS })
     }
 
     pub(crate) fn schemas(&self) -> &[Schema] {

@@ -18,7 +18,7 @@ use super::relationships::Edge;
 use super::{Bound, Graph, Truth};
 use crate::command::relationships::schemaless::MEMBER;
 use crate::lock_set::order_of;
-use crate::{LockSet, Read, since};
+use crate::{LockSet, Read, old_rules};
 
 /// The most rows and lookups that all downward searches for one subject take.
 const WORK_MAX: usize = 10 * limit::MEMBERSHIPS_MAX;
@@ -84,7 +84,7 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
 
     /// Returns, in their order, the locks for which [`Self::is_in`] may not be [`Truth::No`].
     pub(super) fn candidates<'l>(&mut self, locks: &'l LockSet) -> Read<Vec<&'l Lock>> {
-        if self.graph.relationships.edition < Edition::of(since::INDEXED_LOCKS) {
+        if self.graph.relationships.edition < Edition::of(old_rules::INDEXED_LOCKS) {
             return Ok(locks.iter().collect());
         }
         let mut found: Vec<&Lock> = self.own().iter().flat_map(|own| locks.on(own)).collect();

@@ -20,7 +20,7 @@ use crate::idp::Owner;
 use crate::shard::Put::NoPlacement;
 use crate::{
     Change, Command, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect,
-    };
+};
 
 /// The change record that reapplies a removal.
 #[derive(Clone, Debug)]

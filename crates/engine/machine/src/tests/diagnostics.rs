@@ -8,7 +8,7 @@ use serde_content::{Data, Serializer, Value};
 use super::scripts::scripts;
 use crate::memory::Memory;
 use crate::script::{Machine, play};
-use crate::{Applied, Effect, Envelope, Fatal, Refusal, since};
+use crate::{Applied, Effect, Envelope, Fatal, Refusal, old_rules};
 
 /// A machine that keeps the version and the result of every command.
 struct Recording<'a>(Memory, &'a mut Vec<(u32, Applied)>);
@@ -75,7 +75,7 @@ fn callers_receive_prose_and_the_state_does_not() {
     for (_, script) in scripts().iter().filter(|(name, _)| !name.ends_with("diagnostics.txt")) {
         // What follows in `limits.txt` takes seconds, and has no prose.
         let script = script.split("# Relationships that one filter deletes.").next().unwrap();
-        for (_, applied) in refusals(script).iter().filter(|(version, _)| *version >= since::UNSTORED_DIAGNOSTICS) {
+        for (_, applied) in refusals(script).iter().filter(|(version, _)| *version >= old_rules::UNSTORED_DIAGNOSTICS) {
             with_prose(&content(applied.result.as_ref().unwrap_err()), &mut replied);
             for refusal in stored(applied) {
                 with_prose(&content(refusal), &mut kept);

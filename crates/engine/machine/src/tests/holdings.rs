@@ -14,7 +14,7 @@ use super::histories::{history, runner, walk};
 use crate::command::check_tuple;
 use crate::generator::{SCOPES, TENANTS};
 use crate::memory::Memory;
-use crate::{Effect, State, since};
+use crate::{Effect, State, old_rules};
 
 const CASES: u32 = 200;
 const WHO: [&str; 3] = ["user:a", "user:ab", "user:other"];
@@ -27,7 +27,7 @@ fn every_loss_of_access_is_recorded() {
     let coverage = Coverage::default();
     let tested = runner(CASES).run(&history(), |history| {
         walk(history, |moment| {
-            if moment.envelope.version < since::HOLDINGS {
+            if moment.envelope.version < old_rules::HOLDINGS {
                 return Ok(());
             }
             for tenant in TENANTS.iter().map(|tenant| tenant.parse::<TenantId>().unwrap()) {

@@ -13,7 +13,7 @@ use crate::elevation::{Elevation, RequestTerms, ReviewRequest};
 use crate::import::{self, Content, Defect, GrantRecord, Record, RequestRecord};
 use crate::memory::Memory;
 use crate::script::Machine;
-use crate::{Command, Envelope, Outcome, Refusal, Stamp, State, VERSION_SUPPORTED, since};
+use crate::{Command, Envelope, Outcome, Refusal, Stamp, State, VERSION_SUPPORTED, old_rules};
 
 const SOURCE: &str = "in system
 initialise 00112233445566778899aabbccddeeff 1
@@ -171,9 +171,9 @@ fn a_record_that_no_command_produces_is_refused() {
 
 #[test]
 fn a_denial_never_grants_what_version_9_imported() {
-    for version in [since::TENANT_IMPORT, VERSION_SUPPORTED] {
+    for version in [old_rules::TENANT_IMPORT, VERSION_SUPPORTED] {
         let mut imported =
-            Imported::new(since::TENANT_IMPORT, |it| it.policy.steps[0].alternatives[0].approvals = 1).unwrap();
+            Imported::new(old_rules::TENANT_IMPORT, |it| it.policy.steps[0].alternatives[0].approvals = 1).unwrap();
         imported.version = version;
         let denial = ReviewRequest {
             request: "open".parse().unwrap(),
@@ -191,9 +191,9 @@ fn a_denial_never_grants_what_version_9_imported() {
 
 #[test]
 fn a_revocation_works_with_the_counts_that_version_9_imported() {
-    for (version, kept) in [(since::TENANT_IMPORT, u32::MAX), (VERSION_SUPPORTED, 0)] {
+    for (version, kept) in [(old_rules::TENANT_IMPORT, u32::MAX), (VERSION_SUPPORTED, 0)] {
         let mut imported =
-            Imported::new(since::TENANT_IMPORT, |it| (it.review.kept, it.review.revoked) = (0, 1)).unwrap();
+            Imported::new(old_rules::TENANT_IMPORT, |it| (it.review.kept, it.review.revoked) = (0, 1)).unwrap();
         imported.version = version;
         let held = "held".parse().unwrap();
         let decision = DecideReview { review: "q1".parse().unwrap(), grants: [held].into(), fate: Fate::Revoke };

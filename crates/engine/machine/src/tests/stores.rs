@@ -177,5 +177,3 @@ fn an_import_refuses_a_store_that_no_command_produces() {
         assert_eq!(imported(records).err(), Some(expected), "case {nth}");
     }
 }
-
-/// The leader refuses a command whose version the cluster has not reached.

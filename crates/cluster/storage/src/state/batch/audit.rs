@@ -2,7 +2,7 @@
 
 use portcullis_audit::{Leaf, Opening, tree};
 use portcullis_machine::elevation::{Progress, Put};
-use portcullis_machine::{Change, Direction, Effect, WebhookEffect, shard, since};
+use portcullis_machine::{Change, Direction, Effect, WebhookEffect, old_rules, shard};
 use portcullis_model::{Actor, Alert, EventPlace, WebhookId};
 
 use super::Batch;
@@ -39,7 +39,7 @@ impl Batch<'_> {
     fn commit_to_record(&mut self, change: &Change, version: u32) -> Result<[u8; 32], StoreError> {
         let key = CHANGE.key(self.keys, Global, change.revision);
         let stored = self.reads.raw(&key)?.ok_or_else(|| StoreError::malformed(key.as_bytes()))?;
-        if version < since::PREVIOUS_VALUES {
+        if version < old_rules::PREVIOUS_VALUES {
             return Ok(tree::sha256(&[&stored]));
         }
         let previous = row::encode(self.revision, &self.previous);
@@ -52,7 +52,7 @@ impl Batch<'_> {
 
     fn leaf(&mut self, index: u64, change: &Change, record: &[u8], version: u32) -> Result<Leaf, StoreError> {
         let reason = match change.reason.as_ref().map(ToString::to_string) {
-            Some(reason) if version >= since::PSEUDONYMS => Some(self.commit_to_reason(index, change, reason)?),
+            Some(reason) if version >= old_rules::PSEUDONYMS => Some(self.commit_to_reason(index, change, reason)?),
             reason => reason,
         };
         let mut names = Names::new(self, change, version);
@@ -212,7 +212,7 @@ fn elevated(put: &Put, names: &mut Names<'_, '_>) -> Result<String, StoreError> 
         Put::NotStrict(id) => format!("entitlement {id} is not strict"),
         Put::StrictRequest(state) => match &state.renews {
             Some(grant) => format!("access request {} renews grant {grant}", state.request),
-            None if names.version >= since::APPROVED_PERMISSIONS => {
+            None if names.version >= old_rules::APPROVED_PERMISSIONS => {
                 format!("approval state of access request {}", state.request)
             }
             None => format!("strict state of access request {}", state.request),

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use portcullis_machine::command::EraseSubject;
-use portcullis_machine::{Change, Command, Effect, since};
+use portcullis_machine::{Change, Command, Effect, old_rules};
 use portcullis_model::{Object, TenantId};
 
 use super::Batch;
@@ -26,7 +26,7 @@ impl Batch<'_> {
             let pseudonym = self.stand_in(subject, change.salt)?;
             let erasure = self.reads.erasure_with(subject, pseudonym.clone())?;
             // The step that begins an erasure has no rows.
-            if erasure.version() >= since::RESUMED_ERASURE && (*last || rows.is_empty()) {
+            if erasure.version() >= old_rules::RESUMED_ERASURE && (*last || rows.is_empty()) {
                 let mut begun = self.reads.get(&ERASURES_BEGUN, Global, ())?.unwrap_or_default();
                 if *last {
                     begun.remove(&pseudonym);
@@ -46,7 +46,7 @@ impl Batch<'_> {
             Some(erasure) => erasure.of(change),
             // The step was refused. A later one renames the subject in this record, but cannot look into row keys.
             None if matches!(change.command, Command::EraseSubject(_)) => {
-                (self.reads.get(&VERSION, Global, ())? >= Some(since::DECLARED_ERASURE)).then(|| change.clone())
+                (self.reads.get(&VERSION, Global, ())? >= Some(old_rules::DECLARED_ERASURE)).then(|| change.clone())
             }
             None => None,
         };
@@ -77,7 +77,7 @@ impl Batch<'_> {
                 }
             }
         }
-        if erasure.version() >= since::DECLARED_ERASURE {
+        if erasure.version() >= old_rules::DECLARED_ERASURE {
             let mut erasing = self.reads.get(&ERASING, Global, ())?.unwrap_or_default();
             let pseudonym = erasure.stand_in();
             let has_changed = if last { erasing.remove(pseudonym) } else { erasing.insert(pseudonym.clone()) };

@@ -182,7 +182,10 @@ impl Batch<'_> {
         let key = cluster::CHANGE.key(self.keys, Global, revision);
         let old = self.reads.raw(&key)?.ok_or_else(malformed)?.into_owned();
         let mut change = Change { salt: [0; 16], ..decode::<Change>(key.as_bytes(), &old)? };
-        if self.erasure.as_ref().is_some_and(|erasure| erasure.version() >= portcullis_machine::since::DECLARED_ERASURE)
+        if self
+            .erasure
+            .as_ref()
+            .is_some_and(|erasure| erasure.version() >= portcullis_machine::old_rules::DECLARED_ERASURE)
         {
             portcullis_machine::erasure::Erasure::clear_text(&mut change);
         }

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use portcullis_audit::{Salt, commit, tree};
-use portcullis_machine::{Change, since};
+use portcullis_machine::{Change, old_rules};
 use portcullis_model::{Actor, Context, Object, ObjectKey, Relationship, Subject, Tuple, TypeName, Verified};
 
 use super::Batch;
@@ -32,8 +32,8 @@ impl<'a, 'b> Names<'a, 'b> {
     pub(super) fn new(batch: &'a mut Batch<'b>, change: &Change, version: u32) -> Self {
         let Actor { caller, on_behalf_of, .. } = &change.actor;
         let personal = [Some(caller), on_behalf_of.as_ref()].into_iter().flatten().map(type_of).cloned().collect();
-        let personal = (version < since::DECLARED_ERASURE).then_some(personal);
-        Self { batch, salt: (version >= since::PSEUDONYMS).then_some(change.salt), personal, version }
+        let personal = (version < old_rules::DECLARED_ERASURE).then_some(personal);
+        Self { batch, salt: (version >= old_rules::PSEUDONYMS).then_some(change.salt), personal, version }
     }
 
     /// Returns the name for a caller. A node that acts on its own behalf is not pseudonymized.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use data_encoding::HEXLOWER;
-use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, since};
+use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, old_rules};
 use portcullis_model::{IdempotencyKey, Revision, Subject, TenantId};
 use sha2::{Digest, Sha256};
 
@@ -34,7 +34,9 @@ impl Reads {
         let IdempotencyRecordKey { tenant, caller, key } = record;
         match self.get(&IDEMPOTENCY_RECORDS, tenant, (caller, key))? {
             // Every name has a colon, and generated keys have none.
-            None if key.as_str().contains(':') && self.get(&VERSION, Global, ())? >= Some(since::DECLARED_ERASURE) => {
+            None if key.as_str().contains(':')
+                && self.get(&VERSION, Global, ())? >= Some(old_rules::DECLARED_ERASURE) =>
+            {
                 self.get(&IDEMPOTENCY_RECORDS, tenant, (caller, &erased_key(key)))
             }
             found => Ok(found),
@@ -143,7 +145,8 @@ fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     if row.is(&caller) {
         return Ok(ErasureAction::Goes);
     }
-    if row.erasure.version() < since::DECLARED_ERASURE || !key.as_str().contains(&row.erasure.subject().to_string()) {
+    if row.erasure.version() < old_rules::DECLARED_ERASURE || !key.as_str().contains(&row.erasure.subject().to_string())
+    {
         return rename_value::<IdempotencyRecord>(row);
     }
     let record: IdempotencyRecord = decode(row.key, row.value)?;

@@ -407,7 +407,7 @@ fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     let grant = row.reads.get(&super::grants::GRANT, &tenant, &request.id)?;
     let is_live = matches!(request.state, portcullis_model::RequestState::Approved { .. })
         && grant.is_some_and(|grant| grant.state.is_live());
-    if !is_live || erasure.version() < portcullis_machine::since::DECLARED_ERASURE {
+    if !is_live || erasure.version() < portcullis_machine::old_rules::DECLARED_ERASURE {
         return row.becomes(Key::read(row.key), &erased);
     }
     let AccessRequest { reason, ticket, identity, requested_by, .. } = request;

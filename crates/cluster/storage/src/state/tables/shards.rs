@@ -9,7 +9,7 @@ use portcullis_machine::shard::recovery::{Incarnation, Ownership, Recoveries, Ro
 use portcullis_machine::shard::{
     HistoryHash, Phase, Placement, Progress, Put, Records, Registration, Shard, ShardCommand, relayed_tenant,
 };
-use portcullis_machine::{Change, Command, Effect, Read, elevation, since};
+use portcullis_machine::{Change, Command, Effect, Read, elevation, old_rules};
 use portcullis_model::{ClusterId, GroupId, LockId, NodeId, Revision, Subject, Tenant, TenantId, Trust, TupleFilter};
 use serde::{Deserialize, Serialize};
 
@@ -294,7 +294,7 @@ impl LatestReader {
             matches!(effect, Effect::Shard(Put::Shard(it)) if it.id == shard && it.state == Phase::Recovering)
                 || matches!(effect, Effect::Shard(Put::Recovery(_) | Put::Recoveries(_)))
                 // The copy has no generations yet.
-                || matches!(effect, Effect::ActiveVersion(version) if *version >= since::GENERATIONS)
+                || matches!(effect, Effect::ActiveVersion(version) if *version >= old_rules::GENERATIONS)
         };
         let Some(effects) = self.followed_effects(after, position)?.filter(|effects| !effects.iter().any(is_recovery))
         else {
@@ -353,7 +353,7 @@ impl LatestReader {
 
     /// Returns the row that identifies the root's history up to a position, once every node can read it (S7).
     pub fn history_row(&self, position: Revision) -> Result<Option<Row>, StoreError> {
-        let is_active = self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= since::HISTORY_HASH);
+        let is_active = self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= old_rules::HISTORY_HASH);
         is_active.then(|| self.history_hash(position).map(Row::History)).transpose()
     }
 
@@ -409,7 +409,7 @@ impl LatestReader {
     }
 
     fn has_generations(&self) -> Result<bool, StoreError> {
-        Ok(self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= since::GENERATIONS))
+        Ok(self.rows.get(&VERSION, Global, ())?.is_some_and(|version| version >= old_rules::GENERATIONS))
     }
 
     /// Returns effects that write all rows of a copy.

@@ -1,7 +1,7 @@
 //! The targets of brokers, and the grants that may be present in them.
 
 use portcullis_machine::elevation::{Mirror, Target};
-use portcullis_machine::since::DECLARED_ERASURE;
+use portcullis_machine::old_rules::DECLARED_ERASURE;
 use portcullis_model::{GrantId, Label, TenantId};
 
 use crate::state::erasure::rename_value;

@@ -1,6 +1,6 @@
 //! Tenants, their quotas and their running totals.
 
-use portcullis_machine::since;
+use portcullis_machine::old_rules;
 use portcullis_model::{Quotas, Tenant, TenantId};
 
 use super::cluster::{META, VERSION};
@@ -53,7 +53,7 @@ impl Batch<'_> {
         self.sum = self.sum.minus(Sum::from_bytes(dropped.sum));
         self.ahead().oldest.drop_tenant(tenant);
         // The tenant's entries in the due indexes are outside its key range.
-        let may_defer = self.reads.get(&VERSION, Global, ())? >= Some(since::DEFERRED_DUES);
+        let may_defer = self.reads.get(&VERSION, Global, ())? >= Some(old_rules::DEFERRED_DUES);
         let max = if may_defer { SLICE_ROWS } else { usize::MAX };
         let of_grants = self.reads.grant_dues(tenant, max)?;
         let of_tuples = self.reads.tuple_dues(tenant, max)?;

@@ -1,7 +1,7 @@
 //! Compares the audit log with the changes that it records.
 
 use portcullis_audit::{Leaf, tree};
-use portcullis_machine::{Change, since};
+use portcullis_machine::{Change, old_rules};
 use sha2::{Digest, Sha256};
 
 use super::commands::Commands;
@@ -18,7 +18,7 @@ fn every_change_has_a_matching_leaf_in_the_merkle_tree() {
         for _ in 0..200 {
             let due = bench.store.reader().due(commands.now, commands.now, 100).unwrap();
             let envelope = commands.next(&due);
-            let is_evidence = envelope.version >= since::AUDIT;
+            let is_evidence = envelope.version >= old_rules::AUDIT;
             let change = bench.apply(envelope).change;
             if is_evidence {
                 changes.push(change);

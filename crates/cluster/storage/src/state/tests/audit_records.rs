@@ -2,7 +2,7 @@
 
 use portcullis_audit::Leaf;
 use portcullis_machine::command::{CreateLock, CreateWebhook, DeleteLock, End, EraseSubject};
-use portcullis_machine::since;
+use portcullis_machine::old_rules;
 
 use super::*;
 use crate::state::{AuditRecord, Evidence};
@@ -26,7 +26,7 @@ fn the_description_never_changes() {
     let mut bench = Bench::new();
     let member = "group:eng#member@user:al";
     for (version, is_recorded, before) in
-        [(8, false, "null"), (since::PREVIOUS_VALUES, true, r#""group:eng#member@user:al""#)]
+        [(8, false, "null"), (old_rules::PREVIOUS_VALUES, true, r#""group:eng#member@user:al""#)]
     {
         run(&mut bench, version, write(&tenant("default"), vec![touch(member)]).command);
         let index =
@@ -55,7 +55,7 @@ fn evidence_contains_no_secret() {
             CreateWebhook { id, url, events: <_>::default(), confirms: false, sealed_secret: SECRET.to_vec() };
         run(&mut bench, version, Command::CreateWebhook(Box::new(webhook)))
     };
-    let (old, new) = (create(8, "old"), create(since::PREVIOUS_VALUES, "new"));
+    let (old, new) = (create(8, "old"), create(old_rules::PREVIOUS_VALUES, "new"));
     assert_eq!(record(&bench, old).1, Evidence::Secret);
     let Evidence::Bytes(evidence) = record(&bench, new).1 else { panic!("a new record is verifiable") };
     assert!(memchr::memmem::find(&evidence, SECRET).is_none());
@@ -67,7 +67,7 @@ fn evidence_contains_no_secret() {
 
 #[test]
 fn erasure_reaches_a_name_that_occurs_only_in_a_previous_value() {
-    let (mut bench, version) = (Bench::new(), since::PREVIOUS_VALUES);
+    let (mut bench, version) = (Bench::new(), old_rules::PREVIOUS_VALUES);
     let subject: Object = "user:zebulon".parse().unwrap();
     let lock = CreateLock { id: "l".parse().unwrap(), target: "doc:a".parse().unwrap(), end: End::Never };
     let actor = Actor { caller: subject.to_string().parse().unwrap(), ..actor() };

@@ -258,7 +258,7 @@ fn a_large_write_is_reapplied_whole() {
     let (bench, listed) = undo(&write("touch", &all), &(write("delete", &all[..1_200]) + &write("delete", &all[1..])));
     assert_eq!(listed.len(), all.len() - 1);
     assert_eq!(all.iter().filter(|it| is_stored(&bench, it)).collect::<Vec<_>>(), [&all[0]]);
-    assert_eq!(bench.store.reads.active_version().unwrap(), portcullis_machine::since::LARGE_WRITES);
+    assert_eq!(bench.store.reads.active_version().unwrap(), portcullis_machine::old_rules::LARGE_WRITES);
 }
 
 /// Archives outlive releases. The encoding of a change has golden bytes of its own.

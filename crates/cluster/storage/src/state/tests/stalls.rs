@@ -4,7 +4,7 @@ use portcullis_machine::command::{
     CompactHistory, CreateGrant, CreateRole, End, EraseSubject, ExpireRelationships, RaiseVersion, WriteSchema,
 };
 use portcullis_machine::elevation::{CreateSeparation, Elevation, Put};
-use portcullis_machine::{Effect, State, VERSION_SUPPORTED, since};
+use portcullis_machine::{Effect, State, VERSION_SUPPORTED, old_rules};
 use portcullis_model::{Entitlement, Policy, SeparationKind, Terms, Tuple};
 
 use super::costs::{Costs, assert_flat, command};
@@ -176,7 +176,7 @@ fn due_entries(bench: &Bench) -> usize {
 
 #[test]
 fn a_large_tenants_deadlines_go_in_slices_and_spare_a_successor() {
-    let mut bench = after_deletion(since::DEFERRED_DUES, LARGE);
+    let mut bench = after_deletion(old_rules::DEFERRED_DUES, LARGE);
     assert_eq!(due_entries(&bench), 3 * LARGE);
     bench.done(create_tenant("t"));
     // The grant has the id of an old one and later deadlines. The relationship is exactly an old one.
@@ -198,10 +198,12 @@ fn a_large_tenants_deadlines_go_in_slices_and_spare_a_successor() {
 
 #[test]
 fn no_deadlines_are_left_by_a_small_tenant_an_old_version_or_an_erasure() {
-    let mut erased = after_deletion(since::DEFERRED_DUES, LARGE);
+    let mut erased = after_deletion(old_rules::DEFERRED_DUES, LARGE);
     let erase = EraseSubject { subject: "user:a".parse().unwrap(), rows: Vec::new(), last: true };
     erased.done(in_system(Command::EraseSubject(erase)));
-    for bench in [erased, after_deletion(since::DEFERRED_DUES, 200), after_deletion(since::DEFERRED_DUES - 1, LARGE)] {
+    for bench in
+        [erased, after_deletion(old_rules::DEFERRED_DUES, 200), after_deletion(old_rules::DEFERRED_DUES - 1, LARGE)]
+    {
         assert_eq!(due_entries(&bench), 0);
         assert!(!bench.store.reader().has_stale_dues().unwrap());
     }
@@ -229,9 +231,9 @@ fn versions(bench: &Bench) -> usize {
 
 #[test]
 fn a_large_change_is_compacted_in_slices() {
-    let kept = versions(&after_compaction(since::DEFERRED_COMPACTION - 1));
+    let kept = versions(&after_compaction(old_rules::DEFERRED_COMPACTION - 1));
     assert_eq!(kept, 1);
-    let mut bench = after_compaction(since::DEFERRED_COMPACTION);
+    let mut bench = after_compaction(old_rules::DEFERRED_COMPACTION);
     assert!(versions(&bench) > compaction::EFFECTS_MAX);
     bench.reopen();
     while bench.store.reader().has_compaction_backlog().unwrap() {
@@ -245,7 +247,7 @@ fn a_large_change_is_compacted_in_slices() {
 
 #[test]
 fn an_erasure_clears_the_backlog_of_a_compaction() {
-    let mut bench = after_compaction(since::DEFERRED_COMPACTION);
+    let mut bench = after_compaction(old_rules::DEFERRED_COMPACTION);
     let erase = EraseSubject { subject: "user:b".parse().unwrap(), rows: Vec::new(), last: true };
     bench.done(in_system(Command::EraseSubject(erase)));
     assert!(!bench.store.reader().has_compaction_backlog().unwrap());

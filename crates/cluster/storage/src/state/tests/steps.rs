@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_machine::command::DeleteTuples;
 use portcullis_machine::outcome::Deleted;
 use portcullis_machine::script::{Machine, play};
-use portcullis_machine::{Fatal, Impact, Output, State, VERSION_SUPPORTED, since};
+use portcullis_machine::{Fatal, Impact, Output, State, VERSION_SUPPORTED, old_rules};
 use portcullis_model::{GrantFilter, Tuple, TupleFilter};
 
 use super::commands::stores::model_id;
@@ -78,7 +78,7 @@ fn no_step_of_a_deletion_allows_what_neither_end_state_allows() {
 
 #[test]
 fn the_unsafe_steps_of_version_11_are_found() {
-    assert_ne!(first_unsafe_deletion(since::SAFE_STEPS - 1), None);
+    assert_ne!(first_unsafe_deletion(old_rules::SAFE_STEPS - 1), None);
 }
 
 fn first_unsafe_deletion(version: u32) -> Option<String> {

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::is_expired;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Refusal, State, WriteSet, since};
+use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Refusal, State, WriteSet, old_rules};
 
 /// Takes the place of a log entry that stops every replica. No node proposes it: an operator writes it into each stopped node's log.
 /// Runs in the `system` tenant.
@@ -32,7 +32,7 @@ impl SkipEntry {
             return Ok(((), Vec::new()));
         };
         let key = IdempotencyRecordKey { tenant: self.tenant.clone(), caller: self.caller.clone(), key };
-        let is_live = |old| context.version < since::SKIP_OVER_EXPIRED_KEY || !is_expired(&old, context.clock);
+        let is_live = |old| context.version < old_rules::SKIP_OVER_EXPIRED_KEY || !is_expired(&old, context.clock);
         if !context.state.has_tenant(&key.tenant)? || context.state.idempotency_record(&key)?.is_some_and(is_live) {
             return Ok(((), Vec::new()));
         }

@@ -2,7 +2,7 @@ use portcullis_model::{JoinToken, JoinTokenId, TenantId, Timestamp, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Refusal, State, WriteSet, since};
+use crate::{Effect, Refusal, State, WriteSet, old_rules};
 
 /// Creates a single-use join token, and removes expired tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,8 @@ impl CreateJoinToken {
         }
         // A used token is kept until it expires, to distinguish it from an unknown one.
         trust.join_tokens.retain(|_, token| token.expires > now);
-        let is_counted = |token: &&JoinToken| token.used_by.is_none() || context.version < since::UNUSED_JOIN_TOKENS;
+        let is_counted =
+            |token: &&JoinToken| token.used_by.is_none() || context.version < old_rules::UNUSED_JOIN_TOKENS;
         if trust.join_tokens.values().filter(is_counted).count() >= limit::JOIN_TOKENS_MAX {
             return Err(Refusal::JoinTokensFull { max: limit::JOIN_TOKENS_MAX as u64 }.into());
         }

@@ -5,7 +5,7 @@ use super::request::decided;
 use super::review::open;
 use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Read, State, WriteSet, since};
+use crate::{Effect, Read, State, WriteSet, old_rules};
 
 /// Withdraws or cancels a pending request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl CloseRequest {
 /// Cancels the pending requests under an entitlement that is being changed or deleted. A request is reviewed only under the version
 /// that it was made under, so its requester would otherwise wait for a decision that cannot come.
 pub(super) fn cancel_outdated<S: State>(context: &Context<'_, S>, entitlement: &EntitlementId) -> Read<Vec<Effect>> {
-    if context.version < since::OUTDATED_REQUESTS {
+    if context.version < old_rules::OUTDATED_REQUESTS {
         return Ok(Vec::new());
     }
     let pending = context.state.pending_requests_under(context.tenant, entitlement)?;
@@ -61,7 +61,7 @@ pub(crate) fn is_pending_of(request: &AccessRequest, who: &portcullis_model::Obj
     request.state == RequestState::Pending
         && (request.beneficiary == *who
             || is_who(request.requester())
-            || is_who(&request.requested_by.caller) && version >= since::UNIFORM_ELEVATION)
+            || is_who(&request.requested_by.caller) && version >= old_rules::UNIFORM_ELEVATION)
 }
 
 /// Returns the effect that cancels a pending request as a consequence of the command.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use portcullis_caveat::{Edition, Program, Type, Verdict, compile_bounded, compile_in, compile_stored};
 use portcullis_model::{AccessRequest, Context, Policy, RiskScore, SUBJECT_RISK, Timestamp, Value};
 
-use super::{Refusal, wording};
-use crate::{Read, State, VERSION_SUPPORTED, since};
+use super::Refusal;
+use crate::old_rules::wording;
+use crate::{Read, State, VERSION_SUPPORTED, old_rules};
 
 /// Returns the parameters available to conditions. A claim that the caller did not present is missing, so a condition
 /// that needs it does not hold.
@@ -28,13 +29,13 @@ fn parameters(version: u32) -> Vec<(String, Type)> {
         ("auth_time", Type::Timestamp),
         ("claims", Type::Map(Box::new(Type::Any))),
     ];
-    let risk = (version >= since::RISK_SCORES).then_some((SUBJECT_RISK, Type::Int));
+    let risk = (version >= old_rules::RISK_SCORES).then_some((SUBJECT_RISK, Type::Int));
     named.into_iter().chain(risk).map(|(name, kind)| (name.to_owned(), kind)).collect()
 }
 
 /// The result of a condition, with the cause if it is indeterminate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     Holds,
     Fails,
     Unclear(String),
@@ -50,10 +51,11 @@ enum Origin {
 /// Refuses an entitlement with an invalid condition. What it keeps from the `old` policy is not checked again, so that the budget
 /// for patterns never prevents an update that narrows access.
 pub(super) fn check_all(policy: &Policy, old: Option<&Policy>, version: u32) -> Result<(), Refusal> {
-    if version < since::SCHEDULE_ZONES && policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some()) {
+    if version < old_rules::SCHEDULE_ZONES && policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some())
+    {
         return Err(Refusal::EntitlementInvalid("a schedule with a time zone needs cluster version 9".to_owned()));
     }
-    let old = if version >= since::PATTERN_BUDGET { old } else { None };
+    let old = if version >= old_rules::PATTERN_BUDGET { old } else { None };
     let conditions = [
         ("approve-if", &policy.approve_if, old.map(|old| &old.approve_if)),
         ("deny-if", &policy.deny_if, old.map(|old| &old.deny_if)),
@@ -100,7 +102,7 @@ pub fn precompile_conditions(policy: &Policy) {
 /// condition whose result needs them is therefore evaluated at the time of the request.
 ///
 /// `start` is that of the request's grant, if it exists.
-pub(super) fn ask<S: State>(
+pub(crate) fn ask<S: State>(
     context: &super::Context<'_, S>,
     condition: &str,
     request: &AccessRequest,
@@ -110,7 +112,7 @@ pub(super) fn ask<S: State>(
     let now = context.clock.reading;
     let risk = context.state.risk(context.tenant, &request.beneficiary)?.map(|risk| risk.score);
     let at = |now, claims| answer(version, condition, facts(request, start, now, risk, claims), claims);
-    if version < since::UNIFORM_ELEVATION {
+    if version < old_rules::UNIFORM_ELEVATION {
         return Ok(at(now, Some(&request.identity)));
     }
     if request.requested_at < now
@@ -129,12 +131,12 @@ pub(super) fn ask<S: State>(
 
 /// Returns the `start` that conditions see for an existing grant. Older versions see that of a new request.
 pub(super) fn start_of<S>(context: &super::Context<'_, S>, grant: &portcullis_model::Grant) -> Option<Timestamp> {
-    (context.version >= since::GRANT_FACTS).then(|| grant.window.start.unwrap_or_default().max(grant.granted_at))
+    (context.version >= old_rules::GRANT_FACTS).then(|| grant.window.start.unwrap_or_default().max(grant.granted_at))
 }
 
 fn answer(version: u32, condition: &str, facts: Option<Context>, claims: Option<&Context>) -> Answer {
     // Builds of version 8 evaluate every entry with all of their parameters, whatever its version.
-    let program = match compiled(version, Origin::Stored, &parameters(version.max(since::RISK_SCORES)), condition) {
+    let program = match compiled(version, Origin::Stored, &parameters(version.max(old_rules::RISK_SCORES)), condition) {
         Ok(program) => program,
         Err(problem) => return Answer::Unclear(problem),
     };
@@ -171,7 +173,7 @@ fn match_ticket(version: u32, origin: Origin, pattern: &str, ticket: &str) -> Re
 fn compiled(version: u32, origin: Origin, parameters: &[(String, Type)], text: &str) -> Result<Program, String> {
     let edition = Edition::of(version);
     let result = match origin {
-        _ if version < since::PATTERN_BUDGET => compile_in(edition, parameters, text),
+        _ if version < old_rules::PATTERN_BUDGET => compile_in(edition, parameters, text),
         Origin::New => compile_bounded(edition, parameters, text),
         Origin::Stored => compile_stored(edition, parameters, text),
     };

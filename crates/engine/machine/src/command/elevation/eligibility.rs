@@ -246,7 +246,7 @@ enum After<'a, S> {
 
 impl<'a, S: State> After<'a, S> {
     fn new(context: &Context<'a, S>, effects: &'a [Effect], written: Written<'a>) -> Read<Self> {
-        let is_old = context.version < crate::since::MEMBERSHIP_BOUNDS;
+        let is_old = context.version < crate::old_rules::MEMBERSHIP_BOUNDS;
         Ok(if is_old { Self::V9(written) } else { Self::Graph(Graph::of(context)?.after(effects)) })
     }
 

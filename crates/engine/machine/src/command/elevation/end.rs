@@ -2,10 +2,11 @@ use portcullis_model::{Grant, GrantId, GrantState, TenantId, Terms, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::extend::is_holder;
-use super::{Put, Refusal, approved_renewals, locked, wording};
+use super::{Put, Refusal, approved_renewals, locked};
 use crate::command::{Context, Decided, Stop};
+use crate::old_rules::wording;
 use crate::outcome::GrantOrRequest;
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::{Effect, State, Touch, WriteSet, old_rules};
 
 /// Relinquishes a grant, or consumes one use of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +101,7 @@ fn is_party<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<bool, S
     let who = context.actor.person();
     let request = |id: &GrantId| state.access_request(tenant, id);
     let mut requests = Vec::from_iter(request(&grant.id)?);
-    if context.version >= since::RENEWAL_PARTIES {
+    if context.version >= old_rules::RENEWAL_PARTIES {
         requests.extend(approved_renewals(&grant.id, |id| state.strict_request(tenant, id), request)?);
     }
     Ok(requests.iter().any(|request| {

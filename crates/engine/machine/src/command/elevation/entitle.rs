@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::close::cancel_outdated;
 use super::narrowing::{holders, narrow};
-use super::{Put, Refusal, condition, eligibility, keep_approval_rules, weakening, wording};
+use super::{Put, Refusal, condition, eligibility, keep_approval_rules, weakening};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::old_rules::wording;
+use crate::{Effect, State, Touch, WriteSet, old_rules};
 
 /// Creates or updates an entitlement, which defines who may request a role and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +107,7 @@ impl PutEntitlement {
         }
         let is_weaker =
             was_strict && !is_strict || old.is_some_and(|old| weakening::is_weaker(&old.policy, &self.policy));
-        if is_weaker && context.version >= since::STRICT_ENTITLEMENTS {
+        if is_weaker && context.version >= old_rules::STRICT_ENTITLEMENTS {
             let subject = context.actor.person().clone();
             let with = format!("entitlement:{}", self.id).parse().ok();
             let alert = Box::new(Alert { rule: AlertRule::ApprovalWeakened, subject, with, times: 1 });
@@ -149,7 +150,7 @@ fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Polic
     // A change of the whole configuration has compiled its conditions, each once.
     check_policy(context.version, policy, if context.end_state.is_some() { Some(policy) } else { old })?;
     // What an update keeps may have been deleted since, which must not prevent it from narrowing access.
-    let old = if context.version >= since::UNIFORM_ELEVATION { old } else { None };
+    let old = if context.version >= old_rules::UNIFORM_ELEVATION { old } else { None };
     if old.is_none_or(|old| old.role != policy.role) && !context.has_role(&policy.role)? {
         return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
     }

@@ -5,10 +5,11 @@ use super::eligibility::is_under;
 use super::end::{live, may};
 use super::period::Period;
 use super::rules::{Allowance, Case, Occasion, request_of};
-use super::{Put, Refusal, Sight, locked, wording};
+use super::{Put, Refusal, Sight, locked};
 use crate::command::{Context, Decided, Stop};
+use crate::old_rules::wording;
 use crate::outcome::GrantOrRequest;
-use crate::{Effect, State, WriteSet, since};
+use crate::{Effect, State, WriteSet, old_rules};
 
 /// Extends a grant that came from an access request. Never shortens it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +68,7 @@ impl ExtendGrant {
                 }
                 recorded = effects;
             }
-            if context.version >= since::UNIFORM_ELEVATION {
+            if context.version >= old_rules::UNIFORM_ELEVATION {
                 let ends = Period::of(&grant, Some(&terms), context.clock).ends;
                 if agreed > ends {
                     allowance.constrain(&mut terms, ends);
@@ -80,7 +81,7 @@ impl ExtendGrant {
             }
         }
         if let Some(ms) = terms.keep_alive_ms {
-            if self.how == Extension::KeepAlive && context.version >= since::GRANT_FACTS {
+            if self.how == Extension::KeepAlive && context.version >= old_rules::GRANT_FACTS {
                 check_keep_alive(context, &grant, &terms)?;
             }
             let alive = context.clock.earliest().plus_ms(ms.get());
@@ -116,7 +117,7 @@ impl ExtendGrant {
         let Context { state, tenant, clock, .. } = context;
         let found = state.entitlement(tenant, entitlement)?;
         let found = found.ok_or_else(|| Refusal::EntitlementMissing(entitlement.clone()))?;
-        let is_v9 = context.version < since::UNIFORM_ELEVATION;
+        let is_v9 = context.version < old_rules::UNIFORM_ELEVATION;
         let first = if is_v9 { state.access_request(tenant, &grant.id)? } else { request_of(context, grant)? };
         let mut request = first.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
         request.identity = self.identity.clone();

@@ -6,8 +6,9 @@
 use portcullis_model::{External, Grant, GrantFilter, Object, Subject, TenantId, Timestamp, Window, limit};
 use serde::{Deserialize, Serialize};
 
-use super::{Put, Refusal, wording};
+use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop, revoke};
+use crate::old_rules::wording;
 use crate::outcome::WrittenExternal;
 use crate::{Effect, State, Touch, WriteSet};
 

@@ -4,10 +4,9 @@
 use portcullis_model::{Actor, Clock, Lock, Object, Subject, TenantId, Verified};
 
 use super::Refusal;
-use super::membership::{Memberships, above};
 use crate::command::{Context, Stop};
 use crate::membership::Graph;
-use crate::{LockSet, Read, State, since};
+use crate::{LockSet, Read, State, old_rules};
 
 /// Returns whether a lock or a deactivation in the tenant covers a holder or a scope, for comparison with other lock rules.
 pub fn is_access_locked<S: State>(
@@ -34,7 +33,11 @@ pub(super) fn check_person<S: State>(context: &Context<'_, S>, who: &Subject) ->
 /// Refuses a change to another subject's request or grant by a party to it that is locked. It needs no right, so the
 /// suspension of the caller's rights does not stop it.
 pub(super) fn check_party<S: State>(context: &Context<'_, S>) -> Result<(), Stop> {
-    if context.version < crate::since::LOCKED_PARTIES { Ok(()) } else { check_person(context, context.actor.person()) }
+    if context.version < crate::old_rules::LOCKED_PARTIES {
+        Ok(())
+    } else {
+        check_person(context, context.actor.person())
+    }
 }
 
 /// Refuses to grant or extend access if a lock covers its holder or scope.
@@ -43,16 +46,14 @@ pub(super) fn check_holder_and_scope<S: State>(
     holder: &Subject,
     scope: &Object,
 ) -> Result<(), Stop> {
-    let Context { state, tenant, clock, .. } = context;
-    let locks = state.locks(tenant)?;
+    let locks = context.state.locks(context.tenant)?;
     if locks.is_empty() {
         return check(context, &locks, holder);
     }
-    let lock = if context.version >= since::MEMBERSHIP_BOUNDS {
-        Graph::of(context)?.lock_on_resource(&locks, scope)?
+    let lock = if context.version < old_rules::MEMBERSHIP_BOUNDS {
+        old_rules::locks::on_scope(context, &locks, scope)?
     } else {
-        let scopes = above(*state, tenant, scope, *clock)?;
-        locks.iter().find(|lock| matches!(lock.target.as_subject(), Subject::Object(object) if scopes.contains(object)))
+        Graph::of(context)?.lock_on_resource(&locks, scope)?
     };
     match lock {
         Some(lock) => Err(refusal(lock)),
@@ -69,15 +70,11 @@ fn check<S: State>(context: &Context<'_, S>, locks: &LockSet, who: &Subject) -> 
     if locks.is_empty() {
         return Ok(());
     }
-    let Context { state, tenant, clock, .. } = context;
     let lock = match who {
-        Subject::Object(object) if context.version >= since::MEMBERSHIP_BOUNDS => {
-            Graph::of(context)?.lock_on_subject(locks, object)?
+        Subject::Object(object) if context.version < old_rules::MEMBERSHIP_BOUNDS => {
+            old_rules::locks::on_holder(context, locks, object)?
         }
-        Subject::Object(object) => {
-            let groups = Memberships::of(*state, tenant, object, *clock)?;
-            locks.iter().find(|lock| groups.has(lock.target.as_subject()))
-        }
+        Subject::Object(object) => Graph::of(context)?.lock_on_subject(locks, object)?,
         Subject::Userset { .. } | Subject::Wildcard(_) => locks.on(who).next(),
     };
     lock.map_or(Ok(()), |lock| Err(refusal(lock)))

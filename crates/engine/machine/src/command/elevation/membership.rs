@@ -1,6 +1,6 @@
 //! Enumerates all memberships of a subject, through unconditional relationships only.
 //!
-//! Lists use them to search an index. Commands use them only before [`since::MEMBERSHIP_BOUNDS`](crate::since::MEMBERSHIP_BOUNDS),
+//! Lists use them to search an index. Commands use them only before [`old_rules::MEMBERSHIP_BOUNDS`](crate::old_rules::MEMBERSHIP_BOUNDS),
 //! because every relation counts against the limit; later ones ask the [`Graph`] about one target.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -121,7 +121,7 @@ pub(crate) fn lies_within<S: State>(
 }
 
 /// Returns an object and all its ancestors.
-pub(super) fn above<S: State>(
+pub(crate) fn above<S: State>(
     state: &S,
     tenant: &TenantId,
     inner: &Object,

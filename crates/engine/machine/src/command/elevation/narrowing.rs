@@ -1,7 +1,5 @@
 //! Applies an entitlement's narrowing policy to the live grants that it no longer covers.
 
-mod v9;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{AccessRequest, Entitlement, Grant, Narrowed, RequestState, Subject, Terms, Timestamp, limit};
@@ -10,7 +8,7 @@ use super::period::{Period, over_capacity};
 use super::rules::{Allowance, Case, Occasion, request_of};
 use super::{Group, Put, approved_renewals, eligibility};
 use crate::command::{Context, Stop, revoke};
-use crate::{Effect, Read, State, since};
+use crate::{Effect, Read, State, old_rules};
 
 /// A grant that stays, as the new policy allows it.
 struct Kept {
@@ -30,8 +28,8 @@ pub(crate) fn narrow<S: State>(
         return if is_strict { end_ineligible(context, new) } else { Ok(Vec::new()) };
     }
     let mut grants = holders(context, new)?;
-    if context.version < since::UNIFORM_ELEVATION {
-        return v9::narrow(context, &new.policy, grants);
+    if context.version < old_rules::UNIFORM_ELEVATION {
+        return old_rules::narrowing::narrow(context, &new.policy, grants);
     }
     let clock = context.clock;
     // These have expired, and must not be recorded as revoked.
@@ -107,7 +105,7 @@ fn covered<S: State>(
 /// the approval before it.
 fn latest_approval<S: State>(context: &Context<'_, S>, first: &AccessRequest, period: Period) -> Read<AccessRequest> {
     let Context { state, tenant, .. } = *context;
-    if context.version < since::LATEST_APPROVAL {
+    if context.version < old_rules::LATEST_APPROVAL {
         return Ok(first.clone());
     }
     let renewals =
@@ -182,7 +180,7 @@ fn end_ineligible<S: State>(context: &Context<'_, S>, entitlement: &Entitlement)
 
 /// Returns the live grants made under an entitlement. Up to version 9, that includes those of a deleted one with the same id.
 pub(super) fn holders<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Grant>, Stop> {
-    let is_v9 = context.version < since::UNIFORM_ELEVATION;
+    let is_v9 = context.version < old_rules::UNIFORM_ELEVATION;
     let max = limit::ENDED_BY_FILTER_MAX;
     let ids = context.state.grouped(context.tenant, &Group::Entitlement(entitlement.id.clone()), max + 1)?;
     if ids.len() > max {

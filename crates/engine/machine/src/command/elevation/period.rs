@@ -6,21 +6,21 @@ use std::collections::{BTreeMap, BinaryHeap};
 use portcullis_model::{Clock, EntitlementId, Grant, Object, Subject, Terms, Timestamp};
 
 use crate::command::Context;
-use crate::{Read, State, since};
+use crate::{Read, State, old_rules};
 
 /// The number of bookings that a subject can give up within one cool-down without starting it. Every request reads them.
 const UNUSED_BOOKINGS_MAX: usize = 100;
 
 /// The time for which a role is held, from `begins` (inclusive) to `ends` (exclusive).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Period {
-    pub(super) begins: Timestamp,
-    pub(super) ends: Timestamp,
+pub(crate) struct Period {
+    pub(crate) begins: Timestamp,
+    pub(crate) ends: Timestamp,
 }
 
 impl Period {
     /// Returns the period of a grant. It includes the time that keep-alives can add.
-    pub(super) fn of(grant: &Grant, terms: Option<&Terms>, clock: Clock) -> Self {
+    pub(crate) fn of(grant: &Grant, terms: Option<&Terms>, clock: Clock) -> Self {
         let granted_at = grant.granted_at.minus_ms(clock.error_ms);
         let ends = grant.window.end.unwrap_or(Timestamp::MAX);
         Self {
@@ -53,7 +53,7 @@ pub(super) fn last_held<S: State>(
     after: Timestamp,
 ) -> Read<Option<Timestamp>> {
     let Context { state, tenant, version, .. } = *context;
-    let skipped_max = if version >= since::UNUSED_BOOKINGS { UNUSED_BOOKINGS_MAX } else { 0 };
+    let skipped_max = if version >= old_rules::UNUSED_BOOKINGS { UNUSED_BOOKINGS_MAX } else { 0 };
     for (position, (end, id)) in
         state.grant_ends(tenant, entitlement, who, after, skipped_max + 1)?.into_iter().enumerate()
     {

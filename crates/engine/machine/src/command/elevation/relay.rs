@@ -11,15 +11,15 @@ use super::effective_permissions;
 use crate::command::Context;
 use crate::invariant::admission;
 use crate::membership::{Bound, Graph};
-use crate::{Read, State, since};
+use crate::{Read, State, old_rules};
 
-const RELAY: &str = "entitlement#relay";
+pub(crate) const RELAY: &str = "entitlement#relay";
 const EVERY_PERMISSION: &str = "entitlement#*";
 
 /// The right to relay for one entitlement.
-struct Right<'a, 'b, S> {
-    context: &'a Context<'b, S>,
-    scope: Object,
+pub(crate) struct Right<'a, 'b, S> {
+    pub(crate) context: &'a Context<'b, S>,
+    pub(crate) scope: Object,
     /// An older grant was meant for a deleted tenant of the same name. A shard may copy a tenant together with a later grant.
     tenant_created: Revision,
 }
@@ -37,8 +37,8 @@ pub(super) fn is_relay<S: State>(
     // A move revokes the older grants, and translates the tenant's revision.
     let tenant_created = if state.arrival(tenant)?.is_some() { Revision::default() } else { created };
     let right = Right { context, scope, tenant_created };
-    if context.version < since::RELAY_AS_RIGHT {
-        return right.is_held_v11(&actor.caller);
+    if context.version < old_rules::RELAY_AS_RIGHT {
+        return old_rules::relay::is_held(&right, &actor.caller);
     }
     right.is_held(actor, groups)
 }
@@ -71,19 +71,8 @@ impl<S: State> Right<'_, '_, S> {
         Ok(false)
     }
 
-    /// The rule of entries up to cluster version 11. It must not change.
-    fn is_held_v11(&self, caller: &Subject) -> Read<bool> {
-        for grant in self.grants(Some(caller.clone()), self.scope.clone())? {
-            let role = self.context.state.role(&TenantId::system(), &grant.role)?;
-            if role.is_some_and(|role| role.permissions.iter().any(|named| named.to_string() == RELAY)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Returns the grants on a scope of `system` that are neither void, dormant nor over.
-    fn grants(&self, subject: Option<Subject>, scope: Object) -> Read<Vec<Grant>> {
+    pub(crate) fn grants(&self, subject: Option<Subject>, scope: Object) -> Read<Vec<Grant>> {
         let Context { state, clock, .. } = *self.context;
         let filter = GrantFilter { subject, role: None, scope: Some(scope) };
         let mut grants = state.live_grants(&TenantId::system(), &filter, limit::ENDED_BY_FILTER_MAX)?;

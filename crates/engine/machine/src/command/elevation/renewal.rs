@@ -10,7 +10,7 @@ use super::request::decided;
 use super::rules::is_automatic;
 use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest, condition, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Read, State, WriteSet, since};
+use crate::{Effect, Read, State, WriteSet, old_rules};
 
 /// The number of latest renewals whose parties count as those of the grant. It also ends a cycle that an import made.
 const RENEWALS_FOLLOWED_MAX: usize = 1_000;
@@ -122,7 +122,7 @@ pub(super) fn request_if_needed<S: State>(
         return Ok(None);
     }
     if is_automatic(context, policy, &request, condition::start_of(context, grant))? {
-        if context.version < since::LATEST_APPROVAL {
+        if context.version < old_rules::LATEST_APPROVAL {
             return Ok(None);
         }
         request.state = RequestState::Approved { at: clock.reading, use_found: None };
@@ -156,7 +156,7 @@ pub(super) fn request_if_needed<S: State>(
 fn last_for_review<S: State>(context: &Context<'_, S>, renewed: &StrictRequest) -> Read<Option<AccessRequest>> {
     let Context { state, tenant, .. } = *context;
     let request = |id: &RequestId| state.access_request(tenant, id);
-    if context.version < since::LATEST_APPROVAL {
+    if context.version < old_rules::LATEST_APPROVAL {
         return renewed.renewal.as_ref().map_or(Ok(None), request);
     }
     let all = renewals(&renewed.request, |id| state.strict_request(tenant, id), request)?;
@@ -170,7 +170,7 @@ fn predecessor<S: State>(
     renewed: &StrictRequest,
     new: &AccessRequest,
 ) -> Read<Option<RequestId>> {
-    let Some(id) = renewed.renewal.as_ref().filter(|_| context.version >= since::RENEWAL_PARTIES) else {
+    let Some(id) = renewed.renewal.as_ref().filter(|_| context.version >= old_rules::RENEWAL_PARTIES) else {
         return Ok(None);
     };
     if was_automatic(new)

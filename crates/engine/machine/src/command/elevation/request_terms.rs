@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Put;
 use crate::command::Context;
-use crate::{Effect, Read, State, since};
+use crate::{Effect, Read, State, old_rules};
 
 /// The terms of a request that neither its reviews nor its entitlement show.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ impl RequestTerms {
         request: &AccessRequest,
         total_ms: Option<u64>,
     ) -> Option<Effect> {
-        if context.version < since::UNIFORM_ELEVATION {
+        if context.version < old_rules::UNIFORM_ELEVATION {
             return None;
         }
         let total_ms = total_ms?;
@@ -87,7 +87,7 @@ pub(crate) fn remove_reviews<S: State>(
 pub(crate) fn keep_approval_rules<S: State>(context: &Context<'_, S>, old: &Entitlement) -> Read<Vec<Effect>> {
     let Context { state, tenant, version, .. } = *context;
     let mut effects = Vec::new();
-    if version < since::UNIFORM_ELEVATION || old.policy.steps.is_empty() {
+    if version < old_rules::UNIFORM_ELEVATION || old.policy.steps.is_empty() {
         return Ok(effects);
     }
     let rules = ApprovalRules { steps: old.policy.steps.clone(), is_strict: state.is_strict(tenant, &old.id)? };

@@ -8,7 +8,7 @@ use super::rules::check_impersonator;
 use super::{Refusal, locked, remove_reviews};
 use crate::command::{Context, Decided, Stop};
 use crate::invariant::restriction;
-use crate::{State, WriteSet, since};
+use crate::{State, WriteSet, old_rules};
 
 /// Takes back the caller's review of a request that is still open. The caller may then review it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ impl RetractReview {
         if review.verdict == Verdict::Deny {
             locked::check_person(context, who)?;
             check_impersonator(context)?;
-            if context.version >= since::UNIFORM_ELEVATION {
+            if context.version >= old_rules::UNIFORM_ELEVATION {
                 super::contract_end(context, who)?;
             }
             let caller = &context.actor.caller;

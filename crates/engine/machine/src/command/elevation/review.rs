@@ -12,7 +12,7 @@ use super::{Memberships, Refusal, RequestTerms, Sight, StrictRequest, holding, l
 use crate::command::{Context, Decided, Stop};
 use crate::invariant::{admission, restriction};
 use crate::membership::is_among;
-use crate::{Effect, Read, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, old_rules};
 
 /// Approves or denies a request. The last approval creates the grant in the same commit. Emergency access is granted
 /// immediately, so its use is reviewed afterwards.
@@ -79,13 +79,13 @@ impl ReviewRequest {
         let limit_ms = stored.limit_ms(&request);
         let is_strict = self.verdict == Verdict::Approve && stored.is_strict(context, &request)?;
         let binds_permissions = is_strict
-            || self.verdict == Verdict::Approve && !is_judgement && context.version >= since::APPROVED_PERMISSIONS;
+            || self.verdict == Verdict::Approve && !is_judgement && context.version >= old_rules::APPROVED_PERMISSIONS;
         let recorded =
             binds_permissions.then(|| strict::discard_outgrown(context, &mut request, strict_state)).transpose()?;
         if is_strict {
             strict::revalidate(context, &mut request, steps)?;
         }
-        if self.verdict == Verdict::Approve && context.version >= since::ADMISSION {
+        if self.verdict == Verdict::Approve && context.version >= old_rules::ADMISSION {
             discard_restricted(context, &mut request, is_strict)?;
         }
         let review = self.review(context, &request, steps, awaited)?;
@@ -129,7 +129,7 @@ impl ReviewRequest {
             _ => return conclusion.of(status, self.shorter_ms.is_some()),
         };
         // An older entry keeps its result if it touched no grant. Otherwise it stopped the node.
-        if context.version < since::UNIFORM_ELEVATION {
+        if context.version < old_rules::UNIFORM_ELEVATION {
             let (state, effects) = conclusion.of(status, false)?;
             if effects.is_empty() {
                 return Ok((state, effects));
@@ -250,7 +250,7 @@ impl<S: State> Conclusion<'_, '_, S> {
             ApprovalStatus::Refused => Some(Verdict::Deny),
         };
         let limit_ms =
-            if limits && context.version >= since::UNIFORM_ELEVATION { self.terms.limit_ms(request) } else { None };
+            if limits && context.version >= old_rules::UNIFORM_ELEVATION { self.terms.limit_ms(request) } else { None };
         let live = context.state.grant(context.tenant, &request.id)?.filter(|grant| grant.state.is_live());
         let effects = match (live, limit_ms) {
             (Some(grant), _) if verdict == Some(Verdict::Deny) => crate::command::revoke(context, vec![grant]).1,
@@ -286,7 +286,7 @@ fn check_time<S: State>(context: &Context<'_, S>, request: &AccessRequest, verdi
             return Err(Refusal::RequestExpired { request: request.id.clone(), expires: request.expires }.into());
         }
     } else if verdict == Verdict::Approve
-        && context.version >= since::EMERGENCY_START
+        && context.version >= old_rules::EMERGENCY_START
         && let Some(grant) = state.grant(tenant, &request.id)?.filter(|grant| grant.state.is_live())
         && let Some(start) = grant.window.start.filter(|start| clock.earliest() < *start)
     {
@@ -327,7 +327,7 @@ pub(super) fn matching_rules<S: State>(
     who: &Subject,
     step: Option<&Step>,
 ) -> Result<Vec<u32>, Stop> {
-    if context.version < crate::since::MEMBERSHIP_BOUNDS
+    if context.version < crate::old_rules::MEMBERSHIP_BOUNDS
         && let Subject::Object(who) = who
     {
         // Too many groups refused the command even without a rule.

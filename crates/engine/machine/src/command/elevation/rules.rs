@@ -4,7 +4,6 @@
 //! rule applies on every [`Occasion`] unless the rule itself says why it does not.
 
 mod approval;
-mod v9;
 
 use std::num::NonZeroU64;
 
@@ -18,23 +17,23 @@ use super::period::{self, Period, over_capacity};
 use super::{Group, Refusal, locked};
 use crate::command::{Context, Stop};
 use crate::membership::{is_among, lies_within};
-use crate::{Read, State, since};
+use crate::{Read, State, old_rules};
 
 /// The maximum number of live grants that one subject has under an entitlement that limits its holders. Every request reads them.
 const GRANTS_OF_HOLDER_MAX: usize = 100;
 
 /// A wish to hold the role of a request for a period, under an entitlement.
-pub(super) struct Case<'a, 'b, S> {
-    pub(super) context: &'a Context<'b, S>,
-    pub(super) entitlement: &'a Entitlement,
-    pub(super) request: &'a AccessRequest,
-    pub(super) period: Period,
-    pub(super) occasion: Occasion<'a>,
+pub(crate) struct Case<'a, 'b, S> {
+    pub(crate) context: &'a Context<'b, S>,
+    pub(crate) entitlement: &'a Entitlement,
+    pub(crate) request: &'a AccessRequest,
+    pub(crate) period: Period,
+    pub(crate) occasion: Occasion<'a>,
 }
 
 /// Why a [`Case`] is assessed.
 #[derive(Clone, Copy)]
-pub(super) enum Occasion<'a> {
+pub(crate) enum Occasion<'a> {
     Request(Route),
     /// A request receives its last approval.
     Approval,
@@ -54,7 +53,7 @@ pub(super) enum Occasion<'a> {
 
 /// What happens to a request that breaks no rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
+pub(crate) enum Route {
     /// It is recorded as denied.
     Denied,
     /// Its grant is created in the same commit.
@@ -64,22 +63,22 @@ pub(super) enum Route {
 }
 
 /// The answer to a [`Case`].
-pub(super) struct Assessment {
+pub(crate) struct Assessment {
     /// The broken rules, in order. The role may be held only if there is none.
-    pub(super) objections: Vec<crate::Refusal>,
+    pub(crate) objections: Vec<crate::Refusal>,
     /// The constraints under which it may be held.
-    pub(super) allowance: Allowance,
+    pub(crate) allowance: Allowance,
 }
 
 /// The most that an entitlement allows of a period.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Allowance {
-    pub(super) ends: Timestamp,
-    pub(super) keep_alive_ms: Option<NonZeroU64>,
-    pub(super) uses_max: Option<u32>,
+pub(crate) struct Allowance {
+    pub(crate) ends: Timestamp,
+    pub(crate) keep_alive_ms: Option<NonZeroU64>,
+    pub(crate) uses_max: Option<u32>,
 }
 
-type Rule<'a, 'b, S> = fn(&Case<'a, 'b, S>) -> Result<(), Stop>;
+pub(crate) type Rule<'a, 'b, S> = fn(&Case<'a, 'b, S>) -> Result<(), Stop>;
 
 impl Route {
     /// `deny_if` takes precedence over `approve_if`.
@@ -110,7 +109,7 @@ pub(super) fn is_automatic<S: State>(
 /// Refuses a caller that acts for another subject while it could not act for itself, and an agent whose user's contract has ended.
 pub(super) fn check_impersonator<S: State>(context: &Context<'_, S>) -> Result<(), Stop> {
     let caller = &context.actor.caller;
-    if context.version >= since::UNIFORM_ELEVATION && caller != context.actor.person() {
+    if context.version >= old_rules::UNIFORM_ELEVATION && caller != context.actor.person() {
         locked::check_person(context, caller)?;
         super::contract_end(context, caller)?;
     }
@@ -199,7 +198,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Shortens the period to what the entitlement allows, and tests every rule against the result.
     pub(super) fn assess(&self) -> Read<Assessment> {
-        if self.context.version < since::UNIFORM_ELEVATION {
+        if self.context.version < old_rules::UNIFORM_ELEVATION {
             return self.assess_v9();
         }
         let allowance = self.allowance(self.latest_end()?);
@@ -215,7 +214,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Case { request: &request, ..*self }.is_not_denied()
     }
 
-    fn objections(&self, rules: &[Rule<'a, 'b, S>]) -> Read<Vec<crate::Refusal>> {
+    pub(crate) fn objections(&self, rules: &[Rule<'a, 'b, S>]) -> Read<Vec<crate::Refusal>> {
         let mut objections = Vec::new();
         for rule in rules {
             note(rule(self), &mut objections)?;
@@ -223,7 +222,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         Ok(objections)
     }
 
-    fn allowance(&self, ends: Timestamp) -> Allowance {
+    pub(crate) fn allowance(&self, ends: Timestamp) -> Allowance {
         let Policy { keep_alive_ms, uses_max, .. } = self.entitlement.policy;
         Allowance { ends, keep_alive_ms: keep_alive_ms.and_then(NonZeroU64::new), uses_max }
     }
@@ -239,7 +238,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// Returns the end of the schedule's window in which the rest of the period begins.
-    fn closes(&self) -> Option<Timestamp> {
+    pub(crate) fn closes(&self) -> Option<Timestamp> {
         self.entitlement.policy.schedule.as_ref()?.open_until(self.period.begins.max(self.context.clock.reading))
     }
 
@@ -290,7 +289,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// Checks that both the requester and the beneficiary are eligible.
-    fn are_entitled(&self) -> Result<(), Stop> {
+    pub(crate) fn are_entitled(&self) -> Result<(), Stop> {
         let requester = self.request.requester().clone();
         let beneficiary = self.beneficiary();
         let is_one = requester == beneficiary || self.is_unchanged(|policy| &policy.who);
@@ -314,12 +313,12 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         self.are_parties_unlocked()
     }
 
-    fn are_parties_unlocked(&self) -> Result<(), Stop> {
+    pub(crate) fn are_parties_unlocked(&self) -> Result<(), Stop> {
         locked::check_person(self.context, self.context.actor.person())?;
         locked::check_holder_and_scope(self.context, &self.beneficiary(), &self.request.scope)
     }
 
-    fn is_narrow(&self) -> Result<(), Stop> {
+    pub(crate) fn is_narrow(&self) -> Result<(), Stop> {
         let requested = &self.request.scope;
         let entitled = &self.entitlement.policy.scope;
         if lies_within(self.context, requested, entitled)? {
@@ -329,7 +328,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// After the request, a period that is too long is shortened, and one that is too short is harmless.
-    fn has_valid_duration(&self) -> Result<(), Stop> {
+    pub(crate) fn has_valid_duration(&self) -> Result<(), Stop> {
         let requested_ms = self.request.duration_ms;
         let span = self.entitlement.policy.duration;
         if !matches!(self.occasion, Occasion::Request(_)) || (span.least_ms..=span.most_ms).contains(&requested_ms) {
@@ -340,7 +339,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// After the request, its start may have passed.
-    fn starts_soon(&self) -> Result<(), Stop> {
+    pub(crate) fn starts_soon(&self) -> Result<(), Stop> {
         let now = self.context.clock.reading;
         let latest = now.plus_ms(limit::ELEVATION_MS_MAX);
         match (self.occasion, self.request.start) {
@@ -351,7 +350,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         }
     }
 
-    fn is_justified(&self) -> Result<(), Stop> {
+    pub(crate) fn is_justified(&self) -> Result<(), Stop> {
         let entitlement = self.entitlement.id.clone();
         // An erasure removes the reason and the ticket from a request that had them.
         let was_tested = self.request.entitlement_version == self.entitlement.modified
@@ -374,7 +373,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         }
     }
 
-    fn meets_requirement(&self) -> Result<(), Stop> {
+    pub(crate) fn meets_requirement(&self) -> Result<(), Stop> {
         let Some(condition) = &self.entitlement.policy.require else { return Ok(()) };
         if self.is_unchanged(|policy| &policy.require) {
             return Ok(());
@@ -386,7 +385,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         }
     }
 
-    fn is_not_denied(&self) -> Result<(), Stop> {
+    pub(crate) fn is_not_denied(&self) -> Result<(), Stop> {
         let Some(condition) = &self.entitlement.policy.deny_if else { return Ok(()) };
         if self.is_unchanged(|policy| &policy.deny_if) {
             return Ok(());
@@ -402,7 +401,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         }
     }
 
-    fn not_met(&self, condition: String, problem: String) -> Stop {
+    pub(crate) fn not_met(&self, condition: String, problem: String) -> Stop {
         Refusal::RequirementNotMet { entitlement: self.entitlement.id.clone(), condition, problem }.into()
     }
 
@@ -451,7 +450,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// Refuses new emergency access until the beneficiary's previous one has been reviewed.
-    fn has_no_unreviewed_emergency(&self) -> Result<(), Stop> {
+    pub(crate) fn has_no_unreviewed_emergency(&self) -> Result<(), Stop> {
         let who = &self.request.beneficiary;
         if !self.entitlement.policy.emergency || !matches!(self.occasion, Occasion::Request(_)) {
             return Ok(());
@@ -462,7 +461,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         }
     }
 
-    fn is_in_time(&self) -> Result<(), Stop> {
+    pub(crate) fn is_in_time(&self) -> Result<(), Stop> {
         let Some(schedule) = &self.entitlement.policy.schedule else { return Ok(()) };
         if self.closes().is_some() {
             return Ok(());
@@ -472,7 +471,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     /// Checks that a request can get the approval that it needs, and that a grant has had it.
-    fn can_be_approved(&self) -> Result<(), Stop> {
+    pub(crate) fn can_be_approved(&self) -> Result<(), Stop> {
         let policy = &self.entitlement.policy;
         let is_possible = match self.occasion {
             Occasion::Request(route) => route != Route::Reviewed || !policy.steps.is_empty(),

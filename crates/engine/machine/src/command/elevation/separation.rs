@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, State, WriteSet, since};
+use crate::{Effect, State, WriteSet, old_rules};
 
 /// Creates a separation-of-duty constraint. Refused if a subject already violates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ impl CreateSeparation {
     pub(crate) fn validate<S: State>(&self, context: &Context<'_, S>, others: usize) -> Result<Separation, Stop> {
         let Self { id, roles, max, kind } = self.clone();
         if others >= limit::SEPARATIONS_MAX {
-            let what = super::wording::SEPARATIONS.text(context.version);
+            let what = crate::old_rules::wording::SEPARATIONS.text(context.version);
             let given = others as u64 + 1;
             return Err(crate::Refusal::TooMany { what, given, max: limit::SEPARATIONS_MAX as u64 }.into());
         }
@@ -130,7 +130,7 @@ pub(crate) fn check_role<S: State>(context: &Context<'_, S>, role: &Role) -> Res
         return Ok(());
     }
     let mut gained = included(context, role.inherits.iter().cloned())?;
-    if context.version >= since::UNIFORM_ELEVATION {
+    if context.version >= old_rules::UNIFORM_ELEVATION {
         gained = &gained - &included(context, [role.id.clone()])?;
     }
     let Some(set) = sets.into_iter().find(|set| !set.roles.is_disjoint(&gained)) else { return Ok(()) };

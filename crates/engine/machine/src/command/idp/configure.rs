@@ -59,8 +59,7 @@ pub enum ConfigureTransmitter {
     Delete(Label),
 }
 
-impl Transmitter {
-}
+impl Transmitter {}
 
 impl ConfigureScim {
     #[expect(clippy::unused_self, reason = "every command has this method")]

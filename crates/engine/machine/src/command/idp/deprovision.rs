@@ -5,7 +5,7 @@ use super::{Alias, Entry, Kind, Owner, Put, Refusal, entry, require_scim};
 use crate::command::{Context, Decided, Links, OffboardSubject, Stop};
 use crate::invariant::lock_paths::{self, LockPaths};
 use crate::outcome::Deleted;
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::{Effect, State, Touch, WriteSet, old_rules};
 
 /// Offboards a user, or removes a group's members and memberships, up to `max` items at a time.
 ///
@@ -81,7 +81,7 @@ impl Deprovision {
             Owner::Scim,
             Links::Delete,
         )?;
-        if outcome.more || context.version < since::LOCK_PATHS {
+        if outcome.more || context.version < old_rules::LOCK_PATHS {
             return Ok((effects, outcome.more));
         }
         // The entry must outlive the relationships that a lock keeps. Everything else ends first, and the next step is refused.
@@ -125,7 +125,9 @@ impl Deprovision {
             let parents = context.state.relationships(context.tenant, &parents, max + 2)?;
             found.extend(parents.into_iter().filter(|membership| membership.resource != self.object));
         }
-        lock_paths::check_group_v12(context, &self.object, &found, &parents)?;
+        if context.version < old_rules::LOCKED_GROUP_DELETION {
+            old_rules::locks::check_group_deletion(context, &self.object, &found, &parents)?;
+        }
         let more = found.len() > max;
         let delete = |relationship| Effect::DeleteRelationship { tenant: context.tenant.clone(), relationship };
         Ok((found.into_iter().take(max).map(delete).collect(), more))

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{IdpCommand, Put};
 use crate::command::offboarding::deactivate_subject::deactivate;
 use crate::command::{Context, DeactivateSubject, Decided, Stop};
-use crate::{Command, Effect, Read, State, WriteSet, since};
+use crate::{Command, Effect, Read, State, WriteSet, old_rules};
 
 /// The names of the variants are hashed into audit leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
@@ -75,7 +75,7 @@ impl Owner {
     pub(crate) fn gives_way_to(self, new: Self, version: u32) -> bool {
         match self {
             Self::Scim => new != Self::Scim,
-            Self::Copy => version >= since::SCIM_ALIASES && !matches!(new, Self::Scim | Self::Copy),
+            Self::Copy => version >= old_rules::SCIM_ALIASES && !matches!(new, Self::Scim | Self::Copy),
             Self::Caller | Self::DeletedUser => false,
         }
     }
@@ -86,7 +86,7 @@ impl Owner {
         let ownership = Ownership { subject: deactivation.subject.clone(), owner: self };
         let mut effects =
             vec![Effect::PutDeactivation { tenant: tenant.clone(), deactivation: Box::new(deactivation) }];
-        if version >= since::DEACTIVATION_OWNERS && !is_plain {
+        if version >= old_rules::DEACTIVATION_OWNERS && !is_plain {
             effects.push(Put::DeactivationOwner(ownership).in_tenant(tenant));
         }
         effects

@@ -11,7 +11,7 @@ use crate::command::offboarding::deactivate_subject::deactivate;
 use crate::command::{Context, CreateLock, DeactivateSubject, Decided, End, SetNotBefore, Stop, revoke};
 use crate::elevation::{cancel, is_pending_of};
 use crate::idp::Owner;
-use crate::{Effect, Read, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, old_rules};
 
 /// How long after it was issued an event is accepted and remembered, in milliseconds (30 days).
 pub const SIGNAL_RETENTION_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
@@ -171,7 +171,7 @@ impl ReceiveSignal {
         if locks.on(new.target.as_subject()).any(|old| is_signal_lock(&old.id) && old.end.is_none()) {
             return Ok(Vec::new());
         }
-        if context.version >= since::SIGNAL_LOCKS
+        if context.version >= old_rules::SIGNAL_LOCKS
             && end == End::Never
             && locks.len() - locks.of_operators() >= PERMANENT_LOCKS_MAX
         {
@@ -188,7 +188,7 @@ impl ReceiveSignal {
             }
         }
         let mut effects = revoke(context, elevated).1;
-        if context.version >= since::COMPLETE_REMOVALS {
+        if context.version >= old_rules::COMPLETE_REMOVALS {
             // The stolen credential may have made them.
             let subject = Subject::Object(self.subject.clone());
             let is_own = |request: &AccessRequest| is_pending_of(request, &self.subject, context.version);

@@ -14,12 +14,12 @@ use super::Defect;
 use super::validate::Importer;
 use crate::command::{Context, Stop};
 use crate::elevation::{Put, RequestGroups, RequestTerms, is_for, is_undecided};
-use crate::{State, since};
+use crate::{State, old_rules};
 
 impl<S: State> Importer<'_, S> {
     /// Like [`Importer::require`], for a rule that entries up to version 9 did not check.
     pub(super) fn require_consistent(&self, holds: bool, defect: Defect) -> Result<(), Stop> {
-        self.require(holds || self.context.version < since::CONSISTENT_IMPORTS, defect)
+        self.require(holds || self.context.version < old_rules::CONSISTENT_IMPORTS, defect)
     }
 
     pub(super) fn check_steps(&self, steps: &[Step]) -> Result<(), Stop> {

@@ -6,7 +6,7 @@ use super::Defect;
 use super::validate::Importer;
 use crate::command::{Context, Stop, WriteSchema};
 use crate::openfga::{Model, Put, Relations, Store, compile, require_store};
-use crate::{Effect, State, StoredSchema, since};
+use crate::{Effect, State, StoredSchema, old_rules};
 
 impl<S: State> Importer<'_, S> {
     pub(super) fn store(&mut self, store: &Store) -> Result<(), Stop> {
@@ -47,7 +47,7 @@ impl<S: State> Importer<'_, S> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "only a store and its models link to models")]
     pub(super) fn check_model_order(&self) -> Result<(), Stop> {
         let Context { state, tenant, version, .. } = *self.context;
-        if version < since::OLDER_MODELS || self.progress.is_incomplete() {
+        if version < old_rules::OLDER_MODELS || self.progress.is_incomplete() {
             return Ok(());
         }
         let mut next = state.store(tenant)?.and_then(|store| store.newest);

@@ -145,7 +145,6 @@ impl Record {
         }
     }
 
-
     /// Returns whether the record can follow `earlier` in one command, which is validated against the state before it.
     pub fn can_follow(&self, earlier: &[Self]) -> bool {
         let is_inherited = |other: &Self| matches!((self, other), (Self::Role(role, _), Self::Role(other, _)) if role.inherits.contains(&other.id));

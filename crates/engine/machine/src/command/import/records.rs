@@ -19,7 +19,6 @@ pub struct ImportRecords {
 }
 
 impl ImportRecords {
-
     pub(crate) fn blank_secrets(&mut self) {
         for record in &mut self.records {
             if let Record::Webhook(create) = record {

@@ -167,7 +167,7 @@ impl<'a, S: State> Importer<'a, S> {
     fn lock(&mut self, lock: &Lock) -> Result<(), Stop> {
         let Context { state, tenant, revision, .. } = *self.context;
         // An older model of a store may define the target.
-        if self.context.version < crate::since::OLDER_MODELS
+        if self.context.version < crate::old_rules::OLDER_MODELS
             || !self.schema.as_ref().is_some_and(portcullis_schema::Schema::is_model)
         {
             check_subject(self.context, lock.target.as_subject())?;
@@ -177,7 +177,7 @@ impl<'a, S: State> Importer<'a, S> {
         }
         let locks = self.locks.map_or_else(|| state.locks(tenant).map(|locks| locks.len()), Ok)?;
         // The locks of security events have a limit of their own.
-        let of_events = if self.context.version >= crate::since::SIGNAL_LOCKS { limit::LOCKS_MAX } else { 0 };
+        let of_events = if self.context.version >= crate::old_rules::SIGNAL_LOCKS { limit::LOCKS_MAX } else { 0 };
         self.require(locks < crate::lock_set::locks_max(self.context.version, tenant) + of_events, Defect::TooLarge)?;
         self.require(state.lock(tenant, &lock.id)?.is_none(), Defect::Repeated)?;
         self.locks = Some(locks + 1);

@@ -8,7 +8,7 @@ use crate::lock_set::locks_max;
 use crate::membership::needs_permission;
 use crate::openfga::older_models;
 use crate::shard::BLOCK_ID_PREFIX;
-use crate::{Effect, Refusal, State, Touch, WriteSet, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, old_rules};
 
 /// Locks a subject or an object, which denies all access that the lock covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,10 +81,10 @@ impl CreateLock {
         }
         // Security events must not use up the locks that an operator needs in an emergency.
         let shares_limit =
-            |lock: &&Lock| version < since::SIGNAL_LOCKS || is_signal_lock(&lock.id) == is_signal_lock(&self.id);
+            |lock: &&Lock| version < old_rules::SIGNAL_LOCKS || is_signal_lock(&lock.id) == is_signal_lock(&self.id);
         // Nor must a shard's blocks depend on how many locks it has copied from the root.
         let is_block = |id: &LockId| {
-            version >= since::BLOCK_IDS && *tenant == TenantId::system() && id.as_str().starts_with(BLOCK_ID_PREFIX)
+            version >= old_rules::BLOCK_IDS && *tenant == TenantId::system() && id.as_str().starts_with(BLOCK_ID_PREFIX)
         };
         let of_same_kind = |lock: &&Lock| is_block(&lock.id) == is_block(&self.id);
         require(locks.iter().filter(shares_limit).filter(of_same_kind).count(), limit::LOCKS_MAX)

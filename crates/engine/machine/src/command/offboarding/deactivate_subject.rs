@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
 use crate::idp::Owner;
-use crate::{Effect, Read, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, old_rules};
 
 /// Denies all access by a subject. An existing deactivation is kept unchanged, unless SCIM placed it.
 ///
@@ -30,7 +30,8 @@ pub(crate) fn deactivate<S: State>(
     subject: &Object,
     owner: Owner,
 ) -> Read<(Deactivation, Vec<Effect>)> {
-    let owner = if context.version >= since::DEACTIVATION_OWNERS { owner } else { Owner::by_reason(context.reason) };
+    let owner =
+        if context.version >= old_rules::DEACTIVATION_OWNERS { owner } else { Owner::by_reason(context.reason) };
     if let Some(existing) = context.state.deactivation(context.tenant, subject)?
         && !Owner::resolve(context.state.recorded_owner(context.tenant, subject)?, &existing)
             .gives_way_to(owner, context.version)

@@ -12,7 +12,7 @@ use crate::elevation::{Put, remove_reviews};
 use crate::idp::Owner;
 use crate::invariant::lock_paths::LockPaths;
 use crate::membership::GraphSource;
-use crate::{Effect, Read, Refusal, State, Touch, WriteSet, since};
+use crate::{Effect, Read, Refusal, State, Touch, WriteSet, old_rules};
 
 /// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships. It keeps the
 /// relationships through which a lock covers others.
@@ -120,7 +120,7 @@ impl OffboardSubject {
         let stored = self.deletable(context, &kept, batch.left + 1)?;
         let mut relationships = batch.take(stored);
         // The deactivation does not cover those whom an arrow bans through the subject, such as the members of a team.
-        if batch.more && context.version >= since::SAFE_STEPS && step::may_free_others(context, &relationships)? {
+        if batch.more && context.version >= old_rules::SAFE_STEPS && step::may_free_others(context, &relationships)? {
             (relationships, batch.more) = match self.safe_step(context, &kept, relationships) {
                 // Everything else ends first, and the next batch is refused.
                 Err(Stop::Refused(_)) if !effects.is_empty() => (Vec::new(), true),

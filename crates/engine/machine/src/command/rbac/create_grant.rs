@@ -4,7 +4,7 @@ use portcullis_model::{Clock, Grant, GrantId, GrantState, Object, RoleId, Subjec
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop, check_subject};
-use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, old_rules};
 
 /// Grants a role to a subject on a scope and everything below it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,8 +41,8 @@ impl CreateGrant {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Grant>>, Stop> {
         // A pending access request reserves its id for its grant.
-        let is_reserved =
-            context.version >= since::ELEVATION && context.state.access_request(context.tenant, &self.id)?.is_some();
+        let is_reserved = context.version >= old_rules::ELEVATION
+            && context.state.access_request(context.tenant, &self.id)?.is_some();
         if is_reserved {
             return Err(Refusal::GrantExists(self.id.clone()).into());
         }
@@ -77,7 +77,7 @@ impl CreateGrant {
             modified: context.revision,
             state: if waits { GrantState::Scheduled } else { GrantState::Active },
         });
-        if context.version >= since::ELEVATION {
+        if context.version >= old_rules::ELEVATION {
             elevation::check_grant(context, &grant)?;
         }
         Ok(grant)
@@ -86,7 +86,7 @@ impl CreateGrant {
     /// Returns the window in absolute time. A duration runs from the start, or else from the earliest possible current time, so that
     /// the grant never lasts longer than requested.
     fn window(&self, clock: Clock, version: u32) -> Result<Window, Refusal> {
-        let start = self.start.filter(|start| version >= since::PAST_STARTS || *start > clock.earliest());
+        let start = self.start.filter(|start| version >= old_rules::PAST_STARTS || *start > clock.earliest());
         let begins = start.unwrap_or(clock.earliest());
         let end = match self.end {
             End::Never => None,

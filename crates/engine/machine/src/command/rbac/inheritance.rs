@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use portcullis_model::{PermissionPattern, RoleId, limit};
 
 use crate::command::{Context, Stop};
-use crate::{Refusal, State, since};
+use crate::{Refusal, State, old_rules};
 
 /// Checks a role that is about to be written.
 pub(crate) fn check<S: State>(
@@ -22,7 +22,11 @@ pub(crate) fn check<S: State>(
     for parent in inherits {
         longest = longest.max(descend(context, role, parent, &mut path, &mut finished)?);
     }
-    if context.version >= since::INHERITANCE_UPWARDS { check_heirs(context, role, inherits, longest) } else { Ok(()) }
+    if context.version >= old_rules::INHERITANCE_UPWARDS {
+        check_heirs(context, role, inherits, longest)
+    } else {
+        Ok(())
+    }
 }
 
 pub(crate) fn check_size(

@@ -7,7 +7,7 @@ use super::inheritance;
 use crate::command::{Context, Decided, Stop};
 use crate::invariant::rights;
 use crate::outcome::WrittenRole;
-use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, old_rules};
 
 /// Replaces a role's permissions and inherited roles, which affects all its grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl UpdateRole {
         inheritance::check(context, id, permissions, inherits)?;
         let role =
             Role { permissions: permissions.clone(), inherits: inherits.clone(), modified: context.revision, ..old };
-        if context.version >= since::ELEVATION {
+        if context.version >= old_rules::ELEVATION {
             elevation::check_role(context, &role)?;
         }
         let effect = Effect::PutRole { tenant: context.tenant.clone(), role: role.clone() };

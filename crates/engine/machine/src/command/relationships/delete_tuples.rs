@@ -1,12 +1,11 @@
 pub(crate) mod step;
-mod v11;
 
 use portcullis_model::{Relationship, TenantId, TupleFilter, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
 use crate::outcome::Deleted;
-use crate::{Effect, Refusal, State, Touch, WriteSet, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, old_rules};
 
 /// Deletes relationships that match a filter, up to a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,9 +30,9 @@ impl DeleteTuples {
             return Err(Refusal::FilterTooWide { max: max as u64 }.into());
         }
         selected.truncate(max);
-        if more && context.version >= since::SAFE_STEPS {
+        if more && context.version >= old_rules::SAFE_STEPS {
             (selected, more) = step::select(context, &self.filter, selected)?;
-        } else if more && context.version >= since::EXCLUSIONS_LAST {
+        } else if more && context.version >= old_rules::EXCLUSIONS_LAST {
             selected = self.postpone_exclusions(context, selected)?;
         }
         let delete = |relationship: &Relationship| Effect::DeleteRelationship {

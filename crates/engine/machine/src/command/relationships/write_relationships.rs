@@ -10,7 +10,7 @@ use crate::command::{Adds, Context, Decided, Stop};
 use crate::membership::Containers;
 use crate::openfga::{Exclusions, older_models};
 use crate::outcome::Counts;
-use crate::{Effect, Refusal, State, Touch, WriteSet, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, old_rules};
 
 /// Atomically creates, touches and deletes relationships.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +78,6 @@ impl Update {
 }
 
 impl WriteRelationships {
-
     pub(crate) fn adds(&self) -> Adds {
         let of_update = |update: &Update| match update {
             Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => Adds::Only,
@@ -138,7 +137,7 @@ impl WriteRelationships {
         schema: Option<&Schema>,
         older: &[Schema],
     ) -> Result<Decided<Counts>, Stop> {
-        if context.version < since::LARGE_WRITES && self.updates.len() > limit::UPDATES_MAX {
+        if context.version < old_rules::LARGE_WRITES && self.updates.len() > limit::UPDATES_MAX {
             let given = self.updates.len() as u64;
             let max = limit::UPDATES_MAX as u64;
             return Err(Refusal::TooMany { what: "updates".to_owned(), given, max }.into());
@@ -173,7 +172,7 @@ impl WriteRelationships {
                 }
                 // Storing it would show it to reads until the scheduler deletes it.
                 let has_expired = qualifier.expires.is_some_and(|expires| expires <= context.clock.earliest());
-                if has_expired && context.version >= since::EXPIRED_ON_WRITE {
+                if has_expired && context.version >= old_rules::EXPIRED_ON_WRITE {
                     after = None;
                 } else if before != after {
                     created += u64::from(before.is_none());

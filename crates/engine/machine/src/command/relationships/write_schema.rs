@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::typed::{check_lock_ignores_grants, check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
 use crate::invariant::lock_paths;
-use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, openfga, since};
+use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, old_rules, openfga};
 
 /// Maximum number of conflicting relationships listed in a refusal.
 const NAMED_MAX: usize = 10;
@@ -28,7 +28,6 @@ impl WriteSchema {
         [decided, stored]
     }
 
-
     #[expect(clippy::unused_self, reason = "every command has this method")]
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let touch = || vec![Touch::Schema(tenant.clone())];
@@ -37,10 +36,10 @@ impl WriteSchema {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, tenant, .. } = context;
-        if context.version >= since::CALLERS && **tenant == TenantId::system() {
+        if context.version >= old_rules::CALLERS && **tenant == TenantId::system() {
             return Err(Refusal::SchemaOfSystem.into());
         }
-        if context.version >= since::OPENFGA && state.store(tenant)?.is_some() {
+        if context.version >= old_rules::OPENFGA && state.store(tenant)?.is_some() {
             return Err(openfga::Refusal::SchemaOfStore((*tenant).clone()).into());
         }
         let compiled = Shared::compile(edition(context.version), &self.text);
@@ -73,7 +72,7 @@ impl WriteSchema {
 pub(crate) fn check_declarations<S>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Refusal> {
     for effect in effects {
         if let Effect::PutSchema { schema: stored, .. } = effect
-            && context.version >= since::DECLARED_CONTAINERS
+            && context.version >= old_rules::DECLARED_CONTAINERS
             && stored.text.contains(CONTAINERS)
             && let Ok(schema) = Shared::compile(Edition::LATEST, &stored.text).schema()
         {
@@ -89,7 +88,7 @@ pub(crate) fn check_locks<S: State>(context: &Context<'_, S>, schema: &Schema) -
         let lacks = |schema: &Schema| check_subject(schema, lock.target.as_subject()).is_err();
         // A lock that rests on an older model of a store is no reason to refuse every later one.
         let rests_on_older =
-            |newest: Schema| context.version >= since::OLDER_MODELS && newest.is_model() && lacks(&newest);
+            |newest: Schema| context.version >= old_rules::OLDER_MODELS && newest.is_model() && lacks(&newest);
         if lacks(schema) && !context.state.schema(context.tenant)?.is_some_and(rests_on_older) {
             return Err(Refusal::SchemaLocked { id: lock.id.clone(), target: lock.target.clone() }.into());
         }
@@ -124,7 +123,7 @@ fn disallowed<S: State>(context: &Context<'_, S>, old: Option<&Schema>, new: &Sc
         let narrowed: Vec<&RelationName> =
             definition.relations().iter().filter(is_narrowed).map(|one| &one.name).collect();
         // Every scan reads all relationships of the type, so version 9 scans once. That changes which ones are listed.
-        let per_scan = if context.version >= since::SINGLE_SCHEMA_SCAN { narrowed.len().max(1) } else { 1 };
+        let per_scan = if context.version >= old_rules::SINGLE_SCHEMA_SCAN { narrowed.len().max(1) } else { 1 };
         let filter = TupleFilter { resource_type: Some(definition.name().clone()), ..TupleFilter::default() };
         for relations in narrowed.chunks(per_scan) {
             let relations: BTreeSet<&RelationName> = relations.iter().copied().collect();

@@ -3,13 +3,12 @@
 //! A block is a lock in the shard's copy of `system`, so that leases, caches and erasure treat it like any other. The copy
 //! recognizes it by its id, and leaves it alone.
 
-use portcullis_model::{Lock, LockId, LockTarget, Object, Subject, TenantId};
+use portcullis_model::{Lock, LockTarget, Object, Subject, TenantId};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::Refusal;
 use crate::command::{Context, CreateLock, Decided, End, Stop};
-use crate::{Effect, State, Touch, WriteSet, since};
+use crate::{Effect, State, Touch, WriteSet, old_rules};
 
 /// Begins the id of every block, and of no other lock of `system`.
 pub(crate) const ID_PREFIX: &str = "shard-block-";
@@ -46,17 +45,11 @@ impl BlockCaller {
             return Err(Refusal::NotInRoot.into());
         }
         let target = LockTarget::try_from(Subject::Object(self.caller.clone())).expect("INVARIANT: it is no wildcard");
-        let (id, existing) = if version < since::BLOCK_IDS {
-            let id = hashed_id(&self.caller);
-            let existing = Vec::from_iter(state.lock(tenant, &id)?);
-            (id, existing)
+        let (id, existing) = if version < old_rules::BLOCK_IDS {
+            old_rules::shards::block(context, &self.caller)?
         } else {
-            let existing =
-                state.locks(tenant)?.on(target.as_subject()).filter(|lock| is_block(lock)).cloned().collect();
-            (
-                format!("{REVISION_PREFIX}{}", revision.0).parse().expect("INVARIANT: the id matches the grammar"),
-                existing,
-            )
+            let id = format!("{REVISION_PREFIX}{}", revision.0).parse().expect("INVARIANT: the id matches the grammar");
+            (id, state.locks(tenant)?.on(target.as_subject()).filter(|lock| is_block(lock)).cloned().collect())
         };
         let effects = match (self.is_blocked, existing.is_empty()) {
             (true, true) => CreateLock { id, target, end: End::Never }.decide(context)?.1,
@@ -68,11 +61,4 @@ impl BlockCaller {
         };
         Ok(((), effects))
     }
-}
-
-/// Returns the id that a block has before [`since::BLOCK_IDS`].
-fn hashed_id(caller: &Object) -> LockId {
-    let digest = Sha256::digest(caller.to_string());
-    let number = digest.iter().take(16).fold(0, |number: u128, byte| number << 8 | u128::from(*byte));
-    format!("{ID_PREFIX}{number:032x}").parse().expect("INVARIANT: the id matches the grammar")
 }

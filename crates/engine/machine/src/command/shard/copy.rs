@@ -69,7 +69,7 @@ pub enum Row {
     /// The shard and the generation of any tenant. They tell a recovery which tenants the rights in this copy are over.
     Owner(TenantId, Option<(GroupId, Revision)>),
     Recoveries(Box<Recoveries>),
-    /// Part of every batch from [`crate::since::HISTORY_HASH`] on.
+    /// Part of every batch from [`crate::old_rules::HISTORY_HASH`] on.
     History(HistoryHash),
 }
 
@@ -527,7 +527,8 @@ impl CopySystem {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         // S2 and S3: a batch of an earlier leader, or a dump from a lagging replica of the root, would restore a right.
         let current = context.state.shard_progress()?;
-        let only_removes = context.version >= crate::since::EARLY_REMOVALS && self.rows.iter().all(Row::only_removes);
+        let only_removes =
+            context.version >= crate::old_rules::EARLY_REMOVALS && self.rows.iter().all(Row::only_removes);
         let is_in_order = self.continues < self.position || (self.continues == self.position && only_removes);
         let current = current.filter(|current| current.position == self.continues && is_in_order);
         let mut progress = Progress { position: self.position, ..current.ok_or(Refusal::CopyOutOfStep)? };

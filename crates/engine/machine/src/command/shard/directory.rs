@@ -100,7 +100,7 @@ impl ChangeShard {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let state = context.state;
         let name = || self.name.clone();
-        if context.version < crate::since::SHARD_BY_ID && named(state, &self.name)?.id != self.id {
+        if context.version < crate::old_rules::SHARD_BY_ID && named(state, &self.name)?.id != self.id {
             return Err(Refusal::Missing(name()).into());
         }
         let listed = state.listed_shard(self.id)?.filter(|shard| !shard.is_deleted() && shard.name == self.name);
@@ -161,7 +161,7 @@ impl ChangeShard {
                     return Err(Refusal::Disputed(tenant.clone()).into());
                 }
                 if let Some(mut recovery) = state.root_recovery()?
-                    && context.version >= crate::since::GENERATIONS
+                    && context.version >= crate::old_rules::GENERATIONS
                     && recovery.lost.contains(&shard.name)
                 {
                     recovery.give_up(&shard.name);
@@ -181,7 +181,7 @@ impl ChangeShard {
 /// the Unix time in microseconds, so the time in seconds is an id that no earlier shard had.
 fn next_id<S>(context: &Context<'_, S>, last: GroupId) -> Option<GroupId> {
     const RESTORED_REVISION_MIN: u64 = 1 << 40;
-    let is_restored = context.version >= crate::since::GENERATIONS && context.revision.0 >= RESTORED_REVISION_MIN;
+    let is_restored = context.version >= crate::old_rules::GENERATIONS && context.revision.0 >= RESTORED_REVISION_MIN;
     let lowest = if is_restored { u32::try_from(context.revision.0 / 1_000_000).unwrap_or_default() } else { 0 };
     Some(GroupId(last.0.checked_add(1)?.max(lowest)))
 }

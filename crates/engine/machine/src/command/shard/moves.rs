@@ -48,7 +48,7 @@ use super::copy::Row;
 use super::{Refusal, ShardCommand};
 use crate::command::webhooks::event::PendingEvent;
 use crate::command::{Context, Stop};
-use crate::{Command, Effect, Read, State, since};
+use crate::{Command, Effect, Read, State, old_rules};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
@@ -253,7 +253,7 @@ impl Effect {
 }
 
 pub(crate) fn is_held<S: State>(state: &S, version: u32, tenant: &TenantId) -> Read<bool> {
-    Ok(version >= since::SHARDS
+    Ok(version >= old_rules::SHARDS
         && tenant.as_str() != "system"
         && (state.transit(tenant)?.is_some_and(|transit| transit.stage.is_held()) || state.is_withheld(tenant)?))
 }
@@ -293,7 +293,7 @@ pub(crate) fn check_effects<S: State>(
 /// destination ignores placements while it copies, so it must discard its copy first.
 fn require_discarded<S: State>(context: &Context<'_, S>, rows: &[Row]) -> Result<(), Stop> {
     for row in rows {
-        if context.version >= since::TRANSPARENT_MOVES
+        if context.version >= old_rules::TRANSPARENT_MOVES
             && let Row::Tenant(tenant, Some(generation)) = row
             && let Some(Transit { tenant_move, stage: Stage::Arriving(_) }) = context.state.transit(tenant)?
             && tenant_move.id < *generation

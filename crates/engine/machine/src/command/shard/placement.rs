@@ -55,7 +55,7 @@ impl ReleaseTenant {
             return Ok(((), Vec::new()));
         }
         // The root may be the source, and its fenced copy would pass for the owner.
-        if context.version >= crate::since::GENERATIONS
+        if context.version >= crate::old_rules::GENERATIONS
             && context.state.listed_move(&self.id)?.is_some_and(|listed| !listed.phase.is_finished())
         {
             return Err(super::Refusal::MoveUnfinished(self.id.clone()).into());

@@ -52,7 +52,7 @@ use super::moves::Stage;
 use super::{Membership, Phase, Progress, Put, ROOT_NAME, Refusal, Registration, Shard, live};
 use crate::command::cluster::restore_cluster::restart_group;
 use crate::command::{Context, Decided, Stop, Succession};
-use crate::{Effect, Read, State, WriteSet, since};
+use crate::{Effect, Read, State, WriteSet, old_rules};
 
 /// Tells a recovered Raft group from its earlier members, whose logs may differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,7 +180,7 @@ impl AwaitShards {
         }
         // A state from the middle of an earlier recovery still lacks what that one lacked.
         let earlier = state.root_recovery()?.unwrap_or_default();
-        let continues = earlier.is_pending() && !(context.version >= since::GENERATIONS && earlier.is_late());
+        let continues = earlier.is_pending() && !(context.version >= old_rules::GENERATIONS && earlier.is_late());
         let known = if continues { earlier.known } else { self.known };
         let recovery = RootRecovery {
             known,
@@ -238,7 +238,7 @@ impl ReclaimShard {
                 // Only a root that was recovered can have forgotten a shard.
                 let recovery = if self.id == GroupId::FIRST { None } else { state.root_recovery()? };
                 let mut recovery = recovery.ok_or_else(|| Refusal::Missing(self.name.clone()))?;
-                let knows_generations = context.version >= since::GENERATIONS;
+                let knows_generations = context.version >= old_rules::GENERATIONS;
                 if let Some(earlier) = all.iter().find(|shard| shard.name == self.name && !shard.is_deleted()) {
                     // That one was deleted before this one was created.
                     if !(knows_generations && recovery.may_replace(earlier, self.id)) {

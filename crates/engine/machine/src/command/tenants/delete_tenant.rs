@@ -10,7 +10,7 @@ use crate::command::rbac::revoke_grants::revoke;
 use crate::command::{Context, Decided, Stop};
 use crate::elevation::{DeleteEntitlement, Put};
 use crate::shard::moves;
-use crate::{Effect, Read, Refusal, State, Touch, WebhookEffect, WriteSet, since};
+use crate::{Effect, Read, Refusal, State, Touch, WebhookEffect, WriteSet, old_rules};
 
 /// Deletes a tenant and all its data except change records, and removes whatever gives rights over it. Runs in
 /// the `system` tenant.
@@ -61,7 +61,8 @@ impl DeleteTenant {
             return Err(Refusal::TenantMissing(self.id.clone()).into());
         }
         moves::require_not_moving(context, &self.id)?;
-        let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
+        let mut effects =
+            if context.version >= old_rules::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
         effects.push(Effect::DropTenant(self.id.clone()));
         // Another shard leaves that to `ReleaseTenant` in the root.
         if context.state.shard_progress()?.is_none() {
@@ -73,11 +74,11 @@ impl DeleteTenant {
     /// Removes whatever gives rights over the tenant.
     pub(crate) fn remove_rights<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
         let mut effects = Vec::new();
-        if context.version >= since::CALLERS {
+        if context.version >= old_rules::CALLERS {
             let rights = all(|max| context.state.live_grants(context.tenant, &self.rights(), max))?;
             effects.extend(revoke(context, rights).1);
         }
-        if context.version >= since::TENANT_REFERENCES {
+        if context.version >= old_rules::TENANT_REFERENCES {
             effects.extend(self.remove_references(context)?);
         }
         Ok(effects)
@@ -94,7 +95,7 @@ impl DeleteTenant {
         }
         for id in state.entitlements(system)?.into_iter().filter(|it| it.policy.scope == scope).map(|it| it.id) {
             // Its grants on this tenant are revoked already. Older versions let those on tenants below it run out.
-            let ends_others = context.version >= since::COMPLETE_REMOVALS || state.is_strict(system, &id)?;
+            let ends_others = context.version >= old_rules::COMPLETE_REMOVALS || state.is_strict(system, &id)?;
             let ((), deleted) = DeleteEntitlement { id }.decide(context)?;
             effects.extend(deleted.into_iter().filter(|effect| {
                 if let Effect::Elevation { put: Put::Request(request), .. } = effect {

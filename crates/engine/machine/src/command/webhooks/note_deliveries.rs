@@ -4,7 +4,7 @@ use portcullis_model::{DeadLetter, EventKind, EventPlace, Revision, TenantId, We
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, State, WebhookEffect, WriteSet, since};
+use crate::{Effect, State, WebhookEffect, WriteSet, old_rules};
 
 /// Records the delivery progress of webhooks. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ impl NoteDeliveries {
                 effects.push(Effect::webhook(tenant, id, WebhookEffect::Delete));
                 continue;
             }
-            let tracks = webhook.confirms && context.version >= since::DISCARDED_GRANTS;
+            let tracks = webhook.confirms && context.version >= old_rules::DISCARDED_GRANTS;
             let is_first = tracks && !state.has_discarded_range(tenant, id)?;
             let reads_letters = !deliveries.letters.is_empty() || (is_first && progress.forgotten > 0);
             let kept = if reads_letters { state.dead_letters(tenant, id)? } else { Vec::new() };

@@ -103,7 +103,7 @@ fn revoke_unanswered<S: State>(context: &Context<'_, S>, review: &AccessReview) 
             live.extend(state.grant(tenant, &item.grant)?.filter(holds));
         }
     }
-    let reason = Reason::new(&format!("{} {}", crate::elevation::wording::UNDECIDED.text(context.version), review.id));
+    let reason = Reason::new(&format!("{} {}", crate::old_rules::wording::UNDECIDED.text(context.version), review.id));
     let reason = reason.expect("INVARIANT: an id is short, and text");
     let context = Context { reason: Some(&reason), ..*context };
     let (_, effects) = revoke(&context, live.clone());

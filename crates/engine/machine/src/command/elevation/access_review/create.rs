@@ -98,7 +98,7 @@ impl CreateReview {
         for reviewer in &self.reviewers {
             if let Subject::Wildcard(_) = reviewer {
                 let problem =
-                    format!("`{reviewer}` {}", crate::elevation::wording::REVIEWER_WILDCARD.text(context.version));
+                    format!("`{reviewer}` {}", crate::old_rules::wording::REVIEWER_WILDCARD.text(context.version));
                 return Err(refused(Refusal::ReviewersInvalid(problem)));
             }
             check_subject(context, reviewer)?;

@@ -12,7 +12,7 @@ use crate::elevation::rules::check_impersonator;
 use crate::elevation::{Memberships, Put, contract_end, locked};
 use crate::invariant::administrators::is_key;
 use crate::membership::{self, Bound, Graph};
-use crate::{Read, State, Touch, WriteSet, since};
+use crate::{Read, State, Touch, WriteSet, old_rules};
 
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct DecideReview {
 
 struct Party {
     who: Subject,
-    /// Its groups, before [`since::MEMBERSHIP_BOUNDS`].
+    /// Its groups, before [`old_rules::MEMBERSHIP_BOUNDS`].
     groups: Option<Memberships>,
 }
 
@@ -83,7 +83,7 @@ impl DecideReview {
         let person = Party::of(context, context.actor.person())?;
         locked::check_person(context, &person.who)?;
         check_impersonator(context)?;
-        if context.version >= since::UNIFORM_ELEVATION {
+        if context.version >= old_rules::UNIFORM_ELEVATION {
             contract_end(context, &person.who)?;
         }
         if !membership::is_among(context, &person.who, &review.reviewers)? {
@@ -119,7 +119,8 @@ impl DecideReview {
 
 /// Counts a decision. An import at version 9 may have left counts that are too low, which release builds of that version wrapped.
 fn recount(version: u32, review: &mut AccessReview, was_kept: bool, fate: Fate) {
-    let add = if version < since::CONSISTENT_IMPORTS { u32::wrapping_add_signed } else { u32::saturating_add_signed };
+    let add =
+        if version < old_rules::CONSISTENT_IMPORTS { u32::wrapping_add_signed } else { u32::saturating_add_signed };
     review.kept = add(review.kept, -i32::from(was_kept));
     match fate {
         Fate::Keep => review.kept = add(review.kept, 1),
@@ -131,7 +132,7 @@ impl Party {
     fn of<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<Self, Stop> {
         let Context { state, tenant, clock, .. } = context;
         let groups = match who {
-            Subject::Object(object) if context.version < since::MEMBERSHIP_BOUNDS => {
+            Subject::Object(object) if context.version < old_rules::MEMBERSHIP_BOUNDS => {
                 Some(Memberships::of(*state, tenant, object, *clock)?)
             }
             Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => None,
@@ -145,7 +146,9 @@ impl Party {
         let in_token = if self.who == context.actor.caller { context.groups } else { &[] };
         Ok(match (&grant.subject, &self.who) {
             (Subject::Wildcard(_), _) => false,
-            (holder, Subject::Object(who)) if context.version >= since::MEMBERSHIP_BOUNDS || !in_token.is_empty() => {
+            (holder, Subject::Object(who))
+                if context.version >= old_rules::MEMBERSHIP_BOUNDS || !in_token.is_empty() =>
+            {
                 is_own_key(context.tenant, grant, who)
                     || Graph::of(context)?.with_token_groups(in_token).is_member(who, holder, Bound::Upper)?
             }

@@ -7,7 +7,7 @@ use crate::command::Stop;
 use crate::elevation::approval::{ApprovalStatus, approval_status, unapproved_step};
 use crate::elevation::review::matching_rules;
 use crate::elevation::weakening;
-use crate::{State, since};
+use crate::{State, old_rules};
 
 impl<S: State> Case<'_, '_, S> {
     pub(super) fn is_still_approved(
@@ -30,7 +30,7 @@ impl<S: State> Case<'_, '_, S> {
         if self.is_unchanged(|policy| (&policy.steps, &policy.approve_if, policy.emergency)) {
             return true;
         }
-        if self.context.version < since::LATEST_APPROVAL {
+        if self.context.version < old_rules::LATEST_APPROVAL {
             return !weakening::is_weaker(new, old);
         }
         let keeps_steps = !new.steps.is_empty() && weakening::completes(&old.steps, &new.steps);
@@ -46,7 +46,7 @@ impl<S: State> Case<'_, '_, S> {
     /// Returns whether the reviewers would complete the entitlement's steps if they responded again, in order.
     fn reviews_suffice(&self, reviews: &[Review]) -> Result<bool, Stop> {
         let steps = &self.entitlement.policy.steps;
-        let counts_denials = self.context.version >= since::LATEST_APPROVAL;
+        let counts_denials = self.context.version >= old_rules::LATEST_APPROVAL;
         let mut reviews: Vec<&Review> = reviews.iter().collect();
         if counts_denials {
             // A step that was reopened has reviews after those of later steps.

@@ -128,7 +128,7 @@ impl TakeOver {
             from: tenant_move.from,
             revision,
             // The source's clock may be ahead, and a reader from a time in between would miss its last changes.
-            at: if context.version >= crate::since::TRANSPARENT_MOVES {
+            at: if context.version >= crate::old_rules::TRANSPARENT_MOVES {
                 clock.reading.max(self.fence.at)
             } else {
                 clock.reading

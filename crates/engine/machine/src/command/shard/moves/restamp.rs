@@ -16,7 +16,7 @@ use portcullis_model::{AccessRequest, Revision, TenantId, Timestamp};
 use super::{Arrival, Transfer};
 use crate::command::Context;
 use crate::elevation::Put;
-use crate::{Effect, Outcome, Read, State, WebhookEffect, fencing, idp, inert_effect, since};
+use crate::{Effect, Outcome, Read, State, WebhookEffect, fencing, idp, inert_effect, old_rules};
 
 /// As the first threshold, says that revisions below their translation stay. The cluster version cannot say that, because it may
 /// rise during a copy.
@@ -75,13 +75,13 @@ impl Translation<'_> {
         for revision in of_effect(row) {
             *revision = self.translate(*revision);
         }
-        if context.version >= since::TRANSPARENT_MOVES
+        if context.version >= old_rules::TRANSPARENT_MOVES
             && let Some((version, kept)) = version_of(row).zip(kept)
         {
             *version = kept;
         }
         // A move ends all fencing tokens, because only the source knows which of them a restore has ended or lost.
-        if context.version >= since::UNIQUE_ROLE_VERSIONS
+        if context.version >= old_rules::UNIQUE_ROLE_VERSIONS
             && let Effect::PutRole { role, .. } = row
             && fencing::is_reserved(&role.id)
         {
@@ -97,7 +97,7 @@ pub(crate) fn keep_versions_rising<S: State>(
     effects: &mut [Effect],
 ) -> Read<()> {
     let Context { state, revision, version, .. } = *context;
-    if version < since::TRANSPARENT_MOVES {
+    if version < old_rules::TRANSPARENT_MOVES {
         return Ok(());
     }
     for effect in effects {
@@ -105,7 +105,7 @@ pub(crate) fn keep_versions_rising<S: State>(
             (Effect::PutRole { tenant, role }, outcome) if state.transit(tenant)?.is_some() => (
                 match state.role(tenant, &role.id)? {
                     Some(old) => Some(old.modified),
-                    None if version >= since::UNIQUE_ROLE_VERSIONS => {
+                    None if version >= old_rules::UNIQUE_ROLE_VERSIONS => {
                         state.arrival(tenant)?.map(|arrival| above_deleted_roles(arrival, revision))
                     }
                     // Version 11 considers only the revisions of the last source.

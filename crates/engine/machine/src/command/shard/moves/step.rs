@@ -12,7 +12,7 @@ use super::restamp::NEVER_RAISES;
 use super::{Fence, Move, Stage, Transfer, Transit};
 use crate::command::{Context, Decided, Stop};
 use crate::shard::{Put, Refusal, is_block};
-use crate::{Effect, Read, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, old_rules};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepMove {
@@ -112,7 +112,8 @@ impl StepMove {
             MoveStep::Release(_) => Stage::Left,
             MoveStep::Arrive if !is_owned => {
                 effects.push(Effect::PutTenant(Tenant { id: tenant_move.tenant.clone(), created: revision }));
-                let thresholds = Vec::from_iter((context.version >= since::TRANSPARENT_MOVES).then_some(NEVER_RAISES));
+                let thresholds =
+                    Vec::from_iter((context.version >= old_rules::TRANSPARENT_MOVES).then_some(NEVER_RAISES));
                 Stage::Arriving(Transfer { base: revision, thresholds, cursor: None, batches: 0, rows: 0 })
             }
             MoveStep::Settle(_) => Stage::Settled,

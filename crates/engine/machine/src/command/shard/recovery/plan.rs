@@ -129,8 +129,7 @@ impl Round {
         let deleted = all.iter().filter(|shard| shard.is_deleted()).map(|shard| shard.id).collect();
         // Delete `eu`, back up the root, create another `eu`, and lose both. The restored root lists `eu` as deleted, but must wait
         // for the new one.
-        let needs_no_report =
-            |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name));
+        let needs_no_report = |it: &Shard| !(it.is_deleted() && recovery.lost.contains(&it.name));
         let names = all.into_iter().filter(needs_no_report).map(|shard| shard.name).collect();
         Ok(Some(Self {
             head: root.shard_head()?.unwrap_or_default(),

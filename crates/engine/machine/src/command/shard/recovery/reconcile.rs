@@ -17,7 +17,7 @@ use crate::elevation::DeleteEntitlement;
 use crate::shard::copy::Row;
 use crate::shard::moves::ListedMove;
 use crate::shard::{Phase, Placement, Put, Records, Refusal, Registration, Shard, live};
-use crate::{Effect, Read, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, old_rules};
 
 /// Takes what shards have reported into the root. Only its leader proposes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,7 +115,7 @@ impl Reconcile {
                     }
                     effects.push(shard.clone().put());
                 }
-                if context.version >= since::GENERATIONS {
+                if context.version >= old_rules::GENERATIONS {
                     // A shard that was deleted after the backup will never report.
                     let mut names = live(state)?;
                     names.retain(|own| shards.iter().all(|shard| shard.id != own.id));
@@ -144,7 +144,7 @@ impl Reconcile {
                     assignment.write_for_version_10(state, &mut effects)?;
                 }
                 // From version 11, only `shard delete` proposes this.
-                if context.version >= since::GENERATIONS {
+                if context.version >= old_rules::GENERATIONS {
                     for name in reported {
                         recovery.give_up(name);
                     }
@@ -174,7 +174,6 @@ impl Reconcile {
 }
 
 impl Decision {
-
     fn effects<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
         let state = context.state;
         // Only a recovered root decides about rights. Each assignment has a condition of its own.
@@ -238,7 +237,7 @@ impl Decision {
 
 impl Assignment {
     /// Fails if the root lists something else by now. Returns the change to the tenant's move.
-    fn listing<S: State>(&self, state: &S) -> Result<Option<Effect>, Stop> {
+    pub(crate) fn listing<S: State>(&self, state: &S) -> Result<Option<Effect>, Stop> {
         if Ownership::read(state, &self.tenant)? != self.before {
             return Err(Refusal::CopyOutOfStep.into());
         }
@@ -246,24 +245,6 @@ impl Assignment {
             return Ok(None);
         }
         Ok(self.after.listed.clone().map(|listed| Effect::Shard(Put::Move(Box::new(listed)))))
-    }
-
-    fn write_for_version_10<S: State>(&self, state: &S, effects: &mut Vec<Effect>) -> Result<(), Stop> {
-        let Self { tenant, before, after } = self;
-        effects.extend(self.listing(state)?);
-        if after.owner == before.owner {
-            return Ok(());
-        }
-        effects.push(Effect::Shard(Put::NoPlacement(tenant.clone())));
-        if let Some((shard, generation)) = after.owner.filter(|(shard, _)| *shard != GroupId::FIRST) {
-            effects.push(Effect::Shard(Put::Placement(Placement { tenant: tenant.clone(), shard, generation })));
-        }
-        let stays = after.owner.is_some_and(|(shard, _)| shard == GroupId::FIRST)
-            || state.transit(tenant)?.is_some_and(|transit| transit.stage.is_held());
-        if !stays && state.has_tenant(tenant)? {
-            effects.push(Effect::DropTenant(tenant.clone()));
-        }
-        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Restores the phrases that version 8 passed in the fields of its diagnostics, before `wording_v8` formats them.
+//! Restores the phrases that version 8 passed in the fields of its diagnostics, before `wording` formats them.
 //!
 //! INVARIANT: a phrase that is reworded in the code has a row here, and no second column changes.
 

@@ -9,7 +9,7 @@ use crate::elevation::membership::{Memberships, lies_within};
 use crate::elevation::period::Period;
 use crate::{Effect, State};
 
-pub(super) fn narrow<S: State>(
+pub(crate) fn narrow<S: State>(
     context: &Context<'_, S>,
     policy: &Policy,
     grants: Vec<Grant>,

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_content::{Data, Deserializer, Number, Serializer, Value};
 
-use super::Erasure;
+use crate::erasure::Erasure;
 
 /// The fields of objects and filters that hold a type and, below, an id.
 const TYPES: [&str; 2] = ["object_type", "resource_type"];
@@ -38,9 +38,8 @@ enum Texts {
 }
 
 impl Erasure {
-
     /// Returns the value with the subject erased, or `None` if it does not contain the subject.
-    pub(super) fn of_v9<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
+    pub(crate) fn of_v9<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
         let erase = |texts| {
             let mut content =
                 Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written");
@@ -90,13 +89,13 @@ impl Erasure {
         let Data::Struct { fields } = data else { return false };
         let of_type = fields.iter_mut().find(|(name, _)| TYPES.contains(&&**name));
         let Some(of_type) = of_type.map(|(_, of_type)| text_of(of_type)) else { return false };
-        if of_type.is_some_and(|of_type| of_type != self.subject.object_type.as_str()) {
+        if of_type.is_some_and(|of_type| of_type != self.subject().object_type.as_str()) {
             return false;
         }
         let keys = fields.iter_mut().filter(|(name, _)| KEYS.contains(&&**name)).filter_map(|(_, key)| text_of(key));
-        let mut theirs = keys.filter(|key| **key == self.subject.key.as_str()).peekable();
+        let mut theirs = keys.filter(|key| **key == self.subject().key.as_str()).peekable();
         let found = theirs.peek().is_some();
-        theirs.for_each(|key| *key = Cow::Owned(self.stand_in.key.as_str().to_owned()));
+        theirs.for_each(|key| *key = Cow::Owned(self.stand_in().key.as_str().to_owned()));
         found
     }
 }

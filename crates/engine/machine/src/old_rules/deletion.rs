@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 
 use portcullis_model::{Relationship, TupleFilter};
 
-use super::DeleteTuples;
-use crate::command::Context;
+use crate::command::{Context, DeleteTuples};
 use crate::openfga::Exclusions;
 use crate::{Read, State};
 
 impl DeleteTuples {
     /// Replaces the selected exclusions with other matches, as far as there are any. Deleting a ban before the access that it
     /// excludes would allow what neither the old nor the final state allows.
-    pub(super) fn postpone_exclusions<S: State>(
+    pub(crate) fn postpone_exclusions<S: State>(
         &self,
         context: &Context<'_, S>,
         mut selected: Vec<Relationship>,

@@ -1,8 +1,8 @@
 //! The rules of entries up to cluster version 9, where each occasion had a list of its own. They must not change.
 
-use super::{Assessment, Case, Occasion, Route, Rule};
 use crate::command::Stop;
 use crate::elevation::condition::{self, Answer};
+use crate::elevation::rules::{Assessment, Case, Occasion, Route, Rule};
 use crate::elevation::{Group, Refusal};
 use crate::{Read, State};
 
@@ -34,14 +34,14 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     const WHEN_RENEWED: [Rule<'a, 'b, S>; 5] =
         [Self::are_entitled, Self::is_narrow, Self::meets_requirement, Self::is_in_time, Self::is_not_denied_v9];
 
-    pub(super) fn assess_v9(&self) -> Read<Assessment> {
+    pub(crate) fn assess_v9(&self) -> Read<Assessment> {
         let objections = match self.occasion {
             Occasion::Request(Route::Immediate) => {
                 self.objections(&[Self::WHEN_REQUESTED.as_slice(), &[Self::has_room_v9]].concat())?
             }
             Occasion::Request(Route::Denied | Route::Reviewed) => self.objections(&Self::WHEN_REQUESTED)?,
             Occasion::Approval => self.objections(&Self::WHEN_GRANTED)?,
-            // These entries narrow by `narrowing::v9`.
+            // These entries narrow by [`super::narrowing`].
             Occasion::Renewal(_) | Occasion::Narrowing { .. } => self.objections(&Self::WHEN_RENEWED)?,
         };
         let ends = self.closes().map_or(self.period.ends, |closes| closes.min(self.period.ends));

@@ -3,7 +3,7 @@
 //! INVARIANT: this translation does not change. Later editions use it for stored patterns that are not valid RE2.
 
 /// Translates a pattern to the engine's syntax.
-pub(super) fn translated(source: &str) -> String {
+pub(crate) fn translated(source: &str) -> String {
     let mut pattern = String::with_capacity(source.len() + 16);
     let mut letters = source.chars().peekable();
     // Inside a character class, the number of items since its `[`.

@@ -1,7 +1,5 @@
-//! What locks cover in entries before [`since::MEMBERSHIP_BOUNDS`](crate::since::MEMBERSHIP_BOUNDS). These rules ignore
-//! permissions, and count every relation as a group.
-//!
-//! INVARIANT: old entries replay by these rules, so their results never change.
+//! What locks cover in older entries. Before [`MEMBERSHIP_BOUNDS`](super::MEMBERSHIP_BOUNDS), these rules ignore permissions, and
+//! count every relation as a group.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +9,66 @@ use portcullis_model::{
 
 use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Stop};
+use crate::elevation::membership::{Memberships, above};
+use crate::invariant::lock_paths::LockPaths;
 use crate::{Effect, LockSet, Read, State, elevation};
+
+/// Returns a lock on a scope or on one of its ancestors.
+pub(crate) fn on_scope<'l, S: State>(
+    context: &Context<'_, S>,
+    locks: &'l LockSet,
+    scope: &Object,
+) -> Result<Option<&'l Lock>, Stop> {
+    let scopes = above(context.state, context.tenant, scope, context.clock)?;
+    Ok(locks.iter().find(|lock| matches!(lock.target.as_subject(), Subject::Object(object) if scopes.contains(object))))
+}
+
+/// Returns a lock on a holder or on one of its groups.
+pub(crate) fn on_holder<'l, S: State>(
+    context: &Context<'_, S>,
+    locks: &'l LockSet,
+    holder: &Object,
+) -> Result<Option<&'l Lock>, Stop> {
+    let groups = Memberships::of(context.state, context.tenant, holder, context.clock)?;
+    Ok(locks.iter().find(|lock| groups.has(lock.target.as_subject())))
+}
+
+/// Returns whether a lock may suspend a subject's rights. One with too many groups counts as locked.
+pub(crate) fn may_suspend<S: State>(
+    state: &S,
+    tenant: &TenantId,
+    subject: &Object,
+    locks: &LockSet,
+) -> Result<bool, Stop> {
+    let may_cover = |lock: &&Lock| match lock.target.as_subject() {
+        Subject::Userset { .. } => true,
+        Subject::Object(target) => target == subject,
+        Subject::Wildcard(_) => false,
+    };
+    match groups(state, tenant, subject, &[]) {
+        Ok(groups) => Ok(locks.iter().filter(may_cover).any(|lock| groups.contains(lock.target.as_subject()))),
+        Err(Stop::Refused(_)) => Ok(true),
+        Err(unreadable) => Err(unreadable),
+    }
+}
+
+/// Refuses to delete a SCIM group, before [`super::LOCKED_GROUP_DELETION`], if a lock covers its members. `next` are the
+/// relationships of the next step.
+pub(crate) fn check_group_deletion<S: State>(
+    context: &Context<'_, S>,
+    group: &Object,
+    next: &[Relationship],
+    memberships: &TupleFilter,
+) -> Result<(), Stop> {
+    let paths = LockPaths::through(context, group)?;
+    paths.check(next)?;
+    if !paths.is_empty() {
+        // The handler takes the group out of parents of other types, unless a dry run of this command is refused.
+        let any_parent = TupleFilter { subject: memberships.subject.clone(), ..TupleFilter::default() };
+        paths.check(&context.state.links_of(context.tenant, &any_parent, 1, &|link| paths.lock_on(link).is_some())?)?;
+    }
+    Ok(())
+}
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
