@@ -19,8 +19,7 @@ pub(crate) fn run(input: &[u8]) {
     }
     let table: RouteTable = routes.iter().cloned().collect();
     let Ok(found) = table.find(&request) else { return };
-    // `specificity` knows only whole variables and ASCII text.
-    if routes.iter().any(Route::has_extended_syntax) {
+    if !routes.iter().all(|route| is_plain(route.spec())) {
         return;
     }
     let rank = |route: &Route| specificity(route.spec(), (method, host, &segments));
@@ -42,6 +41,14 @@ fn rule(nth: usize, line: &str) -> Option<Route> {
     // A stored rule is parsed again whenever it is read.
     assert_eq!(Route::try_from(route.spec().clone()).as_ref(), Ok(&route));
     Some(route)
+}
+
+/// Returns whether a rule has only whole variables and ASCII text, and needs a permission. `specificity` knows no others.
+fn is_plain(spec: &RouteSpec) -> bool {
+    let is_whole = |segment: &str| !segment.contains('{') || (segment.starts_with('{') && segment.ends_with('}'));
+    spec.permission != "@public"
+        && spec.path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'%')
+        && spec.path.split('/').all(is_whole)
 }
 
 /// Compares a rule's text with the request, as the documentation describes it. A greater result is more specific.

@@ -1,21 +1,18 @@
 #!/usr/bin/env python3
-"""Records what a release stores and offers, for the compatibility tests. See docs/internals/testing.md.
+"""Records what a release stores, for the compatibility tests. See docs/internals/testing.md.
 
-usage: record.py NAME CHECKOUT BINARY [logs] [nodes] [names]
+usage: record.py NAME CHECKOUT BINARY [logs] [nodes]
 
-CHECKOUT is a checkout of the release and BINARY its `portcullis`. Writes to tests/releases/NAME; by default all three parts.
-Needs cargo, rustfmt, tar, xz, curl with HTTP/2, and the ports 27620 to 27622. To record a release:
+CHECKOUT is a checkout of the release and BINARY its `portcullis`. Writes to tests/releases/NAME; by default both parts.
+Needs cargo, tar, xz, curl with HTTP/2, and the ports 27620 to 27622. To record a release:
 
 1. Run these commands:
        eval "$(cargo xtask env)"
        tests/releases/record.py NAME CHECKOUT BINARY
-       PORTCULLIS_BIN=BINARY PORTCULLIS_RECORD_INTERFACE="$PWD/tests/releases/NAME/interface.txt" \\
-           cargo test --test black_box the_released_interface
+       tests/releases/record_killed.py NAME BINARY
    If the SQL of `sync` has changed, keep the output of `sync init --print` as `sync-init.txt`, and test its upgrade in `interop/sync`.
-2. Write a `program.rs` that uses what the release added. List it and `names.rs` in `tests/tests/black_box/releases.rs`.
-3. If the tests list kinds that no log covers, add commands to `extra-script.txt` and record again. A new enum of commands or refusals
+2. If the tests list kinds that no log covers, add commands to `extra-script.txt` and record again. A new enum of commands or refusals
    goes in `KINDS` below, and in `cover` of storage's `tests/releases.rs`. Planned syntax goes in `later-syntax.txt`.
-4. Delete lines of `interface.txt` that depend on timing, such as `code="CANCELLED"`.
 """
 import base64, contextlib, json, os, re, shlex, shutil, subprocess, sys, tempfile, time, urllib.parse
 from pathlib import Path
@@ -125,6 +122,8 @@ revoke fay --reason left
 relationship delete group:eng#member@user:dee'''
 # These show no revisions of records, which a move changes.
 TENANT_READS = ['relationship export', *(f'check user:{name} view document:plan' for name in ('ann', 'bob', 'cy', 'dee', 'eve', 'fay'))]
+# The leaves of that version keep this name when it is erased.
+HELD_AT_9 = [f'relationship {change} employee:zebulon#parent@department:sales' for change in ('create', 'delete')]
 MODEL = {
     'schema_version': '1.1',
     'type_definitions': [{'type': 'user'}, {
@@ -411,9 +410,9 @@ def record_openfga(binary: Path, folder: Path) -> None:
     node.finish()
 
 
-def record_shards(binary: Path, folder: Path) -> None:
+def record_shards(binary: Path, folder: Path, flags: list[str]) -> Node:
     """Keeps a shard with a tenant that was created there and one that moved there, and backups of it and of the root."""
-    node = Node(binary, folder, [], [])
+    node = Node(binary, folder, flags, [])
     with node.running():
         node.ok('cluster init', tries=50)
         node.ok('shard create eu --nodes 1', tries=50)
@@ -433,6 +432,7 @@ def record_shards(binary: Path, folder: Path) -> None:
         node.ok('backup create root.backup')
         node.ok('backup create eu.backup --shard eu')
     node.finish()
+    return node
 
 
 def record_moving(binary: Path, folder: Path) -> None:
@@ -528,91 +528,37 @@ def record_tls(binary, folder):
     node.finish()
 
 
-def exhaustive_patterns(source: str, paths: dict[str, str]) -> str:
-    """Returns code that stops compiling when one of the types gains a field or a variant, unless it was declared to grow."""
-    def fields(body: str) -> str:
-        return '{' + ', '.join(f'{name}: _' for name in re.findall(r'(?:^|,)\s*(?:pub )?((?:r#)?\w+):(?!:)', body)) + '}'
+def record_held(binary: Path, folder: Path) -> None:
+    """Keeps folders that were held at versions at which later releases do not serve."""
+    for version, writes in [(6, []), (9, HELD_AT_9), (11, ['--tenant system role create writer --permission tenant#write'])]:
+        archiving = ['--backup-to', 'backups', '--archive-changes'] if version == 9 else []
+        node = Node(binary, folder / f'version-{version}', [*archiving, '--active-version-max', str(version)], [])
+        with node.running():
+            node.ok('cluster init', tries=50)
+            if archiving:
+                node.ok('backup status', tries=100)
+            for line in TENANT_WRITES.splitlines()[:-1] + TENANT_LATER_WRITES.splitlines() + writes:
+                node.ok(line)
+            for line in TENANT_READS:
+                node.keep(line)
+        node.flags = node.flags[:-2]
+        node.finish()
 
-    def positions(body: str) -> str:
-        while (flat := re.sub(r'<[^<>]*>|\([^()]*\)', '', body)) != body:
-            body = flat
-        return '(' + ', '.join('_' for part in body.split(',') if part.strip()) + ')'
-
-    source = re.sub(r'^ *//.*\n', '', source, flags=re.M)
-    text = ''
-    declarations = r"^((?:#\[.*\]\n)*)pub (struct|enum) (\w+)(<'a>)? \{\n((?:.*\n)*?)\}"
-    for attributes, kind, name, lifetime, body in re.findall(declarations, source, re.M):
-        if name not in paths or 'non_exhaustive' in attributes:
-            continue
-        body = re.sub(r'#\[error\(\n.*?\n    \)\]|#\[error\(.*?\)\]$|#\[\w+(?:\([^\n]*?\))?\]', '', body, flags=re.M | re.S)
-        if kind == 'enum':
-            variants = re.findall(r'^    (\w+)(?:\((.*?)\)| \{(.*?)\})?,$', body, re.M | re.S)
-            patterns = [f'T::{variant}' + (positions(unnamed) if unnamed else fields(named) if named else '') for variant, unnamed, named in variants]
-        elif re.search(r'^    (?:pub\(\w+\) )?\w+:', body, re.M):
-            # With a private field, no program has a literal of it.
-            continue
-        else:
-            patterns = ['T' + fields(body)]
-        of = 'T' + ("<'_>" if lifetime else '')
-        text += f'const _: () = {{\nuse {paths[name]} as T;\nlet _: fn(&{of}) = |({" | ".join(patterns)})| ();\n}};\n\n'
-    return text
-
-
-def record_names(checkout, out):
-    """Lists what the source of the release names: metrics, error reasons and the public items of its libraries."""
-    def source(pattern):
-        return ''.join(path.read_text().split('#[cfg(test)]\nmod tests {')[0] for path in sorted(checkout.glob(pattern))
-                       if 'tests' not in path.relative_to(checkout).with_suffix('').parts)
-
-    product = source('crates/**/src/**/*.rs')
-    reasons = set(re.findall(r'(?:"|reason::)([A-Z][A-Z_]+)\b', product)) & set(re.findall(r'`(\w+)`', next(checkout.glob('docs/**/errors.md')).read_text()))
-    literals = sorted(set(re.findall(r'"(portcullis_[a-z_0-9]+)"', product))) + sorted(reasons)
-    (out / 'literals.txt').write_text(''.join(f'{literal}\n' for literal in literals))
-
-    def exported(crate):
-        lists = re.findall(r'^pub use (?:\w+::)+\{?([\w\s,]+)\}?;', source(f'crates/{crate}/src/lib.rs'), re.M)
-        return [name for names in lists for name in re.findall(r'\w+', names) if name != 'as']
-
-    def items(pattern):
-        return re.findall(r'^pub (?:const fn|const|fn|struct|enum|trait|type) (\w+)', source(pattern), re.M)
-
-    globbed = re.findall(r'^pub use (\w+)::\*;', source('crates/wire/src/lib.rs'), re.M)
-    imports = {
-        'client': exported('client') + items('crates/client/src/lib.rs'),
-        'model': exported('model'),
-        'model::limit': items('crates/model/src/limit.rs'),
-        'wire': exported('wire') + [name for module in ['lib', *globbed] for name in items(f'crates/wire/src/{module}.rs')],
-        'wire::json': items('crates/wire/src/json.rs'),
-        'wire::openfga': items('crates/wire/src/openfga.rs'),
-    }
-    calls = source('crates/client/src/calls.rs') + source('crates/client/src/calls/*.rs')
-    functions = ['portcullis_client::Client::' + name for name in re.findall(r'^        (\w+): \w+,', calls, re.M)]
-    functions += ['portcullis_client::OpenFga::' + name for name in re.findall(r'^        (\w+): \w+Request => ', calls, re.M)]
-    for crate in ('client', 'model'):
-        for of, body in re.findall(r'^impl (\w+) \{\n(.*?)^\}', source(f'crates/{crate}/src/**/*.rs'), re.M | re.S):
-            if of in imports[crate]:
-                # A generic function cannot be named without its type arguments.
-                plain = re.findall(r'^    pub (?:const )?fn (\w+)\((?![^{]*?impl [^{]*\) ->)', body, re.M)
-                functions += [f'portcullis_{crate}::{of}::{name}' for name in plain]
-    text = '//! Generated by `record.py`: public items of the release\'s libraries, which have to keep their names and shapes.\n\n'
-    text += '#![expect(unused_parens, reason = "only some patterns have alternatives")]\n\n'
-    for module, names in imports.items():
-        text += f'#[expect(unused_imports, reason = "only the names are checked")]\nmod {module.replace("::", "_")} {{\n'
-        text += f'use portcullis_{module}::{{{", ".join(sorted(set(names)))}}};\n}}\n\n'
-    text += ''.join(f'const _: () = {{\n{"".join(f"let _ = {name};" for name in functions[at:at + 60])}}};\n\n'
-                    for at in range(0, len(functions), 60))
-    for crate, pattern in [('client', 'crates/client/src/**/*.rs'), ('model', 'crates/model/src/**/*.rs'), ('wire', 'crates/wire/src/*.rs')]:
-        paths = {name: f'portcullis_{module}::{name}' for module, names in imports.items() if module.split('::')[0] == crate for name in names}
-        text += exhaustive_patterns(source(pattern), paths)
-    (out / 'names.rs').write_text(text)
-    subprocess.run(['rustfmt', '--edition', '2024', out / 'names.rs'], check=True)
+    # The root is restored, and still waits for its shard.
+    node = record_shards(binary, folder / 'recovering', ['--active-version-max', '10'])
+    shutil.rmtree(node.folder / 'data')
+    node.ok('backup restore root.backup --data-dir data --node-id 1 --lost-shards eu')
+    with node.running():
+        node.ok('check user:bob view document:plan', tries=100)
+    node.flags = FLAGS
+    node.finish()
 
 
 def main():
-    if len(sys.argv) < 4 or not set(sys.argv[4:]) <= {'logs', 'nodes', 'names'}:
+    if len(sys.argv) < 4 or not set(sys.argv[4:]) <= {'logs', 'nodes'}:
         sys.exit(__doc__)
     out, checkout, binary = HERE / sys.argv[1], Path(sys.argv[2]).resolve(), Path(sys.argv[3]).resolve()
-    parts = sys.argv[4:] or ['logs', 'nodes', 'names']
+    parts = sys.argv[4:] or ['logs', 'nodes']
     out.mkdir(exist_ok=True)
     for name in [name for name in os.environ if name.startswith('PORTCULLIS_')]:
         del os.environ[name]
@@ -627,11 +573,11 @@ def main():
             record_recovery(binary, scratch / 'nodes/recovery')
             record_stuck(binary, scratch / 'nodes/stuck')
             record_openfga(binary, scratch / 'nodes/openfga')
-            record_shards(binary, scratch / 'nodes/shards')
+            record_shards(binary, scratch / 'nodes/shards', [])
             record_moving(binary, scratch / 'nodes/moving')
+            if json.loads(subprocess.check_output([binary, '-o', 'json', 'version']))['clusterVersionMin'] == 1:
+                record_held(binary, scratch / 'nodes')
             pack(scratch / 'nodes', out / 'nodes.tar.xz')
-        if 'names' in parts:
-            record_names(checkout, out)
 
 
 main()

@@ -155,13 +155,12 @@ async fn an_approval_does_not_count_once_its_key_is_locked() -> anyhow::Result<(
         node.by(&lena, "review approve r").await?;
         node.set_up(&format!("--tenant {tenant} lock add --reason test api_key:{} --id l", id_of(&lena))).await?;
 
-        // Version 10 cannot discard the first approval, and refuses the second.
         let second = node.run(&leo, "review approve r").await?;
-        assert_eq!(second.status, Some(if flags.is_empty() { 0 } else { 2 }), "{second:?}");
+        assert_eq!(second.status, Some(0), "{second:?}");
         let check = "check user:olga restart server:db";
         assert_eq!(node.run(&node.root, check).await?.status, Some(1));
         node.set_up(&format!("--tenant {tenant} lock remove l")).await?;
-        node.by(if flags.is_empty() { &lena } else { &leo }, "review approve r").await?;
+        node.by(&lena, "review approve r").await?;
         node.by(&node.root, check).await?;
         node.cluster.finish()?;
     }

@@ -178,7 +178,7 @@ entitlements: {e: {role: asked, scope: doc:a, who: [user:bob], strict: true}}";
     let applied = folder.pipe("apply -f - --prune", after.as_bytes()).await?;
     let (last, _) = cluster.agreed_hash().await?;
     assert_eq!(applied.status, Some(0));
-    assert_eq!([last > first + 1, applied.stderr.contains("separate writes")], [!flags.is_empty(); 2], "{applied:?}");
+    assert_eq!(last, first + 1, "{applied:?}");
     for revision in first..=last {
         for (permission, status) in [("view", 0), ("purge", 1)] {
             let checked = folder.run(&format!("check user:ann {permission} doc:a --at {revision}")).await?;

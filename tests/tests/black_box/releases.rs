@@ -1,6 +1,8 @@
 //! Tests this build against the data of releases, recorded in `tests/releases`. See `docs/internals/testing.md`.
 
 mod data;
+mod killed;
+mod minimum_version;
 mod server;
 mod shards;
 

@@ -196,6 +196,8 @@ faults! {
     MoveCancelledAfterFence,
     /// Commands are applied by the rules from before admission, so a locked party can act.
     NoAdmission,
+    /// The node claims to support only a cluster version below the minimum, as an old release does.
+    OldRelease,
     /// A lock or a deactivation in `system` that names an API key does not stop it.
     KeyLockIgnored,
     /// Scans step over every deleted row that RocksDB has not compacted.

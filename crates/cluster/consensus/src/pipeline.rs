@@ -19,7 +19,7 @@ use crate::convert;
 use crate::link::Link;
 use crate::log_store::{LogStore, READ_BYTES_MAX};
 use crate::peer::{Append, AppendAnswer, Request, Response};
-use crate::types::{Entry, LogId, Types, Vote};
+use crate::types::{LogId, Types, Vote};
 
 /// Bounds on the requests in flight. Between them, one is allowed for each millisecond of the round trip: enough that a write need
 /// not wait on a long link, and few enough on a short one that concurrent writes share a request. After a

@@ -123,14 +123,6 @@ impl Part {
         }
     }
 
-    pub(super) fn is_extended(&self) -> bool {
-        match self {
-            Self::Literal(text) => !text.bytes().all(|byte| byte.is_ascii_graphic()),
-            Self::Affixed { .. } => true,
-            Self::Variable(_) | Self::Rest(_) => false,
-        }
-    }
-
     /// Returns whether a segment that matches the part once it is folded also matches it as it was sent.
     pub(super) fn is_spelled_by(&self, segment: &Segment<'_>) -> bool {
         match self {

@@ -62,6 +62,11 @@ impl Recorded {
         Ok(serde_json::from_slice(&std::fs::read(folder.join("recorded.json"))?)?)
     }
 
+    /// Returns the revision of the last recorded answer.
+    pub(super) fn revision(&self) -> anyhow::Result<u64> {
+        revision_of(&self.commands.last().context("no answers are recorded")?.stdout[0])
+    }
+
     /// Returns the arguments of a command, with the flags that authenticate its caller.
     pub(super) fn args(&self, args: &[&str]) -> Vec<String> {
         self.client_flags.iter().cloned().chain(args.iter().map(|arg| (*arg).to_owned())).collect()
@@ -195,6 +200,10 @@ pub(super) async fn for_each(
     Ok(())
 }
 
+pub(super) fn revision_of(answer: &Value) -> anyhow::Result<u64> {
+    Ok(answer["position"]["revision"].as_str().with_context(|| format!("{answer} has no revision"))?.parse()?)
+}
+
 /// Checks that a tenant export has every record of an older one.
 pub(super) fn check_export(older: &Path, newer: &Path) -> anyhow::Result<()> {
     let (old, new) = (std::fs::read_to_string(older)?, std::fs::read_to_string(newer)?);
@@ -206,17 +215,18 @@ pub(super) fn check_export(older: &Path, newer: &Path) -> anyhow::Result<()> {
 }
 
 /// Unpacks into a folder whose name starts with the release's, so that errors name it.
-fn unpack(release: &Path) -> anyhow::Result<TempDir> {
+pub(super) fn unpack(release: &Path, archive: &str) -> anyhow::Result<TempDir> {
     let unpacked = TempDir::with_prefix(release.file_name().context("the release has no name")?)?;
     let mut tar = std::process::Command::new("tar");
-    tar.args(["--no-same-owner", "-xJf"]).arg(release.join("nodes.tar.xz")).arg("-C").arg(unpacked.path());
+    tar.args(["--no-same-owner", "-xJf"]).arg(release.join(archive)).arg("-C").arg(unpacked.path());
     ensure!(tar.status().context("`tar` and `xz` are needed")?.success(), "{tar:?}");
     Ok(unpacked)
 }
 
 /// Unpacks the recordings that have a folder which earlier releases could not write.
 fn releases_with(node: &str) -> anyhow::Result<Vec<TempDir>> {
-    let mut releases = super::recorded()?.iter().map(|release| unpack(release)).collect::<Result<Vec<_>, _>>()?;
+    let mut releases =
+        super::recorded()?.iter().map(|release| unpack(release, "nodes.tar.xz")).collect::<Result<Vec<_>, _>>()?;
     releases.retain(|unpacked| unpacked.path().join(node).is_dir());
     ensure!(!releases.is_empty(), "no release has recorded `{node}`");
     Ok(releases)

@@ -1,4 +1,4 @@
-//! A single node that runs in a given folder, and commands that run in the same folder.
+//! A node that runs in a given folder, and commands that run in the same folder.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -14,26 +14,57 @@ use crate::shell::CommandOutput;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Node 1 on the data folder `data`. It is killed when this is dropped.
+/// A node that is killed when this is dropped.
 pub(super) struct Server {
     pub(super) endpoint: String,
     http: String,
     folder: PathBuf,
+    log: PathBuf,
     process: Child,
     _reservation: schedule::Reservation,
 }
 
 impl Server {
-    /// Starts the node without waiting for it to serve requests.
+    /// Starts node 1 on the data folder `data`, without waiting for it to serve requests.
     pub(super) async fn start(folder: &Path, flags: &[String]) -> anyhow::Result<Self> {
         let reservation = schedule::shared().await;
         let address = || anyhow::Ok(format!("127.0.0.1:{}", ports::free()?));
-        let (endpoint, http) = (address()?, address()?);
+        Self::spawn(folder, 1, [address()?, address()?, address()?], reservation, |command| {
+            command.args(["--data-dir", "data"]).args(flags);
+        })
+    }
+
+    /// Starts a node at its client, peer and HTTP addresses.
+    pub(super) fn spawn(
+        folder: &Path,
+        id: usize,
+        addresses: [String; 3],
+        reservation: schedule::Reservation,
+        adjust: impl FnOnce(&mut Command),
+    ) -> anyhow::Result<Self> {
+        let [endpoint, peer, http] = addresses;
+        let log = folder.join(format!("node-{id}.log"));
         let mut command = portcullis(folder)?;
-        command.args(["serve", "--node-id", "1", "--data-dir", "data", "--listen", &endpoint]);
-        command.args(["--peer-listen", &address()?, "--http-listen", &http]).args(flags);
-        let process = command.stdout(Stdio::null()).stderr(std::fs::File::create(folder.join("node.log"))?).spawn()?;
-        Ok(Self { endpoint, http, folder: folder.to_owned(), process, _reservation: reservation })
+        command.args(["serve", "--node-id", &id.to_string(), "--listen", &endpoint]);
+        adjust(command.args(["--peer-listen", &peer, "--http-listen", &http]));
+        let process = command.stdout(Stdio::null()).stderr(std::fs::File::create(&log)?).spawn()?;
+        Ok(Self { endpoint, http, folder: folder.to_owned(), log, process, _reservation: reservation })
+    }
+
+    pub(super) fn has_ended(&mut self) -> anyhow::Result<bool> {
+        Ok(self.process.try_wait()?.is_some())
+    }
+
+    /// Returns once the node's ports and data folder are free.
+    pub(super) async fn kill(mut self) -> anyhow::Result<()> {
+        if !self.has_ended()? {
+            self.process.kill().await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn log(&self) -> anyhow::Result<String> {
+        Ok(std::fs::read_to_string(&self.log)?)
     }
 
     /// Starts a new cluster.
@@ -54,13 +85,13 @@ impl Server {
     pub(super) async fn until_succeeds(&mut self, args: &[impl AsRef<str>]) -> anyhow::Result<()> {
         let mut last = String::new();
         let succeeded = wait::until_true("the node to answer", TIMEOUT, async || {
-            ensure!(self.process.try_wait()?.is_none(), "the node has stopped");
+            ensure!(!self.has_ended()?, "the node has stopped");
             let ran = self.run(args).await?;
             last = ran.stderr;
             Ok(ran.status == Some(0))
         });
         let succeeded = succeeded.await;
-        let log = std::fs::read_to_string(self.folder.join("node.log"))?;
+        let log = self.log()?;
         succeeded.with_context(|| format!("{last}\n{log}"))
     }
 

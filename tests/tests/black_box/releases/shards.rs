@@ -1,5 +1,7 @@
 //! Clusters with shards that the binary of a release wrote: their data folders, their backups and their unfinished moves.
 
+use std::path::Path;
+
 use anyhow::ensure;
 use portcullis_tests::wait;
 
@@ -27,17 +29,14 @@ async fn released_backups_of_the_root_and_a_shard_restore_to_the_same_answers() 
         std::fs::remove_dir_all(&data)?;
         let restore = ["backup", "restore", &root, "--data-dir", &data, "--node-id", "1", "--lost-shards", "eu"];
         run_in(&[], &restore).await?.done();
-        let mut server = Server::start(folder, &recorded.serve_flags).await?;
-        server.until_succeeds(&["check", "user:bob", "view", "document:plan"]).await?;
-
-        let restore =
-            ["backup", "restore", "eu.backup", "--shard", "eu", "--data-dir", "data", "--confirm-others-stopped"];
-        // The restore is refused until the node has stored its list of shards.
-        server.until_succeeds(&restore).await?;
-        recorded.check_answers(&mut server).await?;
-        recorded.check_revocations(&server).await
+        restore_shard(folder, &recorded).await
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_that_a_release_began_at_version_10_finishes() -> anyhow::Result<()> {
+    for_each("recovering", &[false], async |folder| restore_shard(folder, &Recorded::read(folder)?).await).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,4 +74,16 @@ async fn shards_with_acme(server: &mut Server, recorded: &Recorded) -> anyhow::R
         }
     }
     Ok(shards)
+}
+
+/// Starts a restored root, and restores its lost shard.
+async fn restore_shard(folder: &Path, recorded: &Recorded) -> anyhow::Result<()> {
+    let mut server = Server::start(folder, &recorded.serve_flags).await?;
+    server.until_succeeds(&["check", "user:bob", "view", "document:plan"]).await?;
+
+    let restore = ["backup", "restore", "eu.backup", "--shard", "eu", "--data-dir", "data", "--confirm-others-stopped"];
+    // The restore is refused until the node has stored its list of shards.
+    server.until_succeeds(&restore).await?;
+    recorded.check_answers(&mut server).await?;
+    recorded.check_revocations(&server).await
 }

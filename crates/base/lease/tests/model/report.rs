@@ -183,6 +183,7 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::MoveDropsEvents
         | Fault::MoveCancelledAfterFence
         | Fault::NoAdmission
+        | Fault::OldRelease
         | Fault::KeyLockIgnored
         | Fault::DelayedBeforeVisible
         | Fault::DelayedBeforeReceived

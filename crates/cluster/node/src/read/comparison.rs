@@ -76,9 +76,6 @@ impl Checks<'_> {
         node.reads().prove_applied(Part::Tenant(&tenant), deadline).await?;
         let before = Arc::clone(&node.reader.view());
         let version = node.active_version().unwrap_or(VERSION_SUPPORTED);
-        if let Err(refusal) = write.check_containers(version) {
-            return Ok(Err(refusal));
-        }
         let clock = node.wall();
         let envelope = write.stamp(version, clock, [0; 16], [0; 16]);
         let reader = node.reader.clone();

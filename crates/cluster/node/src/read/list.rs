@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_lease::Configuration;
-use portcullis_machine::{Observed, Precondition, StoredSchema};
+use portcullis_machine::{Observed, StoredSchema};
 use portcullis_model::{
     Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId, Tenant, TenantId,
     Timestamp, Token, Tuple, TupleFilter,

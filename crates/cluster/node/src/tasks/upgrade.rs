@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_consensus::Peer;
+use portcullis_fault::Fault;
 use portcullis_machine::command::{CreateRole, RaiseVersion};
 use portcullis_machine::shard::ShardCommand;
 use portcullis_machine::shard::moves::MoveStep;
@@ -64,7 +65,7 @@ pub(crate) async fn reach_minimum_version(node: Weak<Node>) {
 impl Node {
     /// Returns the newest command version that this node supports.
     pub fn command_version(&self) -> u32 {
-        VERSION_SUPPORTED
+        if self.process.faults.has(Fault::OldRelease) { VERSION_MIN - 1 } else { VERSION_SUPPORTED }
     }
 
     /// Returns the cluster's active version as known to this node; `None` if its state cannot be read.

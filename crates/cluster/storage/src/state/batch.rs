@@ -23,7 +23,7 @@ use super::row;
 use super::source::Source;
 use super::sum::Sum;
 use super::table::{Global, KeyType, Meter, Scope, Single, Table, TableInfo};
-use super::tables::cluster::{CHANGE, STAMP, TIME_RESETS, VERSION};
+use super::tables::cluster::{CHANGE, STAMP, TIME_RESETS};
 use super::tables::relationships::version_by_subject;
 use super::tables::tenants::TOTALS;
 use super::time_position::TimeResets;

@@ -12,7 +12,6 @@ use std::path::Path;
 
 use aho_corasick::AhoCorasick;
 use memchr::memmem;
-use portcullis_machine::Change;
 use portcullis_machine::erasure::{Erasure, Personal};
 use portcullis_model::{Object, ObjectKey, Revision, Subject, TenantId, limit};
 use serde::Serialize;

@@ -11,7 +11,7 @@ use super::reader::Reader;
 use super::reads::StoreError;
 use super::source::Source;
 use super::table::Global;
-use super::tables::cluster::{LINEAGE, VERSION};
+use super::tables::cluster::LINEAGE;
 use super::tables::shards::{PROGRESS, RECOVERY, unreadable};
 
 impl Reader {

@@ -9,7 +9,9 @@ use std::{fs, io};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Fault, Point};
-use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fatal, Refusal, VERSION_SUPPORTED, old_rules};
+use portcullis_machine::{
+    Applied, Change, Command, Effect, Envelope, Fatal, Refusal, State, VERSION_SUPPORTED, old_rules,
+};
 use portcullis_model::{Revision, TenantId, Timestamp};
 use rocksdb::checkpoint::Checkpoint;
 
@@ -453,7 +455,7 @@ impl Store {
         let active = match change {
             // No other version can be active then, which saves a read.
             None | Some((_, VERSION_SUPPORTED)) => VERSION_SUPPORTED,
-            Some(_) => self.reads.active_version().map_err(portcullis_machine::Fatal::from)?,
+            Some(_) => self.reads.active_version().map_err(Fatal::from)?,
         };
         let mut batch = Batch::new(&mut self.reads, Revision(id.index), self.sum);
         if let Some((change, version)) = change {

@@ -12,13 +12,13 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, Actor, GrantState, Object, RequestId, RequestState, Subject, TenantId, Verdict, Verified,
+    AccessRequest, Actor, GrantState, Object, RequestId, RequestState, Subject, TenantId, Verified,
 };
 use serde::{Deserialize, Serialize};
 
 use super::administrators::key_object;
 use crate::command::{Context, Parties, Stop};
-use crate::elevation::{Put, Refusal, RequestTerms};
+use crate::elevation::{Put, Refusal};
 use crate::erasure::{Personal, Visitor};
 use crate::membership::Graph;
 use crate::{Effect, Read, State};

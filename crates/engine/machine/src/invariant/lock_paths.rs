@@ -10,12 +10,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Lock, LockId, Object, Relationship, Subject, TupleFilter, TypeName};
+use portcullis_model::{Lock, LockId, Object, Relationship, Subject, TypeName};
 use portcullis_schema::{Expression, Member, Relation, Schema};
 
 use crate::command::{Context, Stop};
 use crate::membership::reach::{MemberSources, ReferrerSearch, Relations, has, object_of};
-use crate::membership::{Containers, Graph, GraphSource};
+use crate::membership::{Containers, Graph};
 use crate::{Read, Refusal, State, old_rules};
 
 /// The locks that cover others through one object.

@@ -11,6 +11,7 @@ use crate::command::relationships::schemaless::MEMBER;
 use crate::command::{Context, Stop};
 use crate::elevation::membership::{Memberships, above};
 use crate::invariant::lock_paths::LockPaths;
+use crate::membership::GraphSource;
 use crate::{Effect, LockSet, Read, State, elevation};
 
 /// Returns a lock on a scope or on one of its ancestors.

@@ -9,13 +9,17 @@ use crate::shard::recovery::Assignment;
 use crate::shard::{Placement, Put};
 use crate::{Effect, Read, State};
 
-/// Returns the id of a caller's block, which is a hash of its name, and the block if it exists.
+/// Returns the id of a caller's block, and the block if it exists.
 pub(crate) fn block<S: State>(context: &Context<'_, S>, caller: &Object) -> Read<(LockId, Vec<Lock>)> {
-    let digest = Sha256::digest(caller.to_string());
-    let number = digest.iter().take(16).fold(0, |number: u128, byte| number << 8 | u128::from(*byte));
-    let id = format!("{ID_PREFIX}{number:032x}").parse().expect("INVARIANT: the id matches the grammar");
+    let id = block_id(caller);
     let existing = Vec::from_iter(context.state.lock(context.tenant, &id)?);
     Ok((id, existing))
+}
+
+pub(crate) fn block_id(caller: &Object) -> LockId {
+    let digest = Sha256::digest(caller.to_string());
+    let number = digest.iter().take(16).fold(0, |number: u128, byte| number << 8 | u128::from(*byte));
+    format!("{ID_PREFIX}{number:032x}").parse().expect("INVARIANT: the id matches the grammar")
 }
 
 impl Assignment {

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Alias, Entry, Kind, Owner, Put, Refusal, entry, require_scim};
 use crate::command::{Context, Decided, Links, OffboardSubject, Stop};
-use crate::invariant::lock_paths::{self, LockPaths};
+use crate::invariant::lock_paths::LockPaths;
 use crate::outcome::Deleted;
 use crate::{Effect, State, Touch, WriteSet, old_rules};
 

@@ -25,7 +25,7 @@ pub struct BlockCaller {
 /// Returns whether a lock of `system` in a shard is a block.
 pub fn is_block(lock: &Lock) -> bool {
     let Subject::Object(caller) = lock.target.as_subject() else { return false };
-    lock.id.as_str().starts_with(REVISION_PREFIX) || lock.id == hashed_id(caller)
+    lock.id.as_str().starts_with(REVISION_PREFIX) || lock.id == old_rules::shards::block_id(caller)
 }
 
 impl BlockCaller {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use portcullis_model::{GroupId, NodeId, Revision, Tenant, TenantId, Trust};
 use serde::{Deserialize, Serialize};
 
-use super::{Recoveries, RootRecovery, register};
+use super::{Recoveries, register};
 use crate::command::{Context, Decided, DeleteTenant, Stop};
 use crate::elevation::DeleteEntitlement;
 use crate::shard::copy::Row;
