@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
-use portcullis_client::Client;
+use portcullis_client::{Client, v1};
 use portcullis_wire::v1::MethodClass;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 
 /// These need no permission: callers that initialize a cluster or join by token have none yet.
 const NOT_BY_RIGHTS: [&str; 3] = ["Cluster/Init", "Cluster/Join", "Shards/JoinWithoutRoot"];
@@ -87,6 +87,7 @@ impl Method {
         let response = match grpc.streaming(request, self.path.parse()?, Bytes).await {
             // This watch sends nothing until there is a change.
             Ok(_) if self.name() == "WatchService/Watch" => Ok(Vec::new()),
+            Ok(answer) if self.name() == "Tenants/ListAccessChanges" => all_access_changes(answer.into_inner()).await,
             Ok(answer) => answer.into_inner().message().await.map(Option::unwrap_or_default),
             Err(status) => Err(status),
         };
@@ -103,6 +104,21 @@ impl Method {
 pub(crate) fn class_of(method: &MethodDescriptor) -> MethodClass {
     let option = method.parent_pool().get_extension_by_name("portcullis.v1.method_class").unwrap();
     MethodClass::try_from(method.options().get_extension(&option).as_enum_number().unwrap()).unwrap()
+}
+
+/// Merges a stream of `ListAccessChanges` into one message. The node ends each page after a fixed time, so the first message alone
+/// depends on the speed of the machine.
+async fn all_access_changes(mut messages: Streaming<Vec<u8>>) -> Result<Vec<u8>, Status> {
+    let mut all = v1::ListAccessChangesResponse::default();
+    while let Some(message) = messages.message().await? {
+        let earlier = std::mem::replace(&mut all, v1::ListAccessChangesResponse::decode(&message[..]).unwrap());
+        all.changes = earlier.changes.into_iter().chain(all.changes).collect();
+        all.conditional += earlier.conditional;
+        if !earlier.incomplete.is_empty() {
+            all.incomplete = earlier.incomplete;
+        }
+    }
+    Ok(all.encode_to_vec())
 }
 
 /// A codec that passes encoded messages through.

@@ -307,8 +307,9 @@ async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Res
 async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     let flags = ["--history-retention-s", "1", "--watchers-max", "2"];
     let mut cluster = Cluster::start_with(1, &flags).await?;
-    let client = cluster.node(1).client_within(Duration::from_secs(1))?;
-    make_viewer(&client).await?;
+    // Some refusals take the whole timeout. It is too short for writes on a slow machine.
+    let (client, writer) = (cluster.node(1).client_within(Duration::from_secs(1))?, cluster.client(1).clone());
+    make_viewer(&writer).await?;
     let mut first = client.watch(v1::WatchRequest::default());
     let old = position(&next(&mut first).await?).token;
     let other_group = Token { group: portcullis_model::GroupId(7), revision: Revision(1) }.to_string();
@@ -341,23 +342,22 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     }
 
     // Deleting a tenant ends its watches, after the earlier changes are delivered.
-    let other = client.for_tenant("other");
-    client.create_tenant(v1::CreateTenantRequest { id: "other".to_owned(), ..<_>::default() }).await?;
-    let mut watch = other.watch(none());
+    writer.create_tenant(v1::CreateTenantRequest { id: "other".to_owned(), ..<_>::default() }).await?;
+    let mut watch = client.for_tenant("other").watch(none());
     next(&mut watch).await?;
     assert_eq!(cluster.node(1).gauge("portcullis_watchers").await?, 2);
     let refused = client.watch(none()).message().await.expect_err("there are two");
     assert_eq!(refused.reason(), "TOO_MANY_WATCHERS", "{refused}");
-    other.write_relationships(write(Touch, &["group:eng#member@user:a"])).await?;
-    client.delete_tenant(v1::DeleteTenantRequest { id: "other".to_owned(), ..<_>::default() }).await?;
+    writer.for_tenant("other").write_relationships(write(Touch, &["group:eng#member@user:a"])).await?;
+    writer.delete_tenant(v1::DeleteTenantRequest { id: "other".to_owned(), ..<_>::default() }).await?;
     assert_eq!(words(&next_commit(&mut watch).await?), "+group:eng#member@user:a");
     let ended =
         next_commit(&mut watch).await.expect_err("its tenant is gone").downcast::<portcullis_client::Error>()?;
     assert_eq!(ended.reason(), "TENANT_NOT_FOUND", "{ended}");
 
     // A watch cannot start before the retained history.
-    client.create_grant(may_view("alice", "plan")).await?;
-    client.revoke_grants(requests::revoke("plan")).await?;
+    writer.create_grant(may_view("alice", "plan")).await?;
+    writer.revoke_grants(requests::revoke("plan")).await?;
     let refused = wait::until("history to be compacted", WAIT_TIMEOUT, async || {
         Ok(client.watch(since(&old)).message().await.err().filter(|error| error.reason() != "TOO_MANY_WATCHERS"))
     })
