@@ -20,7 +20,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The rolling upgrade builds the last release from history.
+          # The tests of the last release take it from history.
           fetch-depth: 0
       - uses: ./.github/actions/prepare
       - if: matrix.command == 'interop'

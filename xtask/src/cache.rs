@@ -5,6 +5,7 @@
 //!   rocksdb/<key>/lib/librocksdb.a    compiled once, see `rocksdb`
 //!   rocksdb/<key>/key.txt             what it was compiled from, in words
 //!   releases/<commit>/portcullis      see `previous_release`
+//!   releases/<commit>/suite/          see `interop::previous_release`
 //!   mirror/                           see `mirror`
 //!   rocksdb-prebuilt/                 the shared library from conda-forge
 //!   passes/<hash>/<step>              see `passes`

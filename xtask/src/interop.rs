@@ -11,6 +11,7 @@ mod http;
 mod kubernetes;
 mod oidc;
 pub(crate) mod openfga;
+mod previous_release;
 mod prometheus;
 mod proxies;
 mod scim;
@@ -50,6 +51,11 @@ const SUITES: &[Suite] = &[
     Suite { name: "spring", needs: "a PostgreSQL server, Java 25, Maven", run: |cargo| sdk::SPRING.test(cargo) },
     Suite { name: "java-clients", needs: "Java 25, Maven", run: |cargo| sdk::JAVA_CLIENTS.test(cargo) },
     Suite { name: "lists", needs: "a PostgreSQL server, Go 1.27, Node.js 26", run: sdk::lists },
+    Suite {
+        name: "previous-release",
+        needs: "a PostgreSQL server, Go 1.27, Node.js 26, Java 25, Maven",
+        run: previous_release::run,
+    },
     Suite { name: "services", needs: "Go 1.27, Node.js 26", run: services::run },
     Suite { name: "proxies", needs: "micromamba, apt-get, OpenSSL 3", run: proxies::run },
     Suite { name: "agents", needs: "", run: sdk::agents },

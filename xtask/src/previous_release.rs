@@ -1,4 +1,5 @@
-//! The binary of the last release, which the rolling upgrade starts from. It is built from git history once and then cached.
+//! The files and the binary of the last release, from git history. The rolling upgrade starts from the binary, which is built once
+//! and then cached.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +10,10 @@ use crate::cargo::Cargo;
 use crate::{cache, files, subprocess, toolchain};
 
 /// The commit of the last release.
-const COMMIT: &str = "80c24293";
+pub(crate) const COMMIT: &str = "98de3763";
+/// Its version, as the changelog names it.
+#[cfg(test)]
+pub(crate) const VERSION: &str = "0.6.0";
 const WRAPPER: &str = ".cargo/rustc";
 
 /// The release runs only for a minute under a light load, so optimising it would cost far more than it saves.
@@ -38,7 +42,7 @@ pub(crate) fn binary(checkout: &Path) -> Result<PathBuf> {
 }
 
 /// Writes the files of a commit to a folder.
-fn export(checkout: &Path, commit: &str, folder: &Path) -> Result<()> {
+pub(crate) fn export(checkout: &Path, commit: &str, folder: &Path) -> Result<()> {
     let git = || {
         let mut git = Command::new("git");
         git.current_dir(checkout);

@@ -11,11 +11,11 @@ use portcullis_wire::authzed::v1 as authzed;
 use serde_json::Value;
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
-use crate::doc_walkthroughs::{Shell, lines};
+use crate::doc_walkthroughs::{Page, Shell, lines};
 use crate::endpoint::Endpoint;
 use crate::shell::{CommandOutput, run_by, run_in};
 
-pub(crate) const GUIDE: &str = include_str!("../../../docs/operate/recovery.md");
+pub(crate) const GUIDE: &str = "docs/operate/recovery.md";
 /// The heading at which the guide's second walkthrough starts, in a new folder. `point_in_time` runs that one.
 pub(crate) const EARLIER_POINT: &str = "\n## Rehearsing a restore to an earlier point\n";
 
@@ -27,7 +27,8 @@ async fn the_documented_procedures_work() -> anyhow::Result<()> {
     let network = format!("127.{high}.{low}.");
     let mut shell = Shell::start(&format!("{network}1:8620"))?;
     shell.expect("trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT", "").await?;
-    let (procedures, _) = GUIDE.split_once(EARLIER_POINT).context("the guide lacks the heading")?;
+    let guide = Page::read(GUIDE)?.text;
+    let (procedures, _) = guide.split_once(EARLIER_POINT).context("the guide lacks the heading")?;
     let lines = lines(procedures);
     ensure!(lines.len() >= 30, "the document has fewer commands than expected");
     for line in lines {

@@ -198,14 +198,14 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn read(path: &str) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(root().join(path)).with_context(|| format!("cannot read {path}"))?;
+        let text = std::fs::read_to_string(pages_root().join(path)).with_context(|| format!("cannot read {path}"))?;
         Ok(Self { path: path.to_owned(), text })
     }
 
     /// Returns the pages below a folder, sorted by path.
     pub(crate) fn below(folder: &str) -> anyhow::Result<Vec<Self>> {
         let mut pages = Vec::new();
-        for entry in std::fs::read_dir(root().join(folder))? {
+        for entry in std::fs::read_dir(pages_root().join(folder))? {
             let entry = entry?;
             let path = format!("{folder}/{}", entry.file_name().display());
             if entry.file_type()?.is_dir() {
@@ -225,6 +225,11 @@ impl Page {
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// Returns the checkout whose pages are run. `cargo xtask interop previous-release` names an export of that release.
+fn pages_root() -> PathBuf {
+    std::env::var_os("GUIDES_ROOT").map_or_else(root, PathBuf::from)
 }
 
 /// Returns the pages with a `console` block that no other test runs.

@@ -11,7 +11,7 @@ use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, ports, schedule, wait};
 
 use crate::disaster_recovery::{EARLIER_POINT, GUIDE};
-use crate::doc_walkthroughs::{Shell, lines};
+use crate::doc_walkthroughs::{Page, Shell, lines};
 use crate::shell::{CommandOutput, run_in};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,7 +22,8 @@ async fn the_documented_procedure_works() -> anyhow::Result<()> {
     let network = format!("127.{high}.{low}.");
     let mut shell = Shell::start(&format!("{network}1:8620"))?;
     shell.expect("trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT", "").await?;
-    let (_, procedure) = GUIDE.split_once(EARLIER_POINT).context("the guide lacks the heading")?;
+    let guide = Page::read(GUIDE)?.text;
+    let (_, procedure) = guide.split_once(EARLIER_POINT).context("the guide lacks the heading")?;
     let lines = lines(procedure);
     ensure!(lines.len() >= 19, "the document has fewer commands than expected");
     for line in lines {

@@ -13,7 +13,8 @@ use portcullis_tests::dev::Dev;
 use portcullis_tests::{binary, schedule};
 use tokio::process::Command;
 
-const README: &str = include_str!("../../../README.md");
+use crate::doc_walkthroughs::Page;
+
 const QUICKSTART: &str = include_str!("../../../docs/start/quickstart.md");
 /// The client addresses of `portcullis dev` without `--base-port`.
 const DOCUMENTED_ADDRESSES: [&str; 3] = ["127.0.0.1:8620", "127.0.0.1:8630", "127.0.0.1:8640"];
@@ -30,15 +31,15 @@ expect() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_http_guides_work() -> anyhow::Result<()> {
     let dev = Dev::start(&["--nodes", "1"]).await?;
-    run_shell_blocks(&dev, include_str!("../../../docs/integrate/http-api.md"), 0).await
+    run_shell_blocks(&dev, &Page::read("docs/integrate/http-api.md")?.text, 0).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_and_programs_of_the_quickstart_work() -> anyhow::Result<()> {
     let dev = Dev::start(&[]).await?;
     // A reader goes on to the quickstart with the README's cluster.
-    run_shell_blocks(&dev, README, 2).await?;
-    run_shell_blocks(&dev, QUICKSTART, 8).await?;
+    run_shell_blocks(&dev, &Page::read("README.md")?.text, 2).await?;
+    run_shell_blocks(&dev, &Page::read("docs/start/quickstart.md")?.text, 8).await?;
 
     let compiled = include_str!("readme/example.rs").replace("pub(crate) ", "");
     assert_eq!(blocks(QUICKSTART, "rust"), [compiled.trim_end()], "the example differs from the code that is tested");
