@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use prost::Message;
-use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet, ServiceDescriptorProto};
+use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 use tonic_build::manual::{Method, Service};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -33,9 +33,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     methods += &native::requests(&compiler.descriptor_pool())?;
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
-    for name in growing_types(&descriptors) {
-        config.type_attribute(format!(".portcullis.v1.{name}"), "#[non_exhaustive]");
-    }
     // These variants are much larger than the others.
     config.boxed(".portcullis.v1.Change.change.grant");
     config.boxed(".portcullis.v1.Change.change.request");
@@ -47,18 +44,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     methods += &openfga(&out)?;
     methods += &authzed(&out)?;
     Ok(fs::write(out.join("methods.rs"), methods)?)
-}
-
-/// Returns the messages and enums that may gain a field or a variant. Programs may have literals and full matches of the others.
-fn growing_types(descriptors: &FileDescriptorSet) -> Vec<&str> {
-    let released: Vec<&str> = include_str!("exhaustive.txt").lines().collect();
-    let mut names = Vec::new();
-    for file in descriptors.file.iter().filter(|file| file.package() == "portcullis.v1") {
-        names.extend(file.message_type.iter().map(DescriptorProto::name));
-        names.extend(file.enum_type.iter().map(EnumDescriptorProto::name));
-    }
-    names.retain(|name| !released.contains(name));
-    names
 }
 
 /// Returns the source of a type for each service of a package, with an `rpc::Method` for each of its RPCs.

@@ -59,18 +59,6 @@ pub use credential::{Certificate, Credential};
 pub use error::{Error, Kind, OptionsError};
 pub use non_empty::{EmptyValue, Filter, non_empty};
 pub use portcullis_model::{Guard, ObjectKey, escape_id};
-/// ```
-/// use portcullis_client::{message, v1};
-///
-/// let subject = "user:alice".to_owned();
-/// let request = message!(v1::ListDecisionsRequest { subject, tenant: "acme".to_owned() });
-/// assert_eq!((request.subject.as_str(), request.grant.as_str()), ("user:alice", ""));
-/// ```
-///
-/// ```compile_fail,E0639
-/// let request = portcullis_client::v1::ListDecisionsRequest { tenant: "acme".to_owned(), ..Default::default() };
-/// ```
-pub use portcullis_wire::message;
 pub use portcullis_wire::{only_if, v1};
 pub use tls::{TlsError, Trust};
 pub use watch::Watch;

@@ -64,24 +64,6 @@ pub mod v1 {
     tonic::include_proto!("portcullis.v1");
 }
 
-/// Builds a message from some of its fields, and gives the others their defaults.
-///
-/// The messages that were added after 0.5.0 may gain fields, so Rust allows no literal of them.
-#[macro_export]
-macro_rules! message {
-    ($($path:ident)::+ { $($field:ident $(: $value:expr)?),+ $(,)? }) => {{
-        let mut message = <$($path)::+>::default();
-        $(message.$field = $crate::message!(@value $field $(, $value)?);)+
-        message
-    }};
-    (@value $field:ident) => {
-        $field
-    };
-    (@value $field:ident, $value:expr) => {
-        $value
-    };
-}
-
 /// The internal protocol between nodes.
 #[expect(clippy::pedantic, clippy::allow_attributes, clippy::allow_attributes_without_reason, reason = "generated")]
 pub mod peer {

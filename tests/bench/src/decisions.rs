@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use futures::TryStreamExt;
-use portcullis_client::{Client, message, v1};
+use portcullis_client::{Client, v1};
 
 use crate::cluster::Cluster;
 use crate::compare::{Rounds, alternate};
@@ -37,7 +37,8 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
     let mut times = Vec::new();
     for _ in 0..5 {
         let begun = Instant::now();
-        let found = count(&client, message!(v1::ListDecisionsRequest { request: "asked".to_owned() })).await?;
+        let found =
+            count(&client, v1::ListDecisionsRequest { request: "asked".to_owned(), ..Default::default() }).await?;
         ensure!(found == 3 * USES, "the query found {found} uses");
         times.push(begun.elapsed());
     }
@@ -46,7 +47,7 @@ pub(crate) async fn run(args: &Args, report: &mut Report) -> Result<()> {
         (percentile(&mut times, 50).as_secs_f64(), "s"),
     ));
 
-    let absent = message!(v1::ListDecisionsRequest { subject: "user:absent".to_owned() });
+    let absent = v1::ListDecisionsRequest { subject: "user:absent".to_owned(), ..Default::default() };
     let begun = Instant::now();
     count(&client, absent.clone()).await?;
     report.add(Row::amount("Scan of those logs", (begun.elapsed().as_secs_f64(), "s")));

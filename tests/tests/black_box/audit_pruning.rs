@@ -1,6 +1,6 @@
 //! `audit prune` deletes only what an export covers, and the features that read the log keep working.
 
-use portcullis_client::{message, v1};
+use portcullis_client::v1;
 use portcullis_tests::Cluster;
 
 use crate::console::assert_shows;
@@ -36,7 +36,8 @@ async fn a_pruned_log_is_verified_witnessed_backed_up_and_joined() -> anyhow::Re
     let without_names: String = old.split_inclusive('\n').filter(|line| !line.starts_with(r#"{"stands""#)).collect();
     std::fs::write(folder.path().join("bare"), without_names)?;
     assert_fails(&cluster, &prune("bare"), "which pruning would lose").await;
-    let forged = message!(v1::PruneAuditLogRequest { before, export_size: before, export_root: vec![0; 32] });
+    let forged =
+        v1::PruneAuditLogRequest { before, export_size: before, export_root: vec![0; 32], ..Default::default() };
     assert_eq!(cluster.client(1).prune_audit_log(forged).await.unwrap_err().reason(), "NOT_PRUNABLE");
     run(&cluster, "audit|prove|0").await.done();
     for _ in 0..2 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
-use portcullis_client::{Client, message, v1};
+use portcullis_client::{Client, v1};
 use portcullis_model::Timestamp;
 use portcullis_tests::Cluster;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ async fn list(client: &Client, request: v1::ListDecisionsRequest) -> anyhow::Res
 }
 
 fn about(subject: &str) -> v1::ListDecisionsRequest {
-    message!(v1::ListDecisionsRequest { subject: subject.to_owned() })
+    v1::ListDecisionsRequest { subject: subject.to_owned(), ..Default::default() }
 }
 
 fn causes(answer: &v1::ListDecisionsResponse) -> BTreeSet<(u64, &str)> {

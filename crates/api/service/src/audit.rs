@@ -124,8 +124,7 @@ impl Service {
     ) -> Result<v1::EraseSubjectResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let v1::EraseSubjectRequest { subject, options, cursor, forget_not_before } = message;
-        let message =
-            wire::message!(v1::EraseSubjectsRequest { subjects: vec![subject], options, cursor, forget_not_before });
+        let message = v1::EraseSubjectsRequest { subjects: vec![subject], options, cursor, forget_not_before };
         erasure::erase(&call, "subject", &message).await
     }
 

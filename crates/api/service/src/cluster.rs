@@ -64,10 +64,12 @@ impl Service {
     ) -> Result<v1::GetLoadProgressResponse, Error> {
         let call = Call::new(self, request).await?;
         let loading = call.node.monitor().loading_members().await.into_iter();
-        let nodes = loading.map(|(id, left)| {
-            wire::message!(v1::LoadingNode { id: id.0, tenants: left.tenants, relationships: left.relationships })
+        let nodes = loading.map(|(id, left)| v1::LoadingNode {
+            id: id.0,
+            tenants: left.tenants,
+            relationships: left.relationships,
         });
-        Ok(wire::message!(v1::GetLoadProgressResponse { nodes: nodes.collect() }))
+        Ok(v1::GetLoadProgressResponse { nodes: nodes.collect() })
     }
 
     pub async fn join(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use portcullis_audit::{Head, PublicKey, tree};
 use portcullis_cli::{Global, Output, output};
-use portcullis_client::{Client, message, v1};
+use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_service::audit_export::hashes;
 
@@ -170,8 +170,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             let subjects = subjects.iter().map(ToString::to_string).collect();
             let options = Some(options);
             let cursor = Vec::new();
-            erase(client, output, message!(v1::EraseSubjectsRequest { subjects, options, cursor, forget_not_before }))
-                .await
+            erase(client, output, v1::EraseSubjectsRequest { subjects, options, cursor, forget_not_before }).await
         }
         Command::Verify(_) | Command::Decisions(_) | Command::Witness(_) | Command::Replay { .. } => {
             unreachable!("INVARIANT: these commands need no client, or create their own")

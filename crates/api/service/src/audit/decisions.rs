@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use portcullis_decisions::query::{self, Cause, Merge, Period, Reply};
 use portcullis_model::{NodeId, Timestamp};
-use portcullis_wire::{message, v1};
+use portcullis_wire::v1;
 
 use crate::call::{CallContext, Caller};
 use crate::{Error, Request, Service, Stream, reason};
@@ -105,7 +105,7 @@ impl Query {
         let decisions = self.take_decisions();
         let shows_counts = self.scope.viewer == Viewer::ClusterAuditor;
         let gaps = self.merge.take_gaps().into_iter().map(|gap| messages::gap(gap, shows_counts)).collect();
-        Ok(Some(message!(v1::ListDecisionsResponse { decisions, gaps, rules: self.rules.take().unwrap_or_default() })))
+        Ok(Some(v1::ListDecisionsResponse { decisions, gaps, rules: self.rules.take().unwrap_or_default() }))
     }
 
     fn take_decisions(&mut self) -> Vec<v1::LoggedDecision> {

@@ -3,7 +3,7 @@
 use portcullis_machine::command::PruneAudit;
 use portcullis_model::{Revision, TenantId};
 use portcullis_node::{AuditLog, Since};
-use portcullis_wire::{message, v1};
+use portcullis_wire::v1;
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, reason};
@@ -27,10 +27,10 @@ impl Service {
         if before > first_index {
             check_covered(&call.message, &log, pruned)?;
         } else if log.floor().sweep.is_none() {
-            return Ok(message!(v1::PruneAuditLogResponse { first_index, position: None }));
+            return Ok(v1::PruneAuditLogResponse { first_index, position: None });
         }
         let written = call.execute(request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
-        Ok(message!(v1::PruneAuditLogResponse { first_index, position: Some(position(&call.node, &written)) }))
+        Ok(v1::PruneAuditLogResponse { first_index, position: Some(position(&call.node, &written)) })
     }
 }
 

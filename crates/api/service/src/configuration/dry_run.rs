@@ -69,13 +69,12 @@ impl Service {
 fn messages(
     ComparedPage { comparison, coverage, has_older_models, .. }: ComparedPage,
 ) -> Vec<v1::ListAccessChangesResponse> {
-    let with = |changes: &[Change]| {
-        wire::message!(v1::ListAccessChangesResponse {
-            changes: changes.iter().map(to_message).collect(),
-            compared_resources: coverage.0 as u64,
-            resources: coverage.1 as u64,
-            has_older_models,
-        })
+    let with = |changes: &[Change]| v1::ListAccessChangesResponse {
+        changes: changes.iter().map(to_message).collect(),
+        compared_resources: coverage.0 as u64,
+        resources: coverage.1 as u64,
+        has_older_models,
+        ..Default::default()
     };
     let mut messages: Vec<_> = comparison.changes.chunks(CHANGES_PER_MESSAGE).map(with).collect();
     let mut last = messages.pop().unwrap_or_else(|| with(&[]));
@@ -92,11 +91,11 @@ fn to_message(Change { subject, permission, resource, before, after }: &Change) 
         Access::Conditional => v1::Decision::Conditional.into(),
         Access::Allow => v1::Decision::Allow.into(),
     });
-    wire::message!(v1::AccessChange {
+    v1::AccessChange {
         subject: subject.clone(),
         permission: permission.clone(),
         resource: resource.clone(),
         before,
         after,
-    })
+    }
 }

@@ -1,5 +1,4 @@
-//! The cluster and the incarnation that a call between nodes is from. The number of an incarnation follows the cluster id unless it is 0,
-//! because a released message gains no field.
+//! The cluster and the incarnation that a call between nodes is from. The number of an incarnation follows the cluster id unless it is 0.
 
 use std::collections::HashMap;
 

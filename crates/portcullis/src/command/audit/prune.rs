@@ -10,7 +10,7 @@ use futures::TryStreamExt;
 use portcullis_audit::PublicKey;
 use portcullis_audit::export::{self, Verified};
 use portcullis_cli::{Global, output};
-use portcullis_client::{Client, message, v1};
+use portcullis_client::{Client, v1};
 use v1::read_leaves_request::From;
 
 use crate::command::shard::Selection;
@@ -41,13 +41,13 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Prune) -> anyho
     if contents.omitted_names + contents.omitted_reasons > 0 {
         require_openings(&client, &export, verified).await?;
     }
-    let request = message!(v1::PruneAuditLogRequest {
+    let request = v1::PruneAuditLogRequest {
         before,
         export_from: verified.from,
         export_size: verified.head.size,
         export_root: verified.head.root.to_vec(),
         options: Some(v1::WriteOptions { reason: reason.unwrap_or_default(), ..Default::default() }),
-    });
+    };
     let mut step = client.prune_audit_log(request.clone()).await?;
     while step.position.is_some() {
         step = client.prune_audit_log(request.clone()).await.context("pruning has stopped: repeat the command")?;

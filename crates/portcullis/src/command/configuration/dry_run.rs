@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures::TryStreamExt;
 use portcullis_cli::{Global, values};
-use portcullis_client::{Client, Error, message, v1};
+use portcullis_client::{Client, Error, v1};
 use portcullis_machine::Command;
 use portcullis_machine::import::Record;
 use portcullis_model::{Object, TenantId};
@@ -50,11 +50,8 @@ pub(super) async fn compare(
 /// Also returns whether the tenant has older models.
 async fn on_node(client: &Client, plan: &Plan, time_limit: Option<Duration>) -> Result<(Comparison, bool), Error> {
     let time_limit = time_limit.and_then(|limit| limit.try_into().ok());
-    let request = message!(v1::ListAccessChangesRequest {
-        tenant: String::new(),
-        change: Some(plan.request.clone()),
-        time_limit
-    });
+    let request =
+        v1::ListAccessChangesRequest { tenant: String::new(), change: Some(plan.request.clone()), time_limit };
     let mut pages = client.list_access_changes(request).await?;
     let mut comparison = Comparison::default();
     let mut last = v1::ListAccessChangesResponse::default();

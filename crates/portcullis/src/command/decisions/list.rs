@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use futures::TryStreamExt;
 use portcullis_cli::{Output, output, values};
-use portcullis_client::{Client, message, v1};
+use portcullis_client::{Client, v1};
 use portcullis_model::{AccessReviewId, GrantId, Object, RequestId, Subject, Timestamp};
 use portcullis_service::spreadsheet::{DECISION_HEADER, ONE_OF_SEVERAL, decision_cells, gap_text, recording_text};
 use portcullis_wire::wire_timestamp;
@@ -49,7 +49,7 @@ pub(crate) struct Flags {
 
 pub(in crate::command) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
     let is_of_grant = flags.request.is_some() || flags.grant.is_some();
-    let request = message!(v1::ListDecisionsRequest {
+    let request = v1::ListDecisionsRequest {
         tenant: String::new(),
         since: flags.since.map(wire_timestamp),
         until: flags.until.map(wire_timestamp),
@@ -59,7 +59,7 @@ pub(in crate::command) async fn run(client: &Client, output: Output, flags: Flag
         request: text(flags.request),
         access_review: text(flags.access_review),
         include_explanations: flags.include_explanations,
-    });
+    };
     if let Some(since) = flags.since.filter(|_| flags.until.is_none()) {
         crate::command::audit::warn_of_empty_period(since, None);
     }

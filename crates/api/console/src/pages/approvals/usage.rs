@@ -59,14 +59,14 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     } else {
         (format!("request {request}"), format!("--request {request}"), card::url(cx, &request))
     };
-    let message = wire::message!(v1::ListDecisionsRequest { request, grant, access_review: review });
+    let message = v1::ListDecisionsRequest { request, grant, access_review: review, ..Default::default() };
     let body = ui::card("", &read(cx, message, TIMEOUT).await?.render(cx, &flags));
     Ok(Page::new(format!("Recorded use of {title}"), body).back("Back", back).into())
 }
 
 /// A failure is part of the card, because it must not keep the reviewer from deciding.
 pub(super) async fn of_request(cx: &Context, id: &str) -> Html {
-    let message = wire::message!(v1::ListDecisionsRequest { request: id.to_owned() });
+    let message = v1::ListDecisionsRequest { request: id.to_owned(), ..Default::default() };
     let body = match read(cx, message, CARD_TIMEOUT).await {
         Ok(usage) => html! {
             (usage.render(cx, &format!("--request {id}")))

@@ -22,7 +22,7 @@ pub(super) fn decision(Found { time, node, number, recorded }: Found) -> v1::Log
         Some(Purpose::Explain) => "explain",
         None => "",
     };
-    wire::message!(v1::LoggedDecision {
+    v1::LoggedDecision {
         time: Some(wire_timestamp(time)),
         node: node.0,
         number,
@@ -38,7 +38,7 @@ pub(super) fn decision(Found { time, node, number, recorded }: Found) -> v1::Log
         locked: recorded.locked,
         caller: recorded.caller,
         on_behalf_of: recorded.on_behalf_of.unwrap_or_default(),
-    })
+    }
 }
 
 /// The count of dropped decisions covers all tenants, so only some callers may see it.
@@ -64,20 +64,13 @@ pub(super) fn gap(Gap { node, period, cause }: Gap, shows_count: bool) -> v1::De
     };
     let (since, until) = ends(period);
     let dropped = if shows_count && let Cause::Dropped(count) = cause { count } else { 0 };
-    wire::message!(v1::DecisionGap {
-        node: node.0,
-        since,
-        until,
-        cause: name.to_owned(),
-        description: description.to_owned(),
-        dropped
-    })
+    v1::DecisionGap { node: node.0, since, until, cause: name.to_owned(), description: description.to_owned(), dropped }
 }
 
 pub(super) fn rules(node: NodeId, outline: &Outline, filter: &Filter) -> Vec<v1::RecordingRules> {
     let of_period = |(period, rules): &(Period, String)| {
         let (since, until) = ends(period.within(filter.relevant()?)?);
-        Some(wire::message!(v1::RecordingRules { node: node.0, since, until, rules: rules.clone() }))
+        Some(v1::RecordingRules { node: node.0, since, until, rules: rules.clone() })
     };
     outline.policies.iter().filter_map(of_period).collect()
 }
