@@ -11,7 +11,6 @@ mod preview;
 mod report;
 mod rollout;
 pub(super) mod sandbox;
-mod stepwise;
 mod unmanaged;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,8 +47,6 @@ pub(super) struct Configuration {
 struct Stored {
     tenant: TenantId,
     configuration: Configuration,
-    /// The revision at which each role was last changed.
-    role_revisions: BTreeMap<RoleId, u64>,
 }
 
 impl Configuration {
@@ -95,11 +92,9 @@ impl Stored {
             "`system` holds the cluster's rights, and is not configured by files: give another --tenant"
         );
         let mut configuration = Configuration::default();
-        let mut role_revisions = BTreeMap::new();
         // This is first because it needs the right `read`, without which the entitlements would be listed only in part.
         for role in all_pages!(client.list_roles(v1::ListRolesRequest::default()).roles)? {
             let id: RoleId = role.id.parse()?;
-            role_revisions.insert(id.clone(), role.modified_revision);
             let permissions = wire::fields("permissions", &role.permissions)?;
             let inherits = wire::fields("inherits", &role.inherits)?;
             configuration.roles.insert(id, Role { permissions, inherits, elevated_only: role.elevated_only });
@@ -117,7 +112,7 @@ impl Stored {
             let route = wire::route(route)?;
             configuration.routes.insert(route.id().clone(), route);
         }
-        Ok(Self { tenant, configuration, role_revisions })
+        Ok(Self { tenant, configuration })
     }
 }
 

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use portcullis_cli::{Global, output, values};
+use portcullis_cli::{Global, output};
 use portcullis_client::{Client, Kind, v1};
 use portcullis_model::limit;
 use portcullis_wire as wire;
@@ -15,10 +15,8 @@ use sha2::{Digest, Sha256};
 
 use super::load::Loader;
 use super::report::{Difference, Report, differences};
-use super::sandbox::Sandbox;
-use super::{Comparison, Configuration, Stored, change, dry_run, rollout, stepwise};
+use super::{Comparison, Configuration, Stored, change, dry_run, rollout};
 use crate::args::Annotations;
-use crate::command::request::may_be_unknown_method;
 use crate::command::route;
 use crate::command::warnings::{self, Change, Remote, SEARCH_FAILED, Strictness};
 
@@ -70,8 +68,8 @@ pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     plan.print_notes(&wanted)?;
     strictness.check()?;
     let mut access = None;
-    if !plan.changes.is_empty() {
-        wanted.check_expected(plan.digest()?.as_deref())?;
+    if let Some(digest) = plan.digest()? {
+        wanted.check_expected(&digest)?;
         let (replanned, compared) = Box::pin(plan.run(client, global, &wanted, None)).await?;
         (plan, access) = (replanned.unwrap_or(plan), compared);
     }
@@ -97,7 +95,7 @@ pub(super) struct Plan {
     pub(super) stored: Stored,
     pub(super) new: Configuration,
     pub(super) changes: Vec<Difference>,
-    /// It has the digest of the stored configuration if the cluster can make the change in one write.
+    /// It has the digest of the stored configuration.
     pub(super) request: v1::ApplyConfigurationRequest,
 }
 
@@ -119,14 +117,15 @@ impl Mistakes {
 
 impl Wanted {
     /// Fails unless `--expect`, if given, is the digest of what would be written.
-    pub(super) fn check_expected(&self, digest: Option<&str>) -> anyhow::Result<()> {
-        match (&self.expect, digest) {
-            (Some(_), None) => bail!("{UNCHANGED}: `--expect` needs cluster version 11: upgrade every node"),
-            (Some(given), Some(digest)) if given != digest => bail!(
+    pub(super) fn check_expected(&self, digest: &str) -> anyhow::Result<()> {
+        if let Some(given) = &self.expect
+            && given != digest
+        {
+            bail!(
                 "{UNCHANGED}: the tenant, the files or `--prune` differ from the dry run that printed `{given}`: review a new dry run"
-            ),
-            _ => Ok(()),
+            );
         }
+        Ok(())
     }
 
     pub(super) fn is_reviewed(&self) -> bool {
@@ -136,22 +135,18 @@ impl Wanted {
 
 impl Plan {
     pub(super) async fn read(client: &Client, global: &Global, wanted: &Wanted) -> anyhow::Result<Self> {
-        let (stored, expected_digest) = read(client, global).await?;
+        let (stored, digest) = read(client, global).await?;
         let old = &stored.configuration;
         let new = change::target(old, wanted.declared.clone(), wanted.prune);
         let changes = differences(old, &new)?;
-        let request = v1::ApplyConfigurationRequest { expected_digest, ..change::request(old, &new) };
+        let request = v1::ApplyConfigurationRequest { expected_digest: Some(digest), ..change::request(old, &new) };
         let plan = Self { stored, new, changes, request };
         let (bytes, max) = (portcullis_service::size::of_item(&plan.request), limit::MESSAGE_BYTES_MAX);
         ensure!(
-            bytes < max || !plan.is_atomic(),
+            bytes < max,
             "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts"
         );
         Ok(plan)
-    }
-
-    pub(super) fn is_atomic(&self) -> bool {
-        self.request.expected_digest.is_some()
     }
 
     /// Returns the digest that a dry run prints. It stands for the stored configuration and for the changes.
@@ -176,7 +171,7 @@ impl Plan {
         Mistakes { stopping, tolerated }
     }
 
-    /// Warns about route rules and an old cluster, and names the items that only `--prune` would delete.
+    /// Warns about route rules, and names the items that only `--prune` would delete.
     pub(super) fn print_notes(&self, wanted: &Wanted) -> anyhow::Result<()> {
         let new = &self.new;
         route::warn_about_all(&new.routes.values().cloned().collect::<Vec<_>>(), new.compiled_schema().as_ref());
@@ -184,12 +179,6 @@ impl Plan {
         let kept: Vec<String> = pruned.iter().map(|one| format!("{} `{}`", one.kind, one.id)).collect();
         if !kept.is_empty() {
             eprintln!("note: not in the files, and kept without `--prune`: {}", kept.join(", "));
-        }
-        if !self.is_atomic() && !self.changes.is_empty() {
-            eprintln!(
-                "warning: before cluster version 11, `apply` makes separate writes, other callers see the states between them, \
-                 and a dry run has no digest"
-            );
         }
         Ok(())
     }
@@ -208,7 +197,7 @@ impl Plan {
         loop {
             let plan = replanned.as_ref().unwrap_or(self);
             let done = if wanted.dry_run {
-                Box::pin(dry_run::compare(client, global, plan, time_limit)).await.map(Some)
+                Box::pin(dry_run::compare(client, plan, time_limit)).await.map(Some)
             } else {
                 plan.write(client, wanted).await.map(|()| None)
             };
@@ -232,11 +221,6 @@ impl Plan {
         if self.changes.is_empty() {
             return Ok(());
         }
-        if !self.is_atomic() {
-            let records = dry_run::copy(client, &self.stored.tenant, &self.stored).await?.records;
-            let sandbox = Sandbox::named(&self.stored.tenant, records, values::now())?;
-            return Box::pin(stepwise::apply(client, sandbox, &self.stored, &self.new, options)).await;
-        }
         let request = v1::ApplyConfigurationRequest { options: Some(options), ..self.request.clone() };
         let applied = client.apply_configuration(request).await.map_err(|error| {
             let outcome = if is_refusal(&error) { UNCHANGED } else { "all of the change was written, or none of it" };
@@ -256,12 +240,10 @@ fn is_refusal(error: &portcullis_client::Error) -> bool {
     !matches!(error.kind(), Kind::Unavailable | Kind::Internal)
 }
 
-/// Reads the configuration, with its digest if the cluster can change it in one write.
-async fn read(client: &Client, global: &Global) -> anyhow::Result<(Stored, Option<String>)> {
-    let digest = async || match client.get_configuration_digest(v1::GetConfigurationDigestRequest::default()).await {
-        Ok(answer) => Ok(answer.can_apply.then_some(answer.digest)),
-        Err(error) if may_be_unknown_method(&error) => Ok(None),
-        Err(error) => Err(error),
+/// Reads the configuration and its digest.
+async fn read(client: &Client, global: &Global) -> anyhow::Result<(Stored, String)> {
+    let digest = async || {
+        client.get_configuration_digest(v1::GetConfigurationDigestRequest::default()).await.map(|answer| answer.digest)
     };
     let mut before = digest().await?;
     for _ in 0..READS_MAX {

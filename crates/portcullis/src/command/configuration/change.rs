@@ -10,7 +10,7 @@ use portcullis_schema::compile;
 use portcullis_wire as wire;
 
 use super::sandbox::Sandbox;
-use super::{Configuration, Entitlement, Separation, stepwise, unmanaged};
+use super::{Configuration, Entitlement, Separation, unmanaged};
 
 /// Returns what a tenant has once `declared` is applied to `stored`. A schema cannot be deleted.
 pub(super) fn target(stored: &Configuration, declared: Configuration, prune: bool) -> Configuration {
@@ -23,8 +23,6 @@ pub(super) fn target(stored: &Configuration, declared: Configuration, prune: boo
         unmanaged::retain(&mut target.separations, &declared.unmanaged);
         unmanaged::retain(&mut target.routes, &declared.unmanaged);
     }
-    // An interrupted run of separate writes leaves it behind.
-    target.separations.remove(&stepwise::replacement());
     let is_stored = |text: &String| stored.schema.as_ref().is_some_and(|old| compile(old).ok() == compile(text).ok());
     target.schema = declared.schema.filter(|text| !is_stored(text)).or_else(|| stored.schema.clone());
     target.roles.extend(declared.roles);

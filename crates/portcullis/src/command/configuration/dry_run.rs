@@ -4,35 +4,22 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::TryStreamExt;
-use portcullis_cli::{Global, values};
 use portcullis_client::{Client, Error, v1};
-use portcullis_machine::Command;
-use portcullis_machine::import::Record;
-use portcullis_model::{Object, TenantId};
+use portcullis_model::Object;
 
-use super::access::{self, Access, Change, Comparison, Universe};
+use super::access::{Access, Change, Comparison};
 use super::apply::{Plan, UNCHANGED};
-use super::sandbox::Sandbox;
-use super::{Stored, change, stepwise};
-use crate::command::request::may_be_unknown_method;
-use crate::command::tenant_copy::{TenantCopy, check_quotas};
 
 /// Compares access before and after a plan, or fails as the plan would. `time_limit` applies to a large tenant.
 pub(super) async fn compare(
     client: &Client,
-    global: &Global,
     plan: &Plan,
     time_limit: Option<Duration>,
 ) -> anyhow::Result<Comparison> {
-    let on_node = if plan.is_atomic() { Some(on_node(client, plan, time_limit).await) } else { None };
-    let (mut comparison, has_older_models) =
-        match on_node.filter(|found| !found.as_ref().is_err_and(may_be_unknown_method)) {
-            Some(Err(error)) if error.reason() == "QUOTA_EXCEEDED" => {
-                return Err(error).context("the change would be refused");
-            }
-            Some(found) => found.context(UNCHANGED)?,
-            None => Box::pin(on_copy(client, global, plan)).await?,
-        };
+    let (mut comparison, has_older_models) = match on_node(client, plan, time_limit).await {
+        Err(error) if error.reason() == "QUOTA_EXCEEDED" => return Err(error).context("the change would be refused"),
+        found => found.context(UNCHANGED)?,
+    };
     let (old, new) = (&plan.stored.configuration, &plan.new);
     for (is_left_out, what) in [
         (old.entitlements != new.entitlements, "what can be requested under the changed entitlements"),
@@ -82,42 +69,4 @@ fn from_message(change: v1::AccessChange) -> Change {
         v1::Decision::Unspecified => Access::Error,
     });
     Change { subject: change.subject, permission: change.permission, resource: change.resource, before, after }
-}
-
-/// Like [`on_node`], for nodes of earlier releases.
-async fn on_copy(client: &Client, global: &Global, plan: &Plan) -> anyhow::Result<(Comparison, bool)> {
-    let Plan { stored, new, request, .. } = plan;
-    let old = &stored.configuration;
-    // Several tenants may share a plan.
-    let tenant = super::tenant(client, global).await?;
-    let copy = copy(client, &tenant, stored).await?;
-    let has_older_models = copy.models().count() > 1;
-    let TenantCopy { records, is_whole } = copy;
-    let universe = Universe::new(&records, [old, new]);
-    let now = values::now();
-    let mut sandbox = Sandbox::named(&tenant, records, now)?;
-    let before = sandbox.snapshot()?;
-    if plan.is_atomic() {
-        change::rehearse(&mut sandbox, old, new)
-    } else {
-        stepwise::rehearse(&mut sandbox, old, new).map(drop)
-    }
-    .context(UNCHANGED)?;
-    let command = Command::ApplyConfiguration(Box::new(portcullis_service::configuration_command(request)?));
-    check_quotas(client, global, 0, || Ok(command)).await?;
-    if is_whole {
-        return Ok((universe.compare([&before, &*sandbox.snapshot()?], now), has_older_models));
-    }
-    let mut comparison = access::too_large();
-    comparison.not_compared.push("whether stored data makes the change be refused: upgrade every node");
-    Ok((comparison, has_older_models))
-}
-
-/// Copies the tenant, with the route rules that the change was planned against.
-pub(super) async fn copy(client: &Client, tenant: &TenantId, stored: &Stored) -> anyhow::Result<TenantCopy> {
-    let mut copy = TenantCopy::read(client, tenant).await?;
-    copy.records.retain(|record| !matches!(record, Record::Route(_)));
-    copy.records.extend(stored.configuration.routes.values().map(|route| Record::Route(Box::new(route.clone()))));
-    copy.records.sort_by_key(Record::kind);
-    Ok(copy)
 }

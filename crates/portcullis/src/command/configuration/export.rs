@@ -8,7 +8,7 @@ use portcullis_client::Client;
 use serde_json::json;
 
 use super::format::Document;
-use super::{Stored, stepwise, unmanaged};
+use super::{Stored, unmanaged};
 
 const YAML_FILE: &str = "portcullis.yaml";
 const SCHEMA_FILE: &str = "schema.zed";
@@ -27,7 +27,6 @@ pub(crate) struct Flags {
 
 pub(crate) async fn run(client: &Client, global: &Global, flags: Flags) -> anyhow::Result<()> {
     let mut configuration = Stored::read(client, global).await?.configuration;
-    configuration.separations.remove(&stepwise::replacement());
     configuration.roles.retain(|id, role| !unmanaged::is_fencing_token(id, role));
     let mut document = Document::from(&configuration);
     let Some(folder) = flags.folder.filter(|folder| folder != Path::new("-")) else {

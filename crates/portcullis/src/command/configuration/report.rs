@@ -19,7 +19,7 @@ pub(super) struct Report {
     pub(super) tenant: String,
     pub(super) dry_run: bool,
     pub(super) changes: Vec<Difference>,
-    /// What `--expect` takes. Absent without changes, and before cluster version 11.
+    /// What `--expect` takes. Absent without changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) digest: Option<String>,
     /// Only in a dry run.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
@@ -143,7 +143,7 @@ impl Rollout<'_> {
             return Ok(None);
         }
         let digest = digest_of(&groups.iter().map(|group| &group.plan.changes).collect::<BTreeSet<_>>())?;
-        self.wanted.check_expected(Some(&digest))?;
+        self.wanted.check_expected(&digest)?;
 
         let plans: BTreeMap<&str, &Plan> =
             groups.iter().flat_map(|group| group.tenants.iter().map(|tenant| (tenant.as_str(), &group.plan))).collect();
@@ -236,8 +236,7 @@ impl Rollout<'_> {
             return Ok(None);
         }
         match self.of(tenant).0.get_configuration_digest(v1::GetConfigurationDigestRequest::default()).await {
-            Ok(answer) if answer.can_apply => Ok(Some(answer.digest)),
-            Ok(_) => bail!("several tenants at once need cluster version 11: upgrade every node"),
+            Ok(answer) => Ok(Some(answer.digest)),
             Err(error) if self.is_absent(&error) => Ok(None),
             Err(error) => Err(error.into()),
         }

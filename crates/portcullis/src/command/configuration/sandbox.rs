@@ -18,8 +18,8 @@ pub(in crate::command) struct Sandbox {
     tenant: TenantId,
     last_index: u64,
     now: Timestamp,
-    /// The caller of later writes. By default it is not authenticated, so the rules against self-service do not apply.
-    pub(super) actor: Actor,
+    /// The caller of all writes. It is not authenticated, so the rules against self-service do not apply.
+    actor: Actor,
     /// Declared after the store, which must be closed first.
     _folder: TempDir,
 }
