@@ -83,7 +83,7 @@ pub(crate) fn is_mismatch(status: &Status) -> bool {
 impl Client {
     /// Queries all endpoints for their cluster identity, and fails with the reason `CLUSTER_MISMATCH` if two differ.
     ///
-    /// Endpoints that do not respond within 500 ms, or run release 0.1.0, are skipped. With one node, nothing is
+    /// Endpoints that do not respond within 500 ms are skipped. With one node, nothing is
     /// sent.
     ///
     /// # Errors

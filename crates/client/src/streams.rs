@@ -46,9 +46,7 @@ impl Client {
                     return Err(error);
                 }
                 resumptions += 1;
-                // A node of an earlier release calls the request invalid, because it cannot resume safely.
-                let resumed = client.clone().stream(method, request.clone()).await;
-                messages = resumed.map_err(|later| if later.kind() == Kind::Invalid { error } else { later })?;
+                messages = client.clone().stream(method, request.clone()).await?;
             }
         };
         Ok(stream::try_unfold((self, messages, request, true), next).boxed())

@@ -33,17 +33,11 @@ pub struct Watch {
 /// The stream from one node.
 struct Stream {
     node: Arc<Node>,
-    source: Source,
+    parts: Streaming<v1::WatchPart>,
     /// The first message, until it is returned to the caller.
     first: Option<v1::WatchResponse>,
     /// The changes received so far of a commit that is incomplete.
     changes: Vec<v1::Change>,
-}
-
-/// The messages of a node. Nodes of the first release can only send whole commits.
-enum Source {
-    Parts(Streaming<v1::WatchPart>),
-    Commits(Streaming<v1::WatchResponse>),
 }
 
 impl Client {
@@ -119,22 +113,15 @@ impl Watch {
 async fn open(client: &Client, request: &v1::WatchRequest) -> Result<Stream, Error> {
     let method = |channel: Channel, request: Request<v1::WatchRequest>| async move {
         let mut client = WatchClient::new(channel).max_decoding_message_size(limit::EVENT_BYTES_MAX);
-        let copy =
-            Request::from_parts(request.metadata().clone(), request.extensions().clone(), request.get_ref().clone());
-        let mut source = match client.watch_in_parts(request).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Source::Commits(client.watch(copy).await?.into_inner())
-            }
-            parts => Source::Parts(parts?.into_inner()),
-        };
-        let (first, _) = source.next().await?;
-        Ok::<_, Status>(Response::new((source, first)))
+        let mut parts = client.watch_in_parts(request).await?.into_inner();
+        let (first, _) = next_part(&mut parts).await?;
+        Ok::<_, Status>(Response::new((parts, first)))
     };
-    let (node, (source, first)) = client
+    let (node, (parts, first)) = client
         .about(&request.tenant)
         .call_with(request, &method, Policy { is_retryable: is_resumable, ..Policy::UNARY })
         .await?;
-    Ok(Stream { node, source, first: Some(first), changes: Vec::new() })
+    Ok(Stream { node, parts, first: Some(first), changes: Vec::new() })
 }
 
 fn ended() -> Status {
@@ -147,7 +134,7 @@ impl Stream {
             return Ok(first);
         }
         loop {
-            let Ok(part) = timeout(silence_max, self.source.next()).await else {
+            let Ok(part) = timeout(silence_max, next_part(&mut self.parts)).await else {
                 return Err(Status::unavailable(format!("`{}` sent nothing for {silence_max:?}", self.node.label)));
             };
             let (mut response, more) = part?;
@@ -159,15 +146,9 @@ impl Stream {
     }
 }
 
-impl Source {
-    /// Returns the next message, and whether its commit continues.
-    async fn next(&mut self) -> Result<(v1::WatchResponse, bool), Status> {
-        let next = match self {
-            Self::Parts(parts) => parts.message().await?.and_then(|part| Some((part.response?, part.more))),
-            Self::Commits(commits) => commits.message().await?.map(|commit| (commit, false)),
-        };
-        next.ok_or_else(ended)
-    }
+/// Returns the next message, and whether its commit continues.
+async fn next_part(parts: &mut Streaming<v1::WatchPart>) -> Result<(v1::WatchResponse, bool), Status> {
+    parts.message().await?.and_then(|part| Some((part.response?, part.more))).ok_or_else(ended)
 }
 
 /// Returns whether resuming a stream, possibly on another node, may succeed.

@@ -5,9 +5,6 @@ use prost::Message;
 use crate::v1::consistency::Mode;
 use crate::{authzed, v1};
 
-/// How the token of a historical lookup begins. Those of nodes up to release 0.2.0 do not, and would lose results at a later node.
-const HISTORICAL_TOKEN: &str = "02";
-
 /// A lookup request that can continue after the results that were received.
 pub trait ResumableLookup: Message + Default + Clone + 'static {
     /// A message of its response.
@@ -23,9 +20,8 @@ macro_rules! native {
             type Response = v1::$response;
 
             fn advance(&mut self, response: &v1::$response) -> bool {
-                if self.page_token.is_empty() {
-                    self.consistency = resumed_consistency(self.consistency.take(), &response.next_page_token);
-                }
+                // The token fixes the revision, and a node refuses a second one.
+                self.consistency.take_if(|given| matches!(given.mode, Some(Mode::AtExact(_) | Mode::AtExactTime(_))));
                 self.page_token.clone_from(&response.next_page_token);
                 has_room(&mut self.page_size, response.$results.len()) && !self.page_token.is_empty()
             }
@@ -51,14 +47,6 @@ macro_rules! spicedb {
 
 spicedb!(LookupResourcesResponse: LookupResourcesRequest.optional_limit);
 spicedb!(LookupSubjectsResponse: LookupSubjectsRequest.optional_concrete_limit);
-
-fn resumed_consistency(first: Option<v1::Consistency>, token: &str) -> Option<v1::Consistency> {
-    match first.and_then(|consistency| consistency.mode) {
-        Some(Mode::AtExact(_) | Mode::AtExactTime(_)) if token.starts_with(HISTORICAL_TOKEN) => None,
-        // Nodes up to release 0.2.0 would return revoked results. They refuse a token that comes with a mode.
-        mode => Some(v1::Consistency { mode: mode.or(Some(Mode::Linearizable(true))) }),
-    }
-}
 
 /// Counts results against a limit, where 0 means none, and returns whether more fit.
 fn has_room(limit: &mut u32, results: usize) -> bool {
@@ -128,13 +116,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resumed_lookup_completes_its_page_and_names_its_consistency() {
+    fn a_resumed_lookup_completes_its_page_and_drops_an_exact_revision() {
         let two = v1::LookupResourcesResponse {
             resources: vec![<_>::default(); 2],
             next_page_token: "02".to_owned(),
             evaluation: None,
         };
-        let mut request = v1::LookupResourcesRequest { page_size: 4, ..<_>::default() };
+        let consistency = Some(v1::Consistency { mode: Some(Mode::Linearizable(true)) });
+        let mut request = v1::LookupResourcesRequest { page_size: 4, consistency, ..<_>::default() };
         assert!(request.advance(&two));
         assert_eq!((request.page_size, request.page_token.as_str()), (2, "02"));
         assert_eq!(request.consistency.clone().unwrap().mode, Some(Mode::Linearizable(true)));

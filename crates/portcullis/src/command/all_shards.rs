@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use portcullis_cli::output;
-use portcullis_client::{Client, Error, Kind, v1};
+use portcullis_client::{Client, Error, v1};
 use portcullis_machine::shard::ROOT_NAME;
 use portcullis_model::GroupId;
 use portcullis_node::ROOT_GROUP;
@@ -27,13 +27,11 @@ impl Shard {
     }
 }
 
-/// Lists the shards, beginning with the root. Returns only the root if the node's release has no shards, or if the caller
-/// lacks `read` or any of `rights` on `system`.
+/// Lists the shards, beginning with the root. Returns only the root if the caller lacks `read` or any of `rights` on `system`.
 pub(super) async fn list(client: &Client, rights: &[&str]) -> Result<Vec<Shard>, Error> {
     let others = match others(client, rights).await {
         Ok(others) => others,
-        // `UNIMPLEMENTED` is of the kind `Invalid`.
-        Err(error) if error.kind() == Kind::Invalid || error.reason() == "PERMISSION_DENIED" => Vec::new(),
+        Err(error) if error.reason() == "PERMISSION_DENIED" => Vec::new(),
         Err(error) => return Err(error),
     };
     Ok(std::iter::once(root()).chain(others).collect())

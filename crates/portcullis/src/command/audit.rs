@@ -182,24 +182,13 @@ async fn head(client: &Client) -> anyhow::Result<v1::TreeHead> {
     Ok(client.get_tree_head(v1::GetTreeHeadRequest::default()).await?.head.unwrap_or_default())
 }
 
-async fn erase_step(
-    client: &Client,
-    request: v1::EraseSubjectsRequest,
-) -> Result<v1::EraseSubjectResponse, portcullis_client::Error> {
-    // Earlier releases have only the method for one subject.
-    let [subject] = request.subjects.as_slice() else { return client.erase_subjects(request).await };
-    let subject = subject.clone();
-    let v1::EraseSubjectsRequest { options, cursor, forget_not_before, .. } = request;
-    client.erase_subject(v1::EraseSubjectRequest { subject, options, cursor, forget_not_before }).await
-}
-
 /// Erases subjects and prints the number of affected records.
 async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectsRequest) -> anyhow::Result<()> {
     request.subjects.sort();
     request.subjects.dedup();
     let mut records = 0;
     loop {
-        let done = erase_step(client, request.clone()).await.inspect_err(|_| {
+        let done = client.erase_subjects(request.clone()).await.inspect_err(|_| {
             if records > 0 {
                 eprintln!("warning: the erasure stopped after {records} records: repeat the command to be sure that it completes");
             }

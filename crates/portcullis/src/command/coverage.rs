@@ -6,7 +6,6 @@ use portcullis_cli::output;
 use portcullis_client::{Client, v1};
 use tokio::time::{Instant, timeout_at};
 
-use super::request::may_be_unknown_method;
 
 /// How long a command waits for this, in all tenants together.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,7 +65,6 @@ async fn read(client: &Client, request: v1::GetCoverageRequest, deadline: Instan
     let why = match timeout_at(deadline, coverage).await {
         Ok(Ok(Some(coverage))) => return Some(coverage),
         Ok(Ok(None)) => "that needs the right `read`".to_owned(),
-        Ok(Err(error)) if may_be_unknown_method(&error) => "the server is of an earlier release".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the search took too long".to_owned(),
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use portcullis_cli::values::{self, duration};
 use portcullis_cli::{Output, output};
-use portcullis_client::{Client, Error, Kind, v1};
+use portcullis_client::{Client, Kind, v1};
 use portcullis_model::{EntitlementId, Label, Object, RequestId, Timestamp};
 use portcullis_service::spreadsheet::{REQUEST_HEADER, actor_text, approval_state_text, request_cells};
 use portcullis_wire::json::to_json;
@@ -175,12 +175,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListAccessRequestsRequest::default()
             };
-            let statuses = match all_pages!(client.list_approval_statuses(request.clone()).statuses) {
-                Err(error) if may_be_unknown_method(&error) => {
-                    all_pages!(client.list_access_requests(request).requests)?.into_iter().map(bare).collect()
-                }
-                found => found?,
-            };
+            let statuses = all_pages!(client.list_approval_statuses(request).statuses)?;
             if let Some(id) = entitlement.filter(|_| statuses.is_empty()) {
                 eprintln!("warning: no request under `{id}` matches: check its spelling against `entitlement list`");
             }
@@ -190,12 +185,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let id = id.to_string();
             let consistency = super::as_of(client, &as_of).await?;
             let request = v1::GetAccessRequestRequest { tenant, id, consistency };
-            let status = match client.get_approval_status(request.clone()).await {
-                Err(error) if may_be_unknown_method(&error) => {
-                    client.get_access_request(request).await?.request.map(bare)
-                }
-                found => found?.status,
-            };
+            let status = client.get_approval_status(request).await?.status;
             match (output, status.unwrap_or_default()) {
                 (Output::Json, status) => print_json(&status)?,
                 (Output::Table | Output::Csv, status) => output::one(output, &status, describe),
@@ -246,7 +236,7 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
         match client.get_gained_permissions(request).await {
             Ok(gained) => digest = confirm_gained(gained)?,
             // The review reports a request that is missing or hidden.
-            Err(error) if may_be_unknown_method(&error) || matches!(error.kind(), Kind::NotFound | Kind::Refused) => {
+            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Refused) => {
                 is_unchecked = true;
             }
             Err(error) => return Err(error.into()),
@@ -347,15 +337,6 @@ async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::R
 
 fn print(output: Output, request: &v1::AccessRequest) {
     output::one(output, request, |request| format!("{} {}", request.id, request_state_text(request)));
-}
-
-/// Returns whether an error may come from a node of an earlier release, which lacks an RPC. Any other cause repeats itself.
-pub(super) fn may_be_unknown_method(error: &Error) -> bool {
-    error.kind() == Kind::Invalid && error.reason().is_empty()
-}
-
-fn bare(request: v1::AccessRequest) -> v1::ApprovalStatus {
-    v1::ApprovalStatus { request: Some(request), ..v1::ApprovalStatus::default() }
 }
 
 /// Prints the fields of the request at the top level, where scripts expect them, beside the other fields of its status.

@@ -77,7 +77,7 @@ pub(super) async fn run(client: &Client, global: &Global, flags: Flags) -> anyho
     }
     let left_out = history.left_out().len();
     let rest = format!("{} already undone, {left_out} left out", history.items.len() - planned.len() - left_out);
-    let plan = UpdatePlan::new(client, global, updates(&history.items), options.clone()).await.context(UNCHANGED)?;
+    let plan = UpdatePlan::new(client, updates(&history.items), options.clone()).await.context(UNCHANGED)?;
     let new_grants = planned.iter().filter(|at| matches!(history.items[**at].step, Step::Grant { .. })).count();
     let summary = if dry_run {
         plan.check_quotas(global).await?;
@@ -117,7 +117,7 @@ async fn rehearse(client: &Client, global: &Global, history: &mut History) -> an
     let mut preview = Preview::read(client, global).await?;
     match preview.whole_copy() {
         Some((state, tenant)) => locks::compare(history, state, tenant)?,
-        None => locks::guess(history, client, global).await?,
+        None => locks::guess(history, client).await?,
     }
     let items = &mut history.items;
     let updates = updates(items);

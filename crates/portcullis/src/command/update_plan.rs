@@ -4,22 +4,20 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
-use portcullis_cli::{Global, values};
+use anyhow::{Context, bail};
+use portcullis_cli::Global;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_machine::command::{Update, WriteRelationships};
 use portcullis_machine::membership::LockReach;
 use portcullis_machine::{Command, Impact};
 use portcullis_model::{Relationship, Subject, TenantId, limit};
 use portcullis_schema::{Schema, is_container_link};
-use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, by_subject, lacks_room, wire_update};
+use portcullis_sync::order::{BATCH, ENVELOPE_BYTES, Limit, by_subject, classify, lacks_room, wire_update};
 use portcullis_sync::remote::{self, Remote};
 use portcullis_sync::step::{Step, steps};
 use portcullis_wire::Message;
 
-use super::configuration::{self, sandbox::Sandbox};
-use super::request::may_be_unknown_method;
-use super::tenant_copy::{COPIED_MAX, TenantCopy, check_quotas};
+use super::tenant_copy::check_quotas;
 
 /// A deletion that is not judged within this time waits for the whole change.
 const LOCK_SEARCH_TIMEOUT: Duration = Duration::from_mins(1);
@@ -38,7 +36,6 @@ impl<'a> UpdatePlan<'a> {
     /// `options`, so they must have no idempotency key.
     pub(super) async fn new(
         client: &'a Client,
-        global: &Global,
         updates: Vec<Update>,
         options: v1::WriteOptions,
     ) -> anyhow::Result<Self> {
@@ -46,7 +43,7 @@ impl<'a> UpdatePlan<'a> {
         let batch = Limit { updates: limit::UPDATES_MAX, bytes };
         let mut writes = batch.split(&updates, 0..updates.len());
         if writes.len() > 1 {
-            let (impacts, updates_max) = classify(client, global, &updates).await?;
+            let (impacts, updates_max) = classify(client, &updates).await?;
             writes = order(&updates, &impacts, Limit { updates: updates_max, bytes }, batch)?;
         }
         Ok(Self { client, options, updates, writes, batch })
@@ -109,7 +106,7 @@ pub(super) async fn write_removals(
     batch: Limit,
     mut send: impl AsyncFnMut(&[Update]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    for step in steps_apart(client, global, updates).await? {
+    for step in steps_apart(client, updates).await? {
         match step {
             Step::Takes(positions) => {
                 for write in batch.split(updates, positions) {
@@ -193,33 +190,9 @@ pub(super) fn select(updates: &[Update], positions: &[usize]) -> Vec<Update> {
 }
 
 /// Returns the steps of the safe order, even if all updates would fit in one write.
-pub(super) async fn steps_apart(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Vec<Step>> {
-    let (impacts, updates_max) = classify(client, global, updates).await?;
+pub(super) async fn steps_apart(client: &Client, updates: &[Update]) -> anyhow::Result<Vec<Step>> {
+    let (impacts, updates_max) = classify(client, updates).await?;
     Ok(steps(updates, &impacts, None, Limit { updates: updates_max, ..BATCH }))
-}
-
-/// Returns what each update may do to access.
-pub(super) async fn impacts(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Vec<Impact>> {
-    Ok(classify(client, global, updates).await?.0)
-}
-
-/// Like [`portcullis_sync::order::classify`], also for older nodes.
-async fn classify(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<(Vec<Impact>, usize)> {
-    match portcullis_sync::order::classify(client, updates).await {
-        Err(error) if may_be_unknown_method(&error) => {
-            let impacts = classify_on_copy(client, global, updates).await;
-            Ok((impacts.context("the nodes are too old to order the changes: upgrade them")?, limit::UPDATES_MAX))
-        }
-        answer => Ok(answer?),
-    }
-}
-
-/// Runs the cluster's classifier here, for nodes before 0.5.0.
-async fn classify_on_copy(client: &Client, global: &Global, updates: &[Update]) -> anyhow::Result<Vec<Impact>> {
-    let copy = TenantCopy::read(client, &configuration::tenant(client, global).await?).await?;
-    ensure!(copy.is_whole, "the tenant has more than {COPIED_MAX} relationships, grants and restrictions");
-    let sandbox = Sandbox::new(copy.records, values::now())?;
-    Ok(sandbox.reader().classify(&TenantId::default_tenant(), updates)?)
 }
 
 /// Returns the positions of the updates in each write. A write exceeds `batch` only to be atomic, because it delays others.
@@ -234,10 +207,9 @@ fn order(updates: &[Update], impacts: &[Impact], max: Limit, batch: Limit) -> an
                 let count: usize = parts.iter().map(Vec::len).sum();
                 let fitting = parts[0].len();
                 let example = updates[parts[0][0]].relationship();
-                let upgrade = if fitting == max.updates { "activate cluster version 12, or " } else { "" };
                 bail!(
                     "{count} changes, such as `{example}`, may both give and take access, and only {fitting} fit in one write: \
-                     {upgrade}make the change in several runs, each of which ends in a state that you accept"
+                     make the change in several runs, each of which ends in a state that you accept"
                 );
             }
         }

@@ -313,7 +313,7 @@ impl<'a> Copy<'a> {
         if self.is_one_write(updates) {
             return self.send(updates).await;
         }
-        for step in steps_apart(native, &self.global, updates).await? {
+        for step in steps_apart(native, updates).await? {
             let own = select(updates, &step.positions());
             let Step::Middle(writes) = step else {
                 self.write(&own).await?;

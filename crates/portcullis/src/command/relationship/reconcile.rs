@@ -85,7 +85,7 @@ pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) ->
     );
     let writes = changes.iter().map(update).collect();
     let plan =
-        UpdatePlan::new(client, global, writes, command.annotations.into()).await.context("nothing was written")?;
+        UpdatePlan::new(client, writes, command.annotations.into()).await.context("nothing was written")?;
     if !command.dry_run {
         let (first, written) = plan.write(global).await;
         if deleted > 0 {

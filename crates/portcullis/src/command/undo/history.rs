@@ -106,7 +106,7 @@ impl History {
                 item.settle(Status::LeftOut(why.to_owned()));
             }
         }
-        history.resolve_doubts(client, global).await?;
+        history.resolve_doubts(client).await?;
         Ok(history)
     }
 
@@ -135,7 +135,7 @@ impl History {
         let is_missing =
             |item: &&Item| matches!(item.status, Status::LeftOut(_)) && !item.step.update().is_some_and(has_expired);
         let missing: Vec<&Step> = self.items.iter().filter(is_missing).map(|item| &item.step).collect();
-        let missing_impacts = impacts(client, global, &missing)
+        let missing_impacts = impacts(client, &missing)
             .await
             .context("cannot tell whether what is left out takes access (--allow-partial skips this check)")?;
         let mut warnings = Vec::new();
@@ -160,7 +160,7 @@ impl History {
                 || (gives_nothing && step.update().is_some_and(|it| update_plan::lifts_no_ban(&schemas, it)))
         };
         ensure!(
-            planned.iter().zip(impacts(client, global, &planned).await?).all(is_safe),
+            planned.iter().zip(impacts(client, &planned).await?).all(is_safe),
             "without the changes in the warnings, the others may bypass a ban or a lock: make those that you want with \
              `relationship touch` or `relationship delete`, and run it again with --allow-partial"
         );
@@ -373,10 +373,10 @@ impl History {
         }
     }
 
-    async fn resolve_doubts(&mut self, client: &Client, global: &Global) -> anyhow::Result<()> {
+    async fn resolve_doubts(&mut self, client: &Client) -> anyhow::Result<()> {
         let open: Vec<&mut Item> = self.items.iter_mut().filter(|it| it.is_planned() && it.doubt.is_some()).collect();
         let steps: Vec<&Step> = open.iter().map(|item| &item.step).collect();
-        let impacts = impacts(client, global, &steps).await?;
+        let impacts = impacts(client, &steps).await?;
         for (item, impact) in open.into_iter().zip(impacts) {
             if let (Some(why), Impact::Gives | Impact::Both) = (item.doubt.take(), impact) {
                 item.status = Status::LeftOut(why);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use portcullis_cli::{Global, values};
+use portcullis_cli::values;
 use portcullis_client::Client;
 use portcullis_machine::command::Update;
 use portcullis_machine::membership::{Graph, LockReach};
@@ -38,7 +38,7 @@ pub(super) fn compare(history: &mut History, state: &impl State, tenant: &Tenant
 }
 
 /// Leaves out every step whose kind might free something, for a tenant that is too large to copy.
-pub(super) async fn guess(history: &mut History, client: &Client, global: &Global) -> anyhow::Result<()> {
+pub(super) async fn guess(history: &mut History, client: &Client) -> anyhow::Result<()> {
     let History { items, locks, narrowed, .. } = history;
     let Some(any_lock) = locks.keys().next() else { return Ok(()) };
     // Any relation can be locked, even one that otherwise only bans.
@@ -50,7 +50,7 @@ pub(super) async fn guess(history: &mut History, client: &Client, global: &Globa
     }
     let open: Vec<&mut Item> = items.iter_mut().filter(|item| item.is_planned()).collect();
     let steps: Vec<&Step> = open.iter().map(|item| &item.step).collect();
-    let impacts = impacts(client, global, &steps).await?;
+    let impacts = impacts(client, &steps).await?;
     for (item, impact) in open.into_iter().zip(impacts) {
         let Some(link) = item.step.update().map(Update::relationship) else { continue };
         let own = (link.resource.clone(), link.relation.clone());

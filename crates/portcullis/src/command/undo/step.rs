@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-use portcullis_cli::{Global, values};
+use portcullis_cli::values;
 use portcullis_client::{Client, v1};
 use portcullis_machine::command::Update;
 use portcullis_machine::{Impact, Touch};
 use portcullis_model::{Label, Object, Subject};
 use portcullis_wire::timestamp;
 
-use crate::command::{grants, update_plan};
+use crate::command::grants;
 
 /// A restored grant's id is the old one, this, and the undone revision. A repeated run recognizes its grants by it.
 pub(super) const RESTORED: &str = ".undo-";
@@ -119,9 +119,9 @@ impl fmt::Display for Step {
 }
 
 /// Returns what each step may do to access.
-pub(super) async fn impacts(client: &Client, global: &Global, steps: &[&Step]) -> anyhow::Result<Vec<Impact>> {
+pub(super) async fn impacts(client: &Client, steps: &[&Step]) -> anyhow::Result<Vec<Impact>> {
     let updates: Vec<Update> = steps.iter().filter_map(|step| step.update().cloned()).collect();
-    let mut of_updates = update_plan::impacts(client, global, &updates).await?.into_iter();
+    let mut of_updates = portcullis_sync::order::classify(client, &updates).await?.0.into_iter();
     let impacts = steps.iter().map(|step| match step {
         Step::Update(_) => of_updates.next().unwrap_or(Impact::Both),
         Step::Revoke(_) => Impact::Takes,

@@ -17,6 +17,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::command::configuration::sandbox::Sandbox;
 use scenario::Scenario;
 
 const SEEDS: u64 = 500;
