@@ -175,7 +175,7 @@ async fn page(call: &Call<v1::ListAccessRequestsRequest>) -> Result<Page, Error>
     let source = call.source(&tenant, message.consistency.as_ref()).await?;
     call.require_tenant(&source, &tenant).await?;
     let (requests, next) = selection.read(call, &source, &tenant, after.as_deref(), max)?;
-    Ok(Page { tenant, source, requests, next_page_token: paging::token(call, &list, next.as_deref()) })
+    Ok(Page { tenant, source, requests, next_page_token: paging::token(&list, next.as_deref()) })
 }
 
 /// Reads a request that the caller may see, and returns it with its source.

@@ -47,7 +47,7 @@ impl Service {
         Ok(v1::GetAccessReviewResponse {
             review: Some(wire::wire_access_review(&review)),
             grants: items.iter().zip(grants).map(|(item, grant)| wire::wire_reviewed_grant(item, grant)).collect(),
-            next_page_token: paging::token(&call, &list, page.next.as_deref()),
+            next_page_token: paging::token(&list, page.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }
@@ -75,7 +75,7 @@ impl Service {
             call.node.reads().access_reviews(&source, &tenant, open_only, &is_selected, after.as_deref(), max)?;
         Ok(v1::ListAccessReviewsResponse {
             reviews: read.found.items.iter().map(wire::wire_access_review).collect(),
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

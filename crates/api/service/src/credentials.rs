@@ -70,7 +70,7 @@ impl Service {
         }
         Ok(v1::ListApiKeysResponse {
             api_keys,
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

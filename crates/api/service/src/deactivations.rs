@@ -76,7 +76,7 @@ impl Service {
         let read = call.node.reads().deactivations(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListDeactivationsResponse {
             deactivations: read.found.items.iter().map(wire::wire_deactivation).collect(),
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

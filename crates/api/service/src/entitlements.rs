@@ -84,7 +84,7 @@ impl Service {
                 .iter()
                 .map(|one| to_message(&call, &source, &tenant, one))
                 .collect::<Result<_, _>>()?,
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

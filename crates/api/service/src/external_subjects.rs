@@ -62,7 +62,7 @@ impl Service {
         let read = call.node.reads().externals(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListExternalSubjectsResponse {
             external_subjects: read.found.items.iter().map(wire::wire_external).collect(),
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

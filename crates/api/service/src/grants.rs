@@ -101,7 +101,7 @@ impl Service {
         }
         Ok(v1::ListGrantsResponse {
             grants: reader.restrict(shown(&call, &source, &tenant, &grants).await?),
-            next_page_token: paging::token(&call, &list, next.as_deref()),
+            next_page_token: paging::token(&list, next.as_deref()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }

@@ -52,7 +52,7 @@ impl Service {
         let read = call.node.reads().locks(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListLocksResponse {
             locks: read.found.items.iter().map(wire::wire_lock).collect(),
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

@@ -1,16 +1,11 @@
 //! Page tokens that name their list, so that a token is refused by another list, tenant or filter.
 //!
-//! A token is `LIST:POSITION`. Nodes before cluster version 9 read only the bare position, so that form is issued until the
-//! version is raised, and is always accepted.
+//! A token is `LIST:POSITION`.
 
 use portcullis_wire as wire;
 use sha2::{Digest, Sha256};
 
-use crate::call::CallContext;
 use crate::{Error, error};
-
-/// The cluster version from which every node reads tokens that name their list.
-const NAMED_SINCE: u32 = 9;
 
 /// Returns the name of the list of one kind for a tenant and a filter, whose parts are `query`.
 pub(crate) fn list(kind: &str, query: &[&str]) -> String {
@@ -31,20 +26,15 @@ pub(crate) fn parse(list: &str, page_size: u32, page_token: &str) -> Result<(usi
 }
 
 /// Returns the token of the page of `list` that begins after `next`, or an empty token at the end.
-pub(crate) fn token(call: &CallContext, list: &str, next: Option<&[u8]>) -> String {
+pub(crate) fn token(list: &str, next: Option<&[u8]>) -> String {
     let position = wire::page_token(next);
-    if names_lists(call) && !position.is_empty() { format!("{list}:{position}") } else { position }
+    if position.is_empty() { position } else { format!("{list}:{position}") }
 }
 
-/// Returns the position in a token, or `None` if the token names another list.
+/// Returns the position in a token, or `None` if it is not of this list.
 pub(crate) fn position<'a>(list: &str, token: &'a str) -> Option<&'a str> {
     match token.split_once(':') {
-        None => Some(token),
+        None => token.is_empty().then_some(token),
         Some((named, position)) => (named == list && !position.is_empty()).then_some(position),
     }
-}
-
-/// Returns whether new tokens name their list.
-pub(crate) fn names_lists(call: &CallContext) -> bool {
-    call.node.active_version().is_some_and(|version| version >= NAMED_SINCE)
 }

@@ -115,7 +115,7 @@ impl Service {
         reading::fit_message(&mut read.found.items, &mut read.found.next);
         Ok(v1::ReadRelationshipsResponse {
             relationships: read.found.items.iter().map(ToString::to_string).collect(),
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

@@ -67,7 +67,7 @@ impl Service {
         let roles = read.found.items.iter().map(|role| to_message(&call, &source, &tenant, role));
         Ok(v1::ListRolesResponse {
             roles: roles.collect::<Result<_, _>>()?,
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

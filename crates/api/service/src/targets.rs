@@ -94,7 +94,7 @@ impl Service {
         }
         Ok(v1::ListTargetGrantsResponse {
             grants,
-            next_page_token: paging::token(&call, "target-grants", page.next.as_deref()),
+            next_page_token: paging::token("target-grants", page.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }

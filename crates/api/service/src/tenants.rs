@@ -34,7 +34,7 @@ impl Service {
         let read = call.node.reads().tenants(&source, after.as_deref(), max)?;
         Ok(v1::ListTenantsResponse {
             tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),
-            next_page_token: paging::token(&call, "tenants", read.found.next.as_deref()),
+            next_page_token: paging::token("tenants", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

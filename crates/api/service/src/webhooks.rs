@@ -177,7 +177,7 @@ impl Service {
         let letters = letters.map(|(letter, (shard, place))| wire::wire_dead_letter(letter, id(cluster, shard, place)));
         Ok(v1::ListDeadLettersResponse {
             dead_letters: letters.collect(),
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
+            next_page_token: paging::token(&list, read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
         })
     }

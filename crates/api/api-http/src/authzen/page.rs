@@ -31,10 +31,6 @@ impl Page {
         if token.is_empty() {
             return Ok(Self { size: limit.unwrap_or(SIZE_MAX), after: String::new(), search });
         }
-        // Nodes of release 0.2.0 issue bare positions.
-        if !token.contains('.') {
-            return Ok(Self { size: limit.unwrap_or(SIZE_MAX), after: token.to_owned(), search });
-        }
         let mut parts = token.split('.');
         let after = parts.next().unwrap_or_default().to_owned();
         let size = parts.next().and_then(|size| size.parse().ok());

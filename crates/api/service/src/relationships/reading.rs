@@ -32,18 +32,15 @@ impl ReadStart {
 #[derive(Clone)]
 pub struct Cursors {
     pub token: Token,
-    /// The list that the cursors name, once every node reads such cursors.
-    list: Option<String>,
+    /// The list that the cursors name.
+    list: String,
 }
 
 impl Cursors {
     pub fn after(&self, tuple: &Tuple) -> String {
         let token = self.token;
         let after = page_token(Some(&Reads::behind(&tuple.relationship)));
-        match &self.list {
-            Some(list) => format!("{list}:{token}.{after}"),
-            None => format!("{token}.{after}"),
-        }
+        format!("{}:{token}.{after}", self.list)
     }
 }
 
@@ -84,7 +81,7 @@ impl Reading {
         // The tenant is looked up in the current state, once the node has reached the token's revision.
         let source = call.node.reads().source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.record_failure(error::view(&problem)))?, &tenant).await?;
-        let cursors = Cursors { token, list: paging::names_lists(call).then(|| list_name(list, &tenant, &filter)) };
+        let cursors = Cursors { token, list: list_name(list, &tenant, &filter) };
         let residence = call.node.shards().residence(&tenant);
         Ok(Self {
             call: call.context(),
