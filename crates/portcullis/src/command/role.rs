@@ -124,13 +124,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let consistency = super::as_of(client, &as_of).await?;
             let request = v1::ListRolesRequest { tenant, consistency, ..v1::ListRolesRequest::default() };
             let roles = all_pages!(client.list_roles(request).roles)?;
-            // Programs read the CSV form, so it keeps its released wording.
-            let [column, by_request, by_grant] = match output {
-                Output::Csv => ["to be had", "by asking only", "by any grant"],
-                Output::Table | Output::Json => ["granted by", "request only", "grant or request"],
-            };
-            output::many(output, &roles, &["id", "permissions", "inherits", column], |role| {
-                let how = if role.elevated_only { by_request } else { by_grant };
+            output::many(output, &roles, &["id", "permissions", "inherits", "granted by"], |role| {
+                let how = if role.elevated_only { "request only" } else { "grant or request" };
                 vec![role.id.clone(), role.permissions.join(" "), role.inherits.join(" "), how.to_owned()]
             });
         }

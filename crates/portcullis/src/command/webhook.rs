@@ -106,7 +106,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Create(create) => self::create(client, output, create).await?,
         Command::List => {
             let webhooks = client.list_webhooks(v1::ListWebhooksRequest { tenant }).await?.webhooks;
-            output::many(output, &webhooks, &header(output), |webhook| {
+            output::many(output, &webhooks, &["id", "url", "events", "delivered up to", "dead letters"], |webhook| {
                 vec![
                     webhook.id.clone(),
                     webhook.url.clone(),
@@ -227,14 +227,6 @@ fn read_secret(path: &Path) -> anyhow::Result<String> {
 async fn dead_letters(client: &Client, id: &WebhookId) -> anyhow::Result<Vec<v1::DeadLetter>> {
     let request = v1::ListDeadLettersRequest { id: id.to_string(), ..Default::default() };
     Ok(all_pages!(client.list_dead_letters(request).dead_letters)?)
-}
-
-/// Programs read the CSV form, so it keeps its released wording.
-fn header(output: Output) -> [&'static str; 5] {
-    match output {
-        Output::Csv => ["id", "url", "events", "told up to", "given up"],
-        Output::Table | Output::Json => ["id", "url", "events", "delivered up to", "dead letters"],
-    }
 }
 
 fn kinds(webhook: &v1::Webhook) -> String {
