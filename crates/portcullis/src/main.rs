@@ -73,11 +73,8 @@ fn main() -> ExitCode {
     }
     cli.global.has_tenant_flag = matches.value_source("tenant") == Some(clap::parser::ValueSource::CommandLine);
     cli.global.has_timeout_flag = matches.value_source("timeout") == Some(clap::parser::ValueSource::CommandLine);
-    let checked = unused_flags::check(&matches).and_then(|mut warnings| {
-        warnings.extend(empty_flags::check(&matches)?);
-        Ok(warnings)
-    });
-    match checked.map(|warnings| output::warnings(&warnings)).and_then(|()| run(cli)) {
+    let checked = unused_flags::check(&matches).and_then(|()| empty_flags::check(&matches));
+    match checked.map(|warning| output::warnings(warning.as_slice())).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {}", output::block(&portcullis_input::abridged(&format!("{error:#}"))));

@@ -1,4 +1,4 @@
-//! Refuses, or warns of, flags that a command shares with others but does not use.
+//! Refuses flags that a command shares with others but does not use.
 
 use anyhow::bail;
 use clap::ArgMatches;
@@ -60,9 +60,8 @@ const BENCH_FLAGS: &[(&str, &str)] = &[
     ("tenant", ""),
 ];
 
-/// Checks the command line only, because the environment also configures other commands. Returns warnings for the flags
-/// that a release accepted.
-pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
+/// Checks the command line only, because the environment also configures other commands.
+pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<()> {
     let (command, given, unused) = match matches.subcommand() {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
@@ -76,36 +75,32 @@ pub(crate) fn check(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
         Some(("apply", given)) if given.contains_id("tenants_from") => ("--tenants-from", given, ["tenant"].as_slice()),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ if let Some(given) = with_shard(matches) => ("--shard", given, ["tenant"].as_slice()),
-        _ => return Ok(Vec::new()),
+        _ => return Ok(()),
     };
-    if let Some(problem) = problems(command, given, unused).first() {
-        bail!("{problem}");
-    }
-    Ok(Vec::new())
+    refuse(command, given, unused)
 }
 
-fn check_bench(given: &ArgMatches) -> anyhow::Result<Vec<String>> {
+fn check_bench(given: &ArgMatches) -> anyhow::Result<()> {
     let what = given.get_raw("what").and_then(|mut what| what.next()?.to_str()).unwrap_or_default();
     let of_others = BENCH_FLAGS.iter().filter(|(_, users)| !users.split(' ').any(|user| user == what));
     let mut unused: Vec<&str> = of_others.map(|(id, _)| *id).collect();
     if what == "evaluate" {
         unused.extend(WITHOUT_CLIENT.iter().filter(|id| **id != "tenant"));
     }
-    let mut found = problems(&format!("bench {what}"), given, &unused);
+    refuse(&format!("bench {what}"), given, &unused)?;
     if what == "check" && given.get_one::<u32>("batch").is_some_and(|batch| *batch > 1) {
-        found.extend(problems("bench check --batch", given, &["new_connections"]));
+        refuse("bench check --batch", given, &["new_connections"])?;
     }
-    match found.first() {
-        Some(problem) if matches!(what, "revoke" | "backup") => bail!("{problem}"),
-        _ => Ok(found),
-    }
+    Ok(())
 }
 
-/// Describes each of the `unused` flags that is on the command line.
-fn problems(command: &str, given: &ArgMatches, unused: &[&str]) -> Vec<String> {
-    let present = unused.iter().filter(|id| given.value_source(id) == Some(ValueSource::CommandLine));
-    let flags = present.map(|id| if *id == "period" { "for".to_owned() } else { id.replace('_', "-") });
-    flags.map(|flag| format!("--{flag} does not apply to `{command}`: leave it out")).collect()
+/// Fails if one of the `unused` flags is on the command line.
+fn refuse(command: &str, given: &ArgMatches, unused: &[&str]) -> anyhow::Result<()> {
+    if let Some(id) = unused.iter().find(|id| given.value_source(id) == Some(ValueSource::CommandLine)) {
+        let flag = if *id == "period" { "for".to_owned() } else { id.replace('_', "-") };
+        bail!("--{flag} does not apply to `{command}`: leave it out");
+    }
+    Ok(())
 }
 
 /// Returns the arguments of the innermost command, if it was given `--all-tenants`.
@@ -156,19 +151,17 @@ mod tests {
     }
 
     #[test]
-    fn released_benchmarks_warn_of_the_flags_that_they_ignore() {
-        let ignored = |line: &str| {
-            let matches = Cli::command().try_get_matches_from(format!("portcullis bench {line}").split(' ')).unwrap();
-            let warnings = super::check(&matches).unwrap();
-            warnings.iter().map(|warning| warning.split(' ').next().unwrap()).collect::<Vec<_>>().join(" ")
+    fn benchmarks_refuse_the_flags_of_others() {
+        let refused = |line: &str| {
+            refusal(&format!("portcullis bench {line}")).map_or_default(|text| text.split(' ').next().unwrap().to_owned())
         };
-        assert_eq!(ignored("write --size 9 --rate 5 --reference a:1 --for 1s"), "");
-        assert_eq!(ignored("write --batch 5 --requests 2 --tenant a"), "--batch --requests --tenant");
-        assert_eq!(ignored("check --new-connections"), "");
-        assert_eq!(ignored("check --new-connections --batch 5"), "--new-connections");
-        assert_eq!(ignored("load --reference a:1"), "--reference");
-        assert_eq!(ignored("dataset --size 9 --for 1s"), "--for");
-        assert_eq!(ignored("evaluate --endpoint a:1 --tenant a"), "--tenant --endpoint");
+        assert_eq!(refused("write --size 9 --rate 5 --reference a:1 --for 1s"), "");
+        assert_eq!(refused("write --batch 5 --requests 2 --tenant a"), "--batch");
+        assert_eq!(refused("check --new-connections"), "");
+        assert_eq!(refused("check --new-connections --batch 5"), "--new-connections");
+        assert_eq!(refused("load --reference a:1"), "--reference");
+        assert_eq!(refused("dataset --size 9 --for 1s"), "--for");
+        assert_eq!(refused("evaluate --endpoint a:1"), "--endpoint");
     }
 
     #[test]
