@@ -39,21 +39,6 @@ async fn a_writer_checks_and_writes_relationships_and_nothing_else() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replacing_the_default_writer_can_be_retried() -> anyhow::Result<()> {
-    let node = Secured::start(&[]).await?;
-    let create = "--tenant system role create writer --permission tenant#write -o json";
-    let keyed = format!("{create} --idempotency-key once");
-    let first = node.by(&node.root, &keyed).await?;
-    assert_eq!(node.by(&node.root, &keyed).await?, first);
-    node.set_up("--tenant system role update writer --permission tenant#check").await?;
-    assert_eq!(node.by(&node.root, &keyed).await?, first);
-    assert!(!node.by(&node.root, "--tenant system role get writer").await?.contains("tenant#write"));
-    node.run(&node.root, create).await?.assert_refused(&["exists"]);
-    node.run(&node.root, &format!("{keyed} --permission tenant#read")).await?.assert_refused(&["`once`"]);
-    node.cluster.finish()
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_backend_defines_and_grants_only_custom_roles() -> anyhow::Result<()> {
     let (node, key) = with_backend().await?;
     for line in [

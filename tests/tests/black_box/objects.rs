@@ -110,7 +110,7 @@ async fn the_rules_of_deletion_apply() -> anyhow::Result<()> {
         .set_up(
             "relationship create group:locked#member@user:wes document:a#parent@folder:x
              lock add group:locked#member --reason incident
-             role create writer --tenant system --permission tenant#write
+             role update writer --tenant system --permission tenant#write
              role create remover --tenant system --permission tenant#write tenant#revoke
              tenant quota default --relationships 2",
         )

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole};
 use portcullis_machine::elevation::{EditRole, RoleContents, SetEdit, WriteRole};
 use portcullis_machine::outcome::WrittenRole;
-use portcullis_machine::{IdempotencyRecordKey, Operation, Outcome, Proposal};
-use portcullis_model::{GrantFilter, Revision, Role, RoleId, TenantId};
+use portcullis_machine::{Operation, Proposal};
+use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
 
@@ -22,20 +22,12 @@ impl Service {
         let id = wire::field("id", &call.message.id)?;
         let permissions = wire::fields("permissions", &call.message.permissions)?;
         let inherits = wire::fields("inherits", &call.message.inherits)?;
-        let mut options = call.message.options.clone();
-        let command = if let Some(revision) = unused_writer(&call, &tenant, &id).await? {
-            options.get_or_insert_default().preconditions.push(v1::Precondition {
-                target: Some(v1::precondition::Target::Role(call.message.id.clone())),
-                expectation: v1::precondition::Expectation::AtRevision.into(),
-                revision: revision.0,
-            });
-            write(RoleContents::Changed(UpdateRole { id, permissions, inherits }), call.message.elevated_only)
-        } else if call.message.elevated_only {
+        let command = if call.message.elevated_only {
             write(RoleContents::New(CreateRole { id, permissions, inherits }), true)
         } else {
             CreateRole { id, permissions, inherits }.proposal()
         };
-        let written = call.write(tenant, options.as_ref(), command).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
         let (role, _) = role(&written.outcome);
         Ok(v1::CreateRoleResponse { role: Some(role), position })
@@ -122,39 +114,6 @@ impl Service {
         let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::DeleteRoleResponse { position: Some(position(&self.node, &written)) })
     }
-}
-
-/// Returns the revision of the default role `writer`, if that is the named one and nobody has changed or used it. Creating the role then
-/// replaces it, because a script for an earlier release may define its own.
-async fn unused_writer(
-    call: &Call<v1::CreateRoleRequest>,
-    tenant: &TenantId,
-    id: &RoleId,
-) -> Result<Option<Revision>, Error> {
-    if (tenant.as_str(), id.as_str()) != ("system", "writer") {
-        return Ok(None);
-    }
-    let source = call.source(tenant, None).await?;
-    let reads = call.node.reads();
-    // A retry must send the command of its first attempt, although that has changed the role.
-    if let Some(key) = wire::idempotency_key(call.message.options.as_ref())? {
-        let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: call.admission.actor.caller.clone(), key };
-        if let Some(Ok(Outcome::Role(role) | Outcome::ElevatedRole { role, .. })) = reads.recorded(&key)? {
-            return Ok((role.created != role.modified).then_some(role.created));
-        }
-    }
-    let roles = reads.roles(&source, tenant, None, usize::MAX)?.found.items;
-    let of_role = GrantFilter { role: Some(id.clone()), ..GrantFilter::default() };
-    let entitlements = source.read_latest(|rows| rows.entitlements(tenant, None, usize::MAX))?.items;
-    let is_used = roles.iter().any(|role| role.inherits.contains(id))
-        || entitlements.iter().any(|entitlement| entitlement.policy.role == *id)
-        || !reads.grants(&source, tenant, &of_role, true, None, 1)?.found.items.is_empty();
-    let is_default = |role: &Role| {
-        role.created == role.modified
-            && role.inherits.is_empty()
-            && role.permissions.iter().map(ToString::to_string).eq(["tenant#check", "tenant#read", "tenant#write"])
-    };
-    Ok(roles.iter().find(|role| role.id == *id && !is_used && is_default(role)).map(|role| role.modified))
 }
 
 /// Names the entries that the write at `revision` removed from a role.
