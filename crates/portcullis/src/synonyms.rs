@@ -64,15 +64,20 @@ const AMBIGUOUS: &[(&[&str], &[&str], &str)] = &[
     (&["tenant"], &["edit", "update"], "`tenant quota` changes its limits, and `tenant move` its shard"),
     (&["cluster"], &["create"], "`cluster init` creates a cluster, and `cluster add-node` extends it"),
     (&["schema"], &["add", "create", "edit", "update"], "`schema write` replaces the whole schema"),
+    (&["schema"], &["lint"], "`validate FILE` prints the warnings about a schema file, and `schema check` tests it against the stored data"),
+    (&["entitlement"], &["update"], "`entitlement edit` changes some settings, and `apply` replaces all of them"),
     (&["route"], &["create", "edit", "update"], "`route set` creates a rule, or replaces all of it"),
     (&["risk", "transmitter"], &["add", "create", "edit", "update"], "its command `set` creates or replaces"),
 ];
 
 /// Gives each subcommand the twin of its verb as a hidden alias: `cluster add-node` is also `cluster create-node`.
 pub(crate) fn with_aliases(command: Command) -> Command {
+    let refused = AMBIGUOUS.iter().filter(|(commands, ..)| commands.contains(&command.get_name()));
+    let refused: Vec<&str> = refused.flat_map(|(_, verbs, _)| *verbs).copied().collect();
     let names: Vec<String> = command.get_subcommands().map(|one| one.get_name().to_owned()).collect();
     command.mut_subcommands(|subcommand| {
         let twin = twin(subcommand.get_name())
+            .filter(|twin| !refused.contains(&twin.as_str()))
             .filter(|twin| !names.contains(twin) && subcommand.get_all_aliases().all(|alias| alias != twin));
         // Clap takes only static names, and the parser is built once.
         with_aliases(subcommand).aliases(twin.map(|twin| &*twin.leak()))
@@ -166,6 +171,8 @@ mod tests {
         assert!(check("route create r1").contains("`route set`"));
         assert!(check("request retract r1").contains("`request withdraw`"));
         assert!(check("relationship get doc:a").contains("`relationship read`"));
+        assert!(check("entitlement update e --max 1h").contains("`entitlement edit`"));
+        assert!(check("schema lint a.zed").contains("`validate FILE`"));
         assert!(check("lock edit l1").contains("add the new one"));
         assert!(check("help grant list").contains("portcullis grants list"));
         assert!(check("review list").contains("`access-review list`"));

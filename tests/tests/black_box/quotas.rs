@@ -165,7 +165,7 @@ async fn no_quota_refuses_a_write_that_only_narrows() -> anyhow::Result<()> {
         node.set_up(&format!(
             "tenant quota default {quotas}
              entitlement edit now --who user:olga
-             entitlement update two --role operator --scope doc:b --who user:olga --max 9m --approve 2~of~user:lena,user:leo
+             entitlement edit two --role operator --scope doc:b --who user:olga --max 9m --approve 2~of~user:lena,user:leo
              access-review create --all --reviewer user:lea --due 1h --reason quota
              relationship create doc:a#banned@user:eve
              relationship touch doc:a#reader@user:eve[expiration:2090-01-01T00:00:00Z]

@@ -207,7 +207,10 @@ async fn commands_write_read_compare_and_check() -> anyhow::Result<()> {
     let printed = run(&["schema", "fmt", &old]).await?.done();
     let canonical = file("canonical.zed", &printed)?;
     assert_eq!(run(&["schema", "fmt", &canonical]).await?.done(), printed);
-    run(&["schema", "lint", &old]).await?.done();
+    run(&["schema", "lint", &old]).await?.assert_refused(&["`validate FILE`"]);
+    let odd = file("odd.zed", "definition doc { relation a: doc\npermission view_doc = a }")?;
+    let validated = run(&["validate", &odd, "--fail-on-warn"]).await?;
+    assert!(validated.status == Some(0) && validated.stderr.contains("odd.zed:2:12: `doc#view_doc`"), "{validated:?}");
     let bad = file("bad.zed", "definition user {\n relation a: b }")?;
     run(&["schema", "write", &bad]).await?.assert_refused(&["`b` is not defined", "line 2, column 14"]);
     let long = file("long.zed", &"/".repeat(10_000_000))?;

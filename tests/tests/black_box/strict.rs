@@ -106,8 +106,8 @@ async fn edits_keep_other_settings_and_updates_report_what_they_drop() -> anyhow
     office.run("lena", "entitlement edit prod --clear approve").await?.assert_refused(&["define"]);
     office.run("lena", "role edit viewer --add-permission document#edit").await?.assert_refused(&["define"]);
     assert!(!office.run("ada", "audit tail").await?.done().contains("approval-weakened"));
-    let updated = office.run("ada", &format!("entitlement update {PROD}")).await?;
-    assert_has(&updated.stderr, &["dropped --approve '1 of user:lena' --max '10m'"]);
+    office.run("ada", &format!("entitlement update {PROD}")).await?.assert_refused(&["`entitlement edit`"]);
+    let updated = office.run("ada", "entitlement edit prod --clear approve").await?;
     assert_has(&updated.done(), &["approval: none, strict"]);
     assert_has(&office.run("ada", "audit tail").await?.done(), &["alert approval-weakened"]);
 

@@ -42,15 +42,6 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Replace an entitlement: omitted settings other than `--strict` are dropped. Pending requests must be submitted again.
-    Update {
-        /// Entitlement id.
-        id: EntitlementId,
-        #[command(flatten)]
-        policy: Box<Policy>,
-        #[command(flatten)]
-        write: Write,
-    },
     /// Change some settings of an entitlement and keep the rest. Pending requests must be submitted again.
     Edit(Box<Edit>),
     /// Delete an entitlement.
@@ -201,14 +192,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let options = Some(write_options(write));
             let answer =
                 client.create_entitlement(v1::CreateEntitlementRequest { tenant, entitlement, options }).await?;
-            print_written(client, output, answer.entitlement.unwrap_or_default()).await;
-            output::warnings(&answer.warnings);
-        }
-        Command::Update { id, policy, write } => {
-            let entitlement = Some(entitlement(&id, *policy)?);
-            let options = Some(write_options(write));
-            let answer =
-                client.update_entitlement(v1::UpdateEntitlementRequest { tenant, entitlement, options }).await?;
             print_written(client, output, answer.entitlement.unwrap_or_default()).await;
             output::warnings(&answer.warnings);
         }

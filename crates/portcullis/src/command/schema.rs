@@ -7,7 +7,7 @@ use clap::Subcommand;
 use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_schema::limit::TEXT_BYTES_MAX;
-use portcullis_schema::{Header, Schema, compile, diff, headers, lint, print};
+use portcullis_schema::{Header, Schema, compile, diff, headers, print};
 use serde_json::json;
 
 use super::schema_file::Source;
@@ -52,18 +52,13 @@ pub(crate) enum Command {
         #[arg(long)]
         write: bool,
     },
-    /// Print warnings about a schema, without a server.
-    Lint {
-        /// Schema file or validation file, or `-` for standard input.
-        file: PathBuf,
-    },
 }
 
 impl Command {
     /// Returns whether the command works without a server.
     pub(crate) fn is_local(&self) -> bool {
         match self {
-            Self::Fmt { .. } | Self::Lint { .. } => true,
+            Self::Fmt { .. } => true,
             Self::Write { .. } | Self::Read { .. } | Self::Diff { .. } | Self::Check { .. } => false,
         }
     }
@@ -125,7 +120,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             examine(client, &file, &schema, strictness).await?;
             output::one(output, &answer, |_| "the schema can be written".to_owned());
         }
-        Command::Fmt { .. } | Command::Lint { .. } => unreachable!("INVARIANT: these need no client"),
+        Command::Fmt { .. } => unreachable!("INVARIANT: it needs no client"),
     }
     Ok(())
 }
@@ -189,22 +184,6 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
             std::fs::write(&file, text).with_context(|| format!("cannot write `{}`", file.display()))?;
             if output == Output::Json {
                 output::line(json!({ "file": file.to_string_lossy() }));
-            }
-        }
-        Command::Lint { file } => {
-            let source = validation_file::read_schema(&file)?;
-            for warning in lint(&compiled(&file, &source)?) {
-                let (line, column) = warning.location.line_and_column(&source.text);
-                let (file, line) = source.origin(line);
-                match output {
-                    Output::Json => output::line(json!({
-                        "warning": warning.kind.name(), "message": warning.to_string(), "line": line, "column": column,
-                        "file": file.display().to_string(),
-                    })),
-                    Output::Table | Output::Csv => {
-                        output::line(format!("{}:{line}:{column}: {warning}", file.display()));
-                    }
-                }
             }
         }
         Command::Write { .. } | Command::Read { .. } | Command::Diff { .. } | Command::Check { .. } => {

@@ -19,14 +19,14 @@ use portcullis_machine::command::check_storable;
 use portcullis_model::{
     Clock, Context, Object, PermissionName, RelationName, Relationship, Subject, Timestamp, Tuple, TypeName,
 };
-use portcullis_schema::{Schema, compile};
+use portcullis_schema::{Schema, compile, lint};
 use portcullis_service::warnings::{Read, Relationships};
 
 use super::configuration::Configuration;
 use super::configuration::load::Loader;
 use super::schema_file::Source;
 use super::validation_file::{self, ValidationFile};
-use super::warnings::Strictness;
+use super::warnings::{Strictness, print_once};
 use expansion::Expander;
 
 /// Validates files, and prints each difference from their expectations. An invalid file does not stop the others.
@@ -168,8 +168,18 @@ fn read(path: &Path) -> anyhow::Result<(Configuration, ValidationFile)> {
     }
     ensure!(!text.trim().is_empty(), "the file is empty: give a schema or a validation file");
     let source = Source::resolve(path, text)?;
-    source.compile()?;
+    print_once(&lints(&source, &source.compile()?));
     Ok((Configuration { schema: Some(source.text), ..Configuration::default() }, ValidationFile::default()))
+}
+
+/// Returns the remarks on a schema's style. They are advice, so `--fail-on-warn` tolerates them.
+fn lints(source: &Source, schema: &Schema) -> Vec<String> {
+    let located = lint(schema).into_iter().map(|warning| {
+        let (line, column) = warning.location.line_and_column(&source.text);
+        let (file, line) = source.origin(line);
+        format!("{}:{line}:{column}: {warning}", file.display())
+    });
+    located.collect()
 }
 
 /// Parses the relationships. One that is repeated must have the same caveat and expiration each time.
