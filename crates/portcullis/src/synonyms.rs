@@ -64,7 +64,11 @@ const AMBIGUOUS: &[(&[&str], &[&str], &str)] = &[
     (&["tenant"], &["edit", "update"], "`tenant quota` changes its limits, and `tenant move` its shard"),
     (&["cluster"], &["create"], "`cluster init` creates a cluster, and `cluster add-node` extends it"),
     (&["schema"], &["add", "create", "edit", "update"], "`schema write` replaces the whole schema"),
-    (&["schema"], &["lint"], "`validate FILE` prints the warnings about a schema file, and `schema check` tests it against the stored data"),
+    (
+        &["schema"],
+        &["lint"],
+        "`validate FILE` prints the warnings about a schema file, and `schema check` tests it against the stored data",
+    ),
     (&["entitlement"], &["update"], "`entitlement edit` changes some settings, and `apply` replaces all of them"),
     (&["route"], &["create", "edit", "update"], "`route set` creates a rule, or replaces all of it"),
     (&["risk", "transmitter"], &["add", "create", "edit", "update"], "its command `set` creates or replaces"),

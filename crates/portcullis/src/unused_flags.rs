@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn benchmarks_refuse_the_flags_of_others() {
         let refused = |line: &str| {
-            refusal(&format!("portcullis bench {line}")).map_or_default(|text| text.split(' ').next().unwrap().to_owned())
+            refusal(&format!("portcullis bench {line}"))
+                .map_or_default(|text| text.split(' ').next().unwrap().to_owned())
         };
         assert_eq!(refused("write --size 9 --rate 5 --reference a:1 --for 1s"), "");
         assert_eq!(refused("write --batch 5 --requests 2 --tenant a"), "--batch");

@@ -247,7 +247,9 @@ async fn an_entitlement_can_be_narrowed_while_the_log_is_ahead() -> anyhow::Resu
         run(&cluster, &format!("--as user:{user} request create prod --for 60d")).await?.done();
     }
     put_log_ahead(&mut cluster).await?;
-    for (line, user) in [("entitlement edit prod --who user:ann user:bob", "eve"), ("entitlement edit prod --who user:ann", "bob")] {
+    for (line, user) in
+        [("entitlement edit prod --who user:ann user:bob", "eve"), ("entitlement edit prod --who user:ann", "bob")]
+    {
         assert_allowed(&cluster, &views(user, "plan")).await;
         let narrowed = run(&cluster, line).await?;
         assert_eq!(narrowed.status, Some(0), "{narrowed:?}");

@@ -11,6 +11,8 @@ use anyhow::{Context, ensure};
 use crate::shell::run_in;
 
 const GLOBAL_OPTIONS: &str = "\nGlobal options:";
+const SETTINGS_LINK: &str =
+    "\nIts options are the [settings](settings.md), and `--config FILE`, which reads them from a file.\n";
 
 fn compare(page: &str, title: &str, source: &str, body: &str) -> anyhow::Result<()> {
     let text = format!(
@@ -49,7 +51,11 @@ async fn the_command_reference_is_current() -> anyhow::Result<()> {
         pending.extend(subcommands(&help).iter().rev().map(|name| format!("{path} {name}")));
         let (own, rest) = help.split_once(GLOBAL_OPTIONS).unwrap_or((&help, ""));
         let examples = rest.find("\nExamples:").map_or("", |at| &rest[at..]);
-        write!(body, "\n## portcullis{path}\n\n```text\n{}\n```\n", format!("{own}{examples}").trim_end())?;
+        let (own, link) = match own.split_once("\nOptions:") {
+            Some((about, _)) if matches!(path.trim(), "serve" | "config") => (about, SETTINGS_LINK),
+            _ => (own, ""),
+        };
+        write!(body, "\n## portcullis{path}\n\n```text\n{}\n```\n{link}", format!("{own}{examples}").trim_end())?;
     }
     compare("cli.md", "Command reference", "the commands' help", &body)
 }

@@ -6,7 +6,6 @@ use portcullis_cli::output;
 use portcullis_client::{Client, v1};
 use tokio::time::{Instant, timeout_at};
 
-
 /// How long a command waits for this, in all tenants together.
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -102,9 +102,7 @@ pub(crate) async fn run(client: &Client, global: &Global, import: Import) -> any
             return Err(error.into());
         }
         let remedy = match import.on_conflict {
-            OnConflict::Skip => {
-                "run the import again, which keeps existing relationships"
-            }
+            OnConflict::Skip => "run the import again, which keeps existing relationships",
             OnConflict::Touch | OnConflict::Fail => {
                 "use `--on-conflict skip` to write the rest and keep existing relationships"
             }

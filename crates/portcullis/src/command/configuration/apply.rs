@@ -142,10 +142,7 @@ impl Plan {
         let request = v1::ApplyConfigurationRequest { expected_digest: Some(digest), ..change::request(old, &new) };
         let plan = Self { stored, new, changes, request };
         let (bytes, max) = (portcullis_service::size::of_item(&plan.request), limit::MESSAGE_BYTES_MAX);
-        ensure!(
-            bytes < max,
-            "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts"
-        );
+        ensure!(bytes < max, "{UNCHANGED}: the change has {bytes} bytes, and the limit is {max}: apply it in parts");
         Ok(plan)
     }
 

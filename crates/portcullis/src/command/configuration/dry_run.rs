@@ -11,11 +11,7 @@ use super::access::{Access, Change, Comparison};
 use super::apply::{Plan, UNCHANGED};
 
 /// Compares access before and after a plan, or fails as the plan would. `time_limit` applies to a large tenant.
-pub(super) async fn compare(
-    client: &Client,
-    plan: &Plan,
-    time_limit: Option<Duration>,
-) -> anyhow::Result<Comparison> {
+pub(super) async fn compare(client: &Client, plan: &Plan, time_limit: Option<Duration>) -> anyhow::Result<Comparison> {
     let (mut comparison, has_older_models) = match on_node(client, plan, time_limit).await {
         Err(error) if error.reason() == "QUOTA_EXCEEDED" => return Err(error).context("the change would be refused"),
         found => found.context(UNCHANGED)?,

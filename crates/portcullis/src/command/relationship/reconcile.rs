@@ -84,8 +84,7 @@ pub(super) async fn run(client: &Client, global: &Global, command: Reconcile) ->
          the file is complete, and pass `--max-deletions {deleted}`"
     );
     let writes = changes.iter().map(update).collect();
-    let plan =
-        UpdatePlan::new(client, writes, command.annotations.into()).await.context("nothing was written")?;
+    let plan = UpdatePlan::new(client, writes, command.annotations.into()).await.context("nothing was written")?;
     if !command.dry_run {
         let (first, written) = plan.write(global).await;
         if deleted > 0 {
