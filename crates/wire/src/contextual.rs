@@ -25,12 +25,4 @@ macro_rules! conversions {
 conversions! {
     CheckRequest => CheckContextualRequest { tenant, item, consistency }
     BatchCheckRequest => BatchCheckContextualRequest { tenant, items, consistency }
-    LookupPermissionsRequest => LookupPermissionsContextualRequest { tenant, subject, resource, consistency, context }
-    ExplainRequest => ExplainContextualRequest { tenant, item, consistency }
-    LookupResourcesRequest => LookupResourcesContextualRequest {
-        tenant, subject, permission, resource_type, consistency, context, page_size, page_token
-    }
-    LookupSubjectsRequest => LookupSubjectsContextualRequest {
-        tenant, permission, resource, subject_type, consistency, context, page_size, page_token
-    }
 }

@@ -29,8 +29,8 @@ macro_rules! native {
     )+};
 }
 
-native!(LookupResourcesResponse.resources: LookupResourcesRequest, LookupResourcesContextualRequest, ListResourcesRequest);
-native!(LookupSubjectsResponse.subjects: LookupSubjectsRequest, LookupSubjectsContextualRequest, ListSubjectsRequest);
+native!(LookupResourcesResponse.resources: LookupResourcesRequest, ListResourcesRequest);
+native!(LookupSubjectsResponse.subjects: LookupSubjectsRequest, ListSubjectsRequest);
 
 macro_rules! spicedb {
     ($response:ident: $request:ident.$limit:ident) => {
@@ -55,9 +55,9 @@ fn has_room(limit: &mut u32, results: usize) -> bool {
     is_unlimited || *limit > 0
 }
 
-impl From<v1::LookupResourcesContextualRequest> for v1::ListResourcesRequest {
-    fn from(request: v1::LookupResourcesContextualRequest) -> Self {
-        let v1::LookupResourcesContextualRequest {
+impl From<v1::LookupResourcesRequest> for v1::ListResourcesRequest {
+    fn from(request: v1::LookupResourcesRequest) -> Self {
+        let v1::LookupResourcesRequest {
             tenant,
             subject,
             permission,
@@ -66,7 +66,6 @@ impl From<v1::LookupResourcesContextualRequest> for v1::ListResourcesRequest {
             context,
             page_size,
             page_token,
-            relationships,
         } = request;
         Self {
             tenant,
@@ -77,15 +76,14 @@ impl From<v1::LookupResourcesContextualRequest> for v1::ListResourcesRequest {
             context,
             page_size,
             page_token,
-            relationships,
             ..Self::default()
         }
     }
 }
 
-impl From<v1::LookupSubjectsContextualRequest> for v1::ListSubjectsRequest {
-    fn from(request: v1::LookupSubjectsContextualRequest) -> Self {
-        let v1::LookupSubjectsContextualRequest {
+impl From<v1::LookupSubjectsRequest> for v1::ListSubjectsRequest {
+    fn from(request: v1::LookupSubjectsRequest) -> Self {
+        let v1::LookupSubjectsRequest {
             tenant,
             permission,
             resource,
@@ -94,7 +92,6 @@ impl From<v1::LookupSubjectsContextualRequest> for v1::ListSubjectsRequest {
             context,
             page_size,
             page_token,
-            relationships,
         } = request;
         Self {
             tenant,
@@ -105,8 +102,7 @@ impl From<v1::LookupSubjectsContextualRequest> for v1::ListSubjectsRequest {
             context,
             page_size,
             page_token,
-            relationships,
-            strict: false,
+            ..Self::default()
         }
     }
 }

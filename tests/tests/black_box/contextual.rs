@@ -273,10 +273,16 @@ async fn supplying_them_needs_a_right() -> anyhow::Result<()> {
     ] {
         run(&root, line).await?.done();
     }
-    run(&key, &check).await?.assert_refused(&["contextualize"]);
+    let others = [format!("{check} --explain"), format!("lookup permissions user:ann doc:a {IN_ENG}")];
+    for line in others.iter().chain([&check]) {
+        run(&key, line).await?.assert_refused(&["contextualize"]);
+    }
+    assert_eq!(run(&key, "lookup permissions user:ann doc:a").await?.done().trim(), "nothing");
     webhook().await?.assert_refused(403, "contextualize");
     run(&root, "--tenant system grant service:kube enforcer tenant:default").await?.done();
     assert!(run(&key, &check).await?.done().starts_with("ALLOW"));
+    assert!(run(&key, &others[0]).await?.done().starts_with("ALLOW"));
+    assert_eq!(run(&key, &others[1]).await?.done().trim(), "view");
     assert_eq!(verdict(&webhook().await?), "no opinion");
     cluster.finish()
 }

@@ -130,10 +130,6 @@ services! {
     ContextualAuthorization {
         check_contextual;
         batch_check_contextual;
-        lookup_permissions_contextual;
-        explain_contextual;
-        lookup_resources_contextual;
-        lookup_subjects_contextual;
     }
     Lookups {
         list_resources;

@@ -24,7 +24,7 @@ impl Service {
         request: Request<v1::LookupResourcesRequest>,
     ) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
         let (call, message) = Call::streamed(self, request).await?.split();
-        lookup::resources(self, call.with(message.with_relationships(Vec::new()).into()), lookup::LastToken::Kept).await
+        lookup::resources(self, call.with(message.into()), lookup::LastToken::Kept).await
     }
 
     pub async fn lookup_subjects(
@@ -32,7 +32,7 @@ impl Service {
         request: Request<v1::LookupSubjectsRequest>,
     ) -> Result<Stream<Guarded<v1::LookupSubjectsResponse>>, Error> {
         let (call, message) = Call::streamed(self, request).await?.split();
-        lookup::subjects(self, call.with(message.with_relationships(Vec::new()).into()), lookup::LastToken::Kept).await
+        lookup::subjects(self, call.with(message.into()), lookup::LastToken::Kept).await
     }
 
     pub async fn lookup_past_subjects(
@@ -63,11 +63,11 @@ impl Service {
         &self,
         request: Request<v1::LookupPermissionsRequest>,
     ) -> Result<Guarded<v1::LookupPermissionsResponse>, Error> {
-        permissions(Call::new(self, request).await?, Contextual::default()).await
+        permissions(Call::new(self, request).await?).await
     }
 
     pub async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Guarded<v1::ExplainResponse>, Error> {
-        explain(Call::new(self, request).await?, Contextual::default()).await
+        Ok(explain_in_steps(&Call::new(self, request).await?).await?.map(|(response, _)| response))
     }
 }
 
@@ -95,10 +95,9 @@ pub(crate) fn response(basis: Basis<'_>, answer: &Answer) -> v1::CheckResponse {
 
 async fn permissions(
     call: Call<v1::LookupPermissionsRequest>,
-    contextual: Contextual,
 ) -> Result<Guarded<v1::LookupPermissionsResponse>, Error> {
     let tenant = wire::tenant(&call.message.tenant)?;
-    let pair = pair(&call.message, contextual)?;
+    let pair = pair(&call.message, contextual::parse(&call.message.relationships)?)?;
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let found = call.node.checks().permissions(freshness, &tenant, &pair, call.deadline).await;
     let (found, served) = found.map_err(|error| call.record_failure(error::decide(&error)))?;
@@ -113,19 +112,12 @@ async fn permissions(
     }))
 }
 
-async fn explain(
-    call: Call<v1::ExplainRequest>,
-    contextual: Contextual,
-) -> Result<Guarded<v1::ExplainResponse>, Error> {
-    Ok(explain_in_steps(&call, contextual).await?.map(|(response, _)| response))
-}
-
 /// Returns the explanation of a check, and its steps as values.
 pub(crate) async fn explain_in_steps(
     call: &Call<v1::ExplainRequest>,
-    contextual: Contextual,
 ) -> Result<Guarded<(v1::ExplainResponse, Vec<ExplainedStep>)>, Error> {
     let tenant = wire::tenant(&call.message.tenant)?;
+    let contextual = contextual::parse(&call.message.relationships)?;
     let question = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let why = call.node.checks().explain(freshness, &tenant, &question, call.deadline).await;

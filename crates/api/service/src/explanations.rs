@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use portcullis_eval::{ExplainedStep, Statement};
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::elevation::effective_permissions;
-use portcullis_model::{Contextual, Permission, PermissionPattern, RoleId, TenantId};
+use portcullis_model::{Permission, PermissionPattern, RoleId, TenantId};
 use portcullis_node::CheckQuery;
 use portcullis_schema::{Edition, Schema, Shared};
 use portcullis_wire::{self as wire, v1};
@@ -27,7 +27,7 @@ impl Service {
     pub async fn explain_in_steps(&self, request: Request<v1::ExplainRequest>) -> Result<Guarded<Explained>, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let explained = explain_in_steps(&call, Contextual::default()).await?;
+        let explained = explain_in_steps(&call).await?;
         let roles =
             roles_with(&call, call.message.consistency.as_ref(), &tenant, &question(call.message.item.as_ref())?)
                 .await?;

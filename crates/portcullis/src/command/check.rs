@@ -35,12 +35,8 @@ pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow
         });
         answer.decision()
     } else if check.explain {
-        let request = v1::ExplainRequest { tenant: String::new(), item, consistency };
-        let answer = if check.with.is_empty() {
-            client.explain(request).await?
-        } else {
-            client.explain_contextual(request.with_relationships(check.with)).await?
-        };
+        let request = v1::ExplainRequest { tenant: String::new(), item, consistency, relationships: check.with };
+        let answer = client.explain(request).await?;
         output::one(output, &answer, |answer| {
             let mut lines = vec![headline(answer.decision(), &answer.missing, answer.evaluation.as_ref())];
             lines.extend(answer.evaluation.as_ref().and_then(|evaluation| evaluation.lease.as_ref()).map(freshness));

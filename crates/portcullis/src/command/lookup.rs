@@ -4,8 +4,7 @@ use std::num::NonZeroU32;
 
 use futures::TryStreamExt;
 use portcullis_cli::{Output, output};
-use portcullis_client::{Client, Error, Kind, Messages, v1};
-use portcullis_model::Object;
+use portcullis_client::{Client, Error, v1};
 
 use super::consistency;
 use crate::args::{Lookup, LookupOptions};
@@ -20,13 +19,14 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 resource: resource.to_string(),
                 consistency: consistency(client, given).await?,
                 context: context.unwrap_or_default(),
+                relationships: with,
             };
-            output::one(output, &lookup_permissions(client, request, with).await?, permissions);
+            output::one(output, &client.lookup_permissions(request).await?, permissions);
             Ok(())
         }
         Lookup::Resources { subject, permission, object_type, within, part } => {
             let LookupOptions { context, with, limit, strict, cursor, consistency: given } = part;
-            let request = v1::LookupResourcesRequest {
+            let request = v1::ListResourcesRequest {
                 tenant: String::new(),
                 subject: subject.to_string(),
                 permission,
@@ -35,8 +35,11 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 context: context.unwrap_or_default(),
                 page_size: limit.map_or(0, Into::into),
                 page_token: cursor.unwrap_or_default(),
+                relationships: with,
+                strict,
+                within: within.as_ref().map_or_default(ToString::to_string),
             };
-            let mut found = resources(client, request.with_relationships(with), within, strict).await?;
+            let mut found = client.list_resources(request).await?;
             let mut end = End::new(limit);
             while let Some(message) = found.try_next().await.map_err(|error| end.cut_off(error))? {
                 for one in &message.resources {
@@ -49,7 +52,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
         }
         Lookup::Subjects { permission, resource, subject_type, part } => {
             let LookupOptions { context, with, limit, strict, cursor, consistency: given } = part;
-            let request = v1::LookupSubjectsRequest {
+            let request = v1::ListSubjectsRequest {
                 tenant: String::new(),
                 permission,
                 resource: resource.to_string(),
@@ -58,8 +61,10 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 context: context.unwrap_or_default(),
                 page_size: limit.map_or(0, Into::into),
                 page_token: cursor.unwrap_or_default(),
+                relationships: with,
+                strict,
             };
-            let mut found = subjects(client, request.with_relationships(with), strict).await?;
+            let mut found = client.list_subjects(request).await?;
             let mut end = End::new(limit);
             while let Some(message) = found.try_next().await.map_err(|error| end.cut_off(error))? {
                 for one in &message.subjects {
@@ -71,48 +76,6 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
             Ok(())
         }
     }
-}
-
-async fn resources(
-    client: &Client,
-    request: v1::LookupResourcesContextualRequest,
-    scope: Option<Object>,
-    strict: bool,
-) -> Result<Messages<v1::LookupResourcesResponse>, Error> {
-    let within = scope.as_ref().map_or_default(ToString::to_string);
-    match client.list_resources(v1::ListResourcesRequest { strict, within, ..request.clone().into() }).await {
-        found if strict || scope.is_some() || !found.as_ref().is_err_and(is_unknown_method) => found,
-        _ if request.relationships.is_empty() => client.lookup_resources(request.split().0).await,
-        _ => client.lookup_resources_contextual(request).await,
-    }
-}
-
-async fn subjects(
-    client: &Client,
-    request: v1::LookupSubjectsContextualRequest,
-    strict: bool,
-) -> Result<Messages<v1::LookupSubjectsResponse>, Error> {
-    match client.list_subjects(v1::ListSubjectsRequest { strict, ..request.clone().into() }).await {
-        found if strict || !found.as_ref().is_err_and(is_unknown_method) => found,
-        _ if request.relationships.is_empty() => client.lookup_subjects(request.split().0).await,
-        _ => client.lookup_subjects_contextual(request).await,
-    }
-}
-
-/// Nodes up to release 0.2.0 lack the service `Lookups`.
-fn is_unknown_method(error: &Error) -> bool {
-    error.kind() == Kind::Invalid && error.reason().is_empty()
-}
-
-async fn lookup_permissions(
-    client: &Client,
-    request: v1::LookupPermissionsRequest,
-    with: Vec<String>,
-) -> Result<v1::LookupPermissionsResponse, Error> {
-    if with.is_empty() {
-        return client.lookup_permissions(request).await;
-    }
-    client.lookup_permissions_contextual(request.with_relationships(with)).await
 }
 
 /// The progress of a lookup.

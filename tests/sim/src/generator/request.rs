@@ -214,6 +214,7 @@ impl Draw<'_> {
             ("ApplyConfigurationRequest", field) if field != "options" => 0.12,
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
+            ("ExplainRequest" | "LookupPermissionsRequest", "relationships") => 0.4,
             (name, _) if name.ends_with("Filter") && field != "subject_type" => 0.3,
             _ => match FIXED.iter().find(|(name, _)| *name == field) {
                 Some((_, probability)) => *probability,

@@ -110,7 +110,10 @@ impl Draw<'_> {
             (_, "scope" | "resource" | "target" | "within") => self.resource(),
             (_, "role" | "roles" | "inherits" | "add_inherits" | "remove_inherits") => self.role(),
             (_, "permissions" | "add_permissions" | "remove_permissions") => self.pattern(),
-            ("ListResourcesRequest" | "ListSubjectsRequest", "relationships") => self.relationship(false),
+            (
+                "ListResourcesRequest" | "ListSubjectsRequest" | "ExplainRequest" | "LookupPermissionsRequest",
+                "relationships",
+            ) => self.relationship(false),
             (_, "relationship" | "relationships") => self.relationship(!message.contains("Contextual")),
             (_, "schema" | "comparison_schema") => schema(self.rng),
             (_, "reason") => format!("reason {:08x}", self.rng.random::<u32>()),

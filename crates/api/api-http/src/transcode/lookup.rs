@@ -67,8 +67,6 @@ impl Lookup {
         let decode = match codec.method.input().full_name() {
             "portcullis.v1.LookupResourcesRequest" => decode::<v1::LookupResourcesRequest>,
             "portcullis.v1.LookupSubjectsRequest" => decode::<v1::LookupSubjectsRequest>,
-            "portcullis.v1.LookupResourcesContextualRequest" => decode::<v1::LookupResourcesContextualRequest>,
-            "portcullis.v1.LookupSubjectsContextualRequest" => decode::<v1::LookupSubjectsContextualRequest>,
             "portcullis.v1.ListResourcesRequest" => decode::<v1::ListResourcesRequest>,
             "portcullis.v1.ListSubjectsRequest" => decode::<v1::ListSubjectsRequest>,
             "authzed.api.v1.LookupResourcesRequest" => decode::<authzed::v1::LookupResourcesRequest>,

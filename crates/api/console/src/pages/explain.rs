@@ -58,7 +58,8 @@ pub(super) fn item(cx: &Context) -> v1::CheckItem {
 
 async fn explain(cx: &Context, item: v1::CheckItem) -> Result<Guarded<Explained>, Error> {
     let consistency = times::field(cx, "at")?.map(|span| at(span.start));
-    let message = v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item), consistency };
+    let message =
+        v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item), consistency, relationships: Vec::new() };
     Box::pin(cx.service.explain_in_steps(cx.request(message))).await
 }
 

@@ -113,19 +113,15 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::CheckRequest: [Check];
     v1::BatchCheckRequest: [Check];
     v1::WatchCheckRequest: [Check];
-    v1::LookupPermissionsRequest: [Check];
+    v1::LookupPermissionsRequest: [Check] if relationships [Check, Contextualize];
     v1::LookupResourcesRequest: [Check];
     v1::LookupSubjectsRequest: [Check];
     v1::ListResourcesRequest: [Check] if relationships [Check, Contextualize];
     v1::ListSubjectsRequest: [Check] if relationships [Check, Contextualize];
-    v1::ExplainRequest: [Check, Read];
+    v1::ExplainRequest: [Check, Read] if relationships [Check, Contextualize, Read];
     v1::LookupPastSubjectsRequest: [Check, Read];
     v1::CheckContextualRequest: [Check, Contextualize];
     v1::BatchCheckContextualRequest: [Check, Contextualize];
-    v1::LookupPermissionsContextualRequest: [Check, Contextualize];
-    v1::ExplainContextualRequest: [Check, Contextualize, Read];
-    v1::LookupResourcesContextualRequest: [Check, Contextualize];
-    v1::LookupSubjectsContextualRequest: [Check, Contextualize];
 
     v1::WriteRelationshipsRequest: [Write];
     v1::DeleteRelationshipsRequest: [Write];

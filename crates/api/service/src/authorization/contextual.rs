@@ -4,9 +4,9 @@ use portcullis_model::{Contextual, Relationship};
 use portcullis_node::CheckQuery;
 use portcullis_wire::{self as wire, v1};
 
-use super::{batch, explain, permissions, question, response};
+use super::{batch, question, response};
 use crate::call::{self, Call};
-use crate::{Error, Guarded, Request, Service, Stream, error, lookup};
+use crate::{Error, Guarded, Request, Service, error};
 
 impl Service {
     pub async fn check_contextual(
@@ -28,39 +28,6 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let checks = call.message.items.len();
         self.run_batch(call, tenant, checks, |call, tenant| batch(call, tenant, contextual)).await
-    }
-
-    pub async fn lookup_permissions_contextual(
-        &self,
-        request: Request<v1::LookupPermissionsContextualRequest>,
-    ) -> Result<Guarded<v1::LookupPermissionsResponse>, Error> {
-        let call = Call::new(self, request).await?;
-        let (call, contextual) = ordinary(call, v1::LookupPermissionsContextualRequest::split)?;
-        permissions(call, contextual).await
-    }
-
-    pub async fn explain_contextual(
-        &self,
-        request: Request<v1::ExplainContextualRequest>,
-    ) -> Result<Guarded<v1::ExplainResponse>, Error> {
-        let (call, contextual) = ordinary(Call::new(self, request).await?, v1::ExplainContextualRequest::split)?;
-        explain(call, contextual).await
-    }
-
-    pub async fn lookup_resources_contextual(
-        &self,
-        request: Request<v1::LookupResourcesContextualRequest>,
-    ) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
-        let (call, message) = Call::streamed(self, request).await?.split();
-        lookup::resources(self, call.with(message.into()), lookup::LastToken::Kept).await
-    }
-
-    pub async fn lookup_subjects_contextual(
-        &self,
-        request: Request<v1::LookupSubjectsContextualRequest>,
-    ) -> Result<Stream<Guarded<v1::LookupSubjectsResponse>>, Error> {
-        let (call, message) = Call::streamed(self, request).await?.split();
-        lookup::subjects(self, call.with(message.into()), lookup::LastToken::Kept).await
     }
 }
 

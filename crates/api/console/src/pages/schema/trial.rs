@@ -48,7 +48,7 @@ pub(super) async fn run(cx: &Context, draft: &str, is_writable: bool) -> Result<
         ui::badge(tone, word)
     };
     // A check would be logged as the subject's own attempt.
-    let message = v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item.clone()), consistency: None };
+    let message = v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item.clone()), ..Default::default() };
     let now = match Box::pin(cx.service.explain(cx.request(message))).await {
         Ok(now) => now.map(|now| badge(now.decision())),
         Err(error) if error.details().code == Code::Unauthenticated => return Err(error),
