@@ -58,7 +58,6 @@ services! {
         withdraw_access_request;
         cancel_access_request;
         get_approval_status;
-        get_gained_permissions;
         list_approval_statuses => statuses;
         approve_access_request;
     }

@@ -80,10 +80,9 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let (source, found) = readable(&call, &tenant).await?;
         let position = Some(wire::position(call.node.group_id(), source.revision()));
-        Ok(v1::GetAccessRequestResponse {
-            request: Some(Details::new(&call.node, &source, &tenant).of(&found)?),
-            position,
-        })
+        let request = Some(Details::new(&call.node, &source, &tenant).of(&found)?);
+        let gained = Some(Box::pin(shown::gained(&call, &source, &tenant, &found)).await?);
+        Ok(v1::GetAccessRequestResponse { request, position, gained })
     }
 
     pub async fn list_access_requests(

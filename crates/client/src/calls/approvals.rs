@@ -16,14 +16,6 @@ impl Client {
         get_approval_status: AccessRequests, GetAccessRequestRequest => GetApprovalStatusResponse, tenant
     );
     method!(
-        /// Returns the permissions that the role of a pending request has gained since the request was made.
-        ///
-        /// # Errors
-        ///
-        /// Those of [`Client::get_access_request`].
-        get_gained_permissions: AccessRequests, GetAccessRequestRequest => GetGainedPermissionsResponse, tenant
-    );
-    method!(
         /// Lists access requests, each as [`Client::get_approval_status`] returns it.
         ///
         /// # Errors

@@ -233,12 +233,11 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
     let mut is_unchecked = false;
     if verdict == v1::Verdict::Approve && digest.is_none() {
         let request = v1::GetAccessRequestRequest { id: id.clone(), ..Default::default() };
-        match client.get_gained_permissions(request).await {
-            Ok(gained) => digest = confirm_gained(gained)?,
+        match client.get_access_request(request).await.map(|answer| answer.gained) {
+            Ok(Some(gained)) => digest = confirm_gained(gained)?,
+            Ok(None) => is_unchecked = true,
             // The review reports a request that is missing or hidden.
-            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Refused) => {
-                is_unchecked = true;
-            }
+            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Refused) => is_unchecked = true,
             Err(error) => return Err(error.into()),
         }
     }
@@ -274,7 +273,7 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
 }
 
 /// Shows what the role has gained since the request. At a terminal it asks, and returns the digest of what was confirmed.
-fn confirm_gained(gained: v1::GetGainedPermissionsResponse) -> anyhow::Result<Option<String>> {
+fn confirm_gained(gained: v1::GainedPermissions) -> anyhow::Result<Option<String>> {
     if gained.permissions.is_empty() {
         return Ok(None);
     }

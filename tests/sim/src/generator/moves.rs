@@ -15,7 +15,7 @@ const DRAWS: usize = 2;
 const POLL_MS: u64 = 200;
 const POLLS_MAX: usize = 150;
 /// Parts of the names of the methods that read the history, which stays behind.
-const OF_HISTORY: [&str; 3] = ["ReadChanges", "GetGainedPermissions", "Past"];
+const OF_HISTORY: [&str; 2] = ["ReadChanges", "Past"];
 /// The fields that a move changes, because they hold a position, the time or the cost of the call, a tuple's time in the
 /// history, or hints about the other tenants of the shard.
 const CHANGED_FIELDS: [&str; 6] = ["position", "evaluation", "version", "visited", "timestamp", "near_misses"];
@@ -123,6 +123,8 @@ fn remove_positions(method: &Method, value: &mut Value) {
         if fields.get("request").is_some_and(|request| request["state"] == "STATE_CANCELLED") {
             fields.remove("obstacle");
         }
+        // Only the history tells what a role has gained.
+        fields.remove("gained");
         // A check names any one of the grants that allow it.
         if fields.contains_key("decision") && fields.contains_key("grant_id") {
             fields["grant_id"] = "any".into();

@@ -13,7 +13,7 @@ use portcullis_node::{Freshness, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 use sha2::{Digest, Sha256};
 
-use super::{details, missing, readable, review};
+use super::{details, missing, review};
 use crate::{Call, CallContext, Error, Request, Service, error, reason};
 
 const DIGEST_BYTES: usize = 16;
@@ -24,32 +24,6 @@ pub fn permissions_digest(permissions: &[String]) -> String {
 }
 
 impl Service {
-    pub async fn get_gained_permissions(
-        &self,
-        request: Request<v1::GetAccessRequestRequest>,
-    ) -> Result<v1::GetGainedPermissionsResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant)?;
-        let (source, request) = readable(&call, &tenant).await?;
-        let (present, modified) = role_permissions(&call, &source, &tenant, &request)?;
-        let is_pending = request.state == RequestState::Pending;
-        let earlier = if is_pending && !call.node.reads().is_original(&tenant, &request)? {
-            None
-        } else if is_pending && modified > request.created {
-            let then = Freshness::Exactly(call.token(request.created));
-            let source = call.for_warnings(&tenant, request.created).await.whole_source(then).await.ok();
-            source.and_then(|source| role_permissions(&call, &source, &tenant, &request).ok()).map(|found| found.0)
-        } else {
-            Some(present.clone())
-        };
-        let gained = present.iter().filter(|it| earlier.as_ref().is_none_or(|earlier| !earlier.contains(it)));
-        Ok(v1::GetGainedPermissionsResponse {
-            permissions: gained.map(ToString::to_string).collect(),
-            history_missing: earlier.is_none(),
-            permissions_digest: permissions_digest(&present.iter().map(ToString::to_string).collect::<Vec<_>>()),
-        })
-    }
-
     pub async fn approve_access_request(
         &self,
         request: Request<v1::ApproveAccessRequestRequest>,
@@ -74,6 +48,32 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         review_shown(call, &message, shown).await
     }
+}
+
+/// Returns what the role of a pending request has gained since the request was made.
+pub(super) async fn gained(
+    call: &CallContext,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+) -> Result<v1::GainedPermissions, Error> {
+    let (present, modified) = role_permissions(call, source, tenant, request)?;
+    let is_pending = request.state == RequestState::Pending;
+    let earlier = if is_pending && !call.node.reads().is_original(tenant, request)? {
+        None
+    } else if is_pending && modified > request.created {
+        let then = Freshness::Exactly(call.token(request.created));
+        let source = call.for_warnings(tenant, request.created).await.whole_source(then).await.ok();
+        source.and_then(|source| role_permissions(call, &source, tenant, request).ok()).map(|found| found.0)
+    } else {
+        Some(present.clone())
+    };
+    let gained = present.iter().filter(|it| earlier.as_ref().is_none_or(|earlier| !earlier.contains(it)));
+    Ok(v1::GainedPermissions {
+        permissions: gained.map(ToString::to_string).collect(),
+        history_missing: earlier.is_none(),
+        permissions_digest: permissions_digest(&present.iter().map(ToString::to_string).collect::<Vec<_>>()),
+    })
 }
 
 /// Returns the permissions of a request's role, and the last change of it or of a role that it inherits.

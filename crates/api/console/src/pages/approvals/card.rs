@@ -102,10 +102,10 @@ async fn gained(cx: &Context, request: &AccessRequest) -> Result<Html, Error> {
         return Ok(Html::default());
     }
     let message = v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
-    let gained = match Box::pin(cx.service.get_gained_permissions(cx.request(message))).await {
+    let gained = match Box::pin(cx.service.get_access_request(cx.request(message))).await {
         // The user has just ceased to be its reviewer.
         Err(error) if error.details().code == Code::NotFound => return Ok(Html::default()),
-        found => found?,
+        found => found?.gained.unwrap_or_default(),
     };
     let text = html! {
         @if gained.history_missing { "The role may have changed since this request was made, and gained any of these: " }
