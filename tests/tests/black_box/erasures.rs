@@ -99,9 +99,9 @@ async fn erasure_removes_a_name_from_every_disk_and_the_audit_log_verifies() -> 
 /// Runs an erasure up to its first commit, and abandons it.
 pub(crate) async fn begin_erasure(client: &Client, subject: &str) -> anyhow::Result<()> {
     let mut request =
-        v1::EraseSubjectRequest { subject: subject.to_owned(), forget_not_before: true, ..Default::default() };
+        v1::EraseSubjectsRequest { subjects: vec![subject.to_owned()], forget_not_before: true, ..Default::default() };
     loop {
-        let step = client.erase_subject(request.clone()).await?;
+        let step = client.erase_subjects(request.clone()).await?;
         anyhow::ensure!(!step.next_cursor.is_empty(), "the erasure is complete");
         if step.position.is_some() {
             return Ok(());
@@ -148,10 +148,10 @@ async fn no_event_during_an_erasure_has_the_name() -> anyhow::Result<()> {
     let mut events = client.watch(v1::WatchRequest::default());
     // The first event is a checkpoint.
     events.message().await?;
-    let mut request = v1::EraseSubjectRequest { subject, ..Default::default() };
+    let mut request = v1::EraseSubjectsRequest { subjects: vec![subject], ..Default::default() };
     let mut seen = String::new();
     for step in 0.. {
-        request.cursor = client.erase_subject(request.clone()).await?.next_cursor;
+        request.cursor = client.erase_subjects(request.clone()).await?.next_cursor;
         // The watcher receives the events of each step before the next can rename their records.
         let marker = format!("marker-{step}");
         client.create_lock(requests::lock(&marker, "user:other")).await?;

@@ -173,9 +173,9 @@ async fn an_interrupted_erasure_allows_nothing_that_was_denied() -> anyhow::Resu
 
     let (mut statuses, client) = (Vec::new(), fixture.cluster.client(1));
     let mut request =
-        v1::EraseSubjectRequest { subject: "user:ann".to_owned(), forget_not_before: true, ..<_>::default() };
+        v1::EraseSubjectsRequest { subjects: vec!["user:ann".to_owned()], forget_not_before: true, ..<_>::default() };
     while statuses.is_empty() || !request.cursor.is_empty() {
-        let step = client.erase_subject(request.clone()).await?;
+        let step = client.erase_subjects(request.clone()).await?;
         request.cursor = step.next_cursor;
         if step.records > 100 {
             assert_eq!(fixture.at(1, "check user:ann view document:memo").await?.status, Some(1));

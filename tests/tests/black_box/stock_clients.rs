@@ -278,8 +278,8 @@ async fn write_options_of_keys_and_erasures_are_honoured_or_refused() -> anyhow:
         client.revoke_api_key(revoke).await.unwrap_err(),
     ];
     assert_eq!(refusals.each_ref().map(Error::reason), ["PRECONDITION_FAILED"; 3]);
-    let erase = v1::EraseSubjectRequest { subject: "user:gone".to_owned(), options, ..<_>::default() };
-    let refused = client.erase_subject(erase).await.unwrap_err().to_string();
+    let erase = v1::EraseSubjectsRequest { subjects: vec!["user:gone".to_owned()], options, ..<_>::default() };
+    let refused = client.erase_subjects(erase).await.unwrap_err().to_string();
     assert!(refused.contains("options.preconditions"), "{refused}");
     cluster.finish()
 }

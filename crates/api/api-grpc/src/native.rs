@@ -81,7 +81,6 @@ services! {
         rotate_signing_key;
         erase_subjects;
         prune_audit_log;
-        erase_subject;
         witness_head;
         list_leaves_with_name;
         list_witnessed_heads;

@@ -118,22 +118,12 @@ impl Service {
         })
     }
 
-    pub async fn erase_subject(
-        &self,
-        request: Request<v1::EraseSubjectRequest>,
-    ) -> Result<v1::EraseSubjectResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
-        let v1::EraseSubjectRequest { subject, options, cursor, forget_not_before } = message;
-        let message = v1::EraseSubjectsRequest { subjects: vec![subject], options, cursor, forget_not_before };
-        erasure::erase(&call, "subject", &message).await
-    }
-
     pub async fn erase_subjects(
         &self,
         request: Request<v1::EraseSubjectsRequest>,
-    ) -> Result<v1::EraseSubjectResponse, Error> {
+    ) -> Result<v1::EraseSubjectsResponse, Error> {
         let call = Call::new(self, request).await?;
-        erasure::erase(&call, "subjects", &call.message).await
+        erasure::erase(&call, &call.message).await
     }
 
     pub async fn list_leaves_with_name(

@@ -95,21 +95,12 @@ impl Client {
         prune_audit_log: Audit, PruneAuditLogRequest => PruneAuditLogResponse
     );
     method!(
-        /// Like [`Self::erase_subject`], for several subjects that share the scans.
+        /// Erases subjects from the audit log and the history. Call it again with the returned cursor until that is empty.
         ///
         /// # Errors
         ///
         /// `SUBJECT_IN_USE` if any of them still has data. Also the [common errors](Error#common-errors).
-        erase_subjects: Audit, EraseSubjectsRequest => EraseSubjectResponse
-    );
-    method!(
-        /// Erases the next batch of personal data of a subject that has no remaining access.
-        ///
-        /// # Errors
-        ///
-        /// `SUBJECT_IN_USE` while the subject is still in use. The message lists the uses. Also the
-        /// [common errors](Error#common-errors).
-        erase_subject: Audit, EraseSubjectRequest => EraseSubjectResponse
+        erase_subjects: Audit, EraseSubjectsRequest => EraseSubjectsResponse
     );
     method!(
         /// Searches some of the leaves for a name that an erasure cannot remove.

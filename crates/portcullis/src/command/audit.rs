@@ -195,7 +195,7 @@ async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectsRe
         })?;
         records += done.records;
         if done.next_cursor.is_empty() {
-            let erased = v1::EraseSubjectResponse { records, ..done };
+            let erased = v1::EraseSubjectsResponse { records, ..done };
             output::one(output, &erased, |erased| {
                 let verb = if request.subjects.len() == 1 { "is" } else { "are" };
                 format!("{} {verb} erased, from {} records", request.subjects.join(", "), erased.records)

@@ -199,7 +199,7 @@ impl Draw<'_> {
             _ if self.method.is_openfga() => stores::presence(self.method, field),
             (_, "tenant") | ("AcquireFencingTokenRequest", "name") => 1.0,
             (_, "name" | "shard" | "caller" | "node" | "nodes") if self.method.service() == "Shards" => 0.97,
-            ("EraseSubjectRequest", "options") | (_, "elevated_only") => 0.1,
+            ("EraseSubjectsRequest", "options") | (_, "elevated_only") => 0.1,
             ("CreateAccessRequestRequest" | "CreateAccessRequestWithKeepAliveRequest", "scope") => 0.06,
             ("CreateAccessRequestWithKeepAliveRequest", "keep_alive") | ("Consistency", _) => 0.95,
             ("CreateGrantRequest" | "CreateLockRequest" | "CreateApiKeyRequest", "until")

@@ -283,7 +283,7 @@ impl Session {
         }
         // An erasure refuses metadata, which could identify its subject.
         if self.mode.inverts_metadata
-            && !method.name().starts_with("EraseSubject")
+            && method.name() != "EraseSubjects"
             && method.descriptor.input().get_field_by_name("options").is_some()
         {
             let metadata = &mut request["options"]["metadata"];

@@ -95,7 +95,7 @@ impl Draw<'_> {
             (_, "who") if self.chance(0.3) => "user:*".to_owned(),
             (_, "who" | "reviewers") if self.chance(0.65) => GROUPS[0].to_owned(),
             ("Transmitter", "subject") => self.pick(&["user:{sub}", "user:{sub}", "scim"]),
-            ("EraseSubjectRequest", "subject") if self.chance(0.7) => STRANGER.to_owned(),
+            ("EraseSubjectsRequest", "subjects") if self.chance(0.7) => STRANGER.to_owned(),
             ("CreateGrantRequest" | "GrantFilter" | "RelationshipFilter", "subject") | (_, "who" | "reviewers") => {
                 self.subject()
             }
@@ -103,7 +103,8 @@ impl Draw<'_> {
                 self.known(self.method.service())
             }
             (_, "entitlement") => self.known("Entitlements"),
-            (_, "subject" | "beneficiary" | "sponsor" | "actor" | "admin" | "caller") => self.user(),
+            ("EraseSubjectsRequest", "subjects")
+            | (_, "subject" | "beneficiary" | "sponsor" | "actor" | "admin" | "caller") => self.user(),
             ("Route", "permission") if self.chance(0.3) => self.pick(&["@public", "@preflight"]),
             ("Route", "resource") if self.chance(0.3) => String::new(),
             (_, "target") if self.chance(0.7) => self.subject(),

@@ -1,4 +1,4 @@
-//! `portcullis.v1.Audit/EraseSubject` and `EraseSubjects`.
+//! `portcullis.v1.Audit/EraseSubjects`.
 
 use portcullis_consensus::Ack;
 use portcullis_machine::Operation;
@@ -19,33 +19,25 @@ use stage::{Pass, Stage};
 /// One call writes a command for each subject.
 const SUBJECTS_MAX: usize = 100;
 
-pub(crate) fn home(message: &v1::EraseSubjectRequest) -> crate::Home<'_> {
-    home_of(&message.cursor)
-}
-
-pub(crate) fn home_of_several(message: &v1::EraseSubjectsRequest) -> crate::Home<'_> {
-    home_of(&message.cursor)
-}
-
 /// Returns the shard in which an erasure goes on.
-fn home_of(cursor: &[u8]) -> crate::Home<'static> {
-    let stage = Stage::of(cursor).and_then(|(stage, _)| stage);
+pub(crate) fn home(message: &v1::EraseSubjectsRequest) -> crate::Home<'_> {
+    let stage = Stage::of(&message.cursor).and_then(|(stage, _)| stage);
     crate::Home::Shard(stage.map_or(portcullis_node::ROOT_GROUP, |stage| stage.shard))
 }
 
 /// Parses the subjects, and refuses a request that would store one of their names again.
-fn subjects(call: &CallContext, field: &'static str, message: &v1::EraseSubjectsRequest) -> Result<Vec<Object>, Error> {
+fn subjects(call: &CallContext, message: &v1::EraseSubjectsRequest) -> Result<Vec<Object>, Error> {
     let count = message.subjects.len();
     if !(1..=SUBJECTS_MAX).contains(&count) {
-        return Err(error::invalid(field, &format!("{count} subjects were given: give 1 to {SUBJECTS_MAX}")));
+        return Err(error::invalid("subjects", &format!("{count} subjects were given: give 1 to {SUBJECTS_MAX}")));
     }
     let reason = wire::reason(message.options.as_ref())?;
     let mut subjects = Vec::new();
     for subject in &message.subjects {
-        let subject: Object = wire::field(field, subject)?;
+        let subject: Object = wire::field("subjects", subject)?;
         if call.admission.other_party().is_some_and(|user| user.subject == subject) {
             let problem = "an agent cannot erase its user, whom each of its writes names: use another credential";
-            return Err(error::invalid(field, problem));
+            return Err(error::invalid("subjects", problem));
         }
         if reason.as_ref().is_some_and(|reason| Erasure::masking(subject.clone()).is_mentioned(reason.as_str())) {
             let problem = "the reason is kept in the audit log: leave the name out of it";
@@ -58,13 +50,12 @@ fn subjects(call: &CallContext, field: &'static str, message: &v1::EraseSubjects
     Ok(subjects)
 }
 
-/// Runs one step of an erasure: scans the next part of the stored data and erases the names from it. `field` holds the names.
+/// Runs one step of an erasure: scans the next part of the stored data and erases the names from it.
 pub(crate) async fn erase(
     call: &CallContext,
-    field: &'static str,
     message: &v1::EraseSubjectsRequest,
-) -> Result<v1::EraseSubjectResponse, Error> {
-    let subjects = subjects(call, field, message)?;
+) -> Result<v1::EraseSubjectsResponse, Error> {
+    let subjects = subjects(call, message)?;
     let reason = wire::reason(message.options.as_ref())?;
     message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
     let invalid = || error::invalid("cursor", "the cursor is invalid: use one returned by an erasure");
@@ -78,7 +69,7 @@ pub(crate) async fn erase(
         call.node.shards().look_for_shards(call.deadline).await?;
     }
     if message.cursor.is_empty() && call.node.process().is_sharded() {
-        return Ok(v1::EraseSubjectResponse {
+        return Ok(v1::EraseSubjectsResponse {
             next_cursor: Stage::first(call).await?.cursor(&[]),
             ..Default::default()
         });
@@ -97,7 +88,7 @@ pub(crate) async fn erase(
             Some(next) => stage.cursor(&next.to_bytes()),
             None => stage.next(call).await?.map_or_default(|stage| stage.cursor(&[])),
         };
-        return Ok(v1::EraseSubjectResponse { next_cursor, ..Default::default() });
+        return Ok(v1::EraseSubjectsResponse { next_cursor, ..Default::default() });
     }
     for (tenant, subject) in reactivations {
         reactivate(call, tenant, subject).await?;
@@ -108,7 +99,7 @@ pub(crate) async fn erase(
         (Some(stage), Some(next)) => Some(stage.cursor(&next.to_bytes())),
         (Some(stage), None) => stage.next(call).await?.map(|stage| stage.cursor(&[])),
     };
-    let mut answer = v1::EraseSubjectResponse { next_cursor: next_cursor.unwrap_or_default(), ..Default::default() };
+    let mut answer = v1::EraseSubjectsResponse { next_cursor: next_cursor.unwrap_or_default(), ..Default::default() };
     let mut revision = None;
     for command in commands {
         answer.records += command.rows.len() as u64;

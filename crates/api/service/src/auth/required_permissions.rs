@@ -303,8 +303,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ProveInclusionRequest: [Audit] in selected;
     v1::ProveConsistencyRequest: [Audit] in selected;
     v1::ListSigningKeysRequest: [Audit] in selected;
-    v1::EraseSubjectRequest: [Administer, Audit] in crate::audit::erasure::home;
-    v1::EraseSubjectsRequest: [Administer, Audit] in crate::audit::erasure::home_of_several;
+    v1::EraseSubjectsRequest: [Administer, Audit] in crate::audit::erasure::home;
     v1::PruneAuditLogRequest: [Administer, Audit] in selected;
     v1::RotateSigningKeyRequest: [Administer] in selected;
     // Submitting another cluster's tree heads needs no read access to this one. Witnessed heads are visible to every
