@@ -983,22 +983,6 @@ impl Client {
         get_backup_status: Backups, GetBackupStatusRequest => GetBackupStatusResponse
     );
     method!(
-        /// Returns each member's replication progress as the leader sees it.
-        ///
-        /// # Errors
-        ///
-        /// Only the [common errors](Error#common-errors).
-        get_replication_status: Cluster, GetReplicationStatusRequest => GetReplicationStatusResponse
-    );
-    method!(
-        /// Returns the members that are still loading their data.
-        ///
-        /// # Errors
-        ///
-        /// Only the [common errors](Error#common-errors).
-        get_load_progress: Cluster, GetLoadProgressRequest => GetLoadProgressResponse
-    );
-    method!(
         /// Returns the hash of a node's state at a revision.
         ///
         /// # Errors

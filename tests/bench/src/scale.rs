@@ -176,7 +176,9 @@ async fn operations(client: &Client) -> Result<[Duration; 3]> {
 
 async fn until_loaded(node: &Node) -> Result<()> {
     let (begun, client) = (Instant::now(), client(&node.endpoint, Duration::from_secs(5))?);
-    while decides(node).await.is_err() || !client.get_load_progress(<_>::default()).await?.nodes.is_empty() {
+    while decides(node).await.is_err()
+        || client.status(<_>::default()).await?.loading.is_some_and(|loading| !loading.nodes.is_empty())
+    {
         ensure!(begun.elapsed() < LOAD_TIMEOUT, "the node has not loaded its data");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

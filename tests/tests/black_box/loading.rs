@@ -34,7 +34,7 @@ async fn a_deletion_right_after_a_restart_holds_before_and_after_the_load() -> a
         let is_loaded = async || Ok(cluster.node(1).http("/readyz?loaded").await?.0 == 200);
         wait::until_true("the load to end", WAIT_TIMEOUT, is_loaded).await?;
     }
-    assert_eq!(cluster.client(1).get_load_progress(<_>::default()).await?.nodes, []);
+    assert_eq!(cluster.client(1).status(<_>::default()).await?.loading.map(|loading| loading.nodes), Some(Vec::new()));
     assert_eq!(cluster.node(1).gauge("portcullis_loading_relationships").await?, 0);
     cluster.finish()
 }

@@ -55,7 +55,7 @@ async fn a_lost_member_and_a_lost_majority_raise_alarms_once() -> anyhow::Result
     let unreachable = (lost, "MEMBER_UNREACHABLE");
     until_alarms(&cluster, other, &[unreachable]).await?;
 
-    let progress = cluster.client(other).get_replication_status(v1::GetReplicationStatusRequest {}).await?;
+    let progress = cluster.client(other).status(v1::StatusRequest {}).await?.replication.unwrap_or_default();
     let peer = |id| progress.peers.iter().find(|peer| peer.id == id).copied().unwrap_or_default();
     assert_eq!((progress.leader, progress.peers.len()), (leader, 2));
     assert!(peer(lost).behind_entries >= 2 && peer(lost).behind_bytes > 100, "{progress:?}");

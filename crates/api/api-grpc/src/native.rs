@@ -103,8 +103,6 @@ services! {
     Cluster {
         init;
         status;
-        get_replication_status;
-        get_load_progress;
         join;
         add_node;
         promote_node;

@@ -49,29 +49,6 @@ impl Service {
         Ok(status(&call.node).await)
     }
 
-    pub async fn get_replication_status(
-        &self,
-        request: Request<v1::GetReplicationStatusRequest>,
-    ) -> Result<v1::GetReplicationStatusResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let report = call.node.monitor().replication().await;
-        Ok(report.as_ref().map_or_default(replication))
-    }
-
-    pub async fn get_load_progress(
-        &self,
-        request: Request<v1::GetLoadProgressRequest>,
-    ) -> Result<v1::GetLoadProgressResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let loading = call.node.monitor().loading_members().await.into_iter();
-        let nodes = loading.map(|(id, left)| v1::LoadingNode {
-            id: id.0,
-            tenants: left.tenants,
-            relationships: left.relationships,
-        });
-        Ok(v1::GetLoadProgressResponse { nodes: nodes.collect() })
-    }
-
     pub async fn join(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
         self.admit_node(request, true).await
     }
@@ -256,7 +233,14 @@ impl Service {
 }
 
 pub(crate) async fn status(node: &portcullis_node::Node) -> v1::StatusResponse {
-    let ((status, members), report) = futures::future::join(node.status(), node.monitor().replication()).await;
+    // Each query has a timeout and may come back empty, because the status matters most during failures.
+    let ((status, members), report, loading) =
+        futures::future::join3(node.status(), node.monitor().replication(), node.monitor().loading_members()).await;
+    let loading = loading.into_iter().map(|(id, left)| v1::LoadingNode {
+        id: id.0,
+        tenants: left.tenants,
+        relationships: left.relationships,
+    });
     let mut nodes: Vec<v1::Node> = members.iter().map(member).collect();
     for node in &mut nodes {
         let alarms = report.iter().flat_map(|report| &report.alarms).filter(|alarm| alarm.node.0 == node.id);
@@ -269,6 +253,8 @@ pub(crate) async fn status(node: &portcullis_node::Node) -> v1::StatusResponse {
         nodes,
         answered_by: node.id().0,
         active_version: node.active_version().unwrap_or_default(),
+        replication: Some(report.as_ref().map_or_default(replication)),
+        loading: Some(v1::LoadProgress { nodes: loading.collect() }),
     }
 }
 
@@ -320,7 +306,7 @@ fn member(member: &MemberStatus) -> v1::Node {
     }
 }
 
-fn replication(report: &ReplicationReport) -> v1::GetReplicationStatusResponse {
+fn replication(report: &ReplicationReport) -> v1::ReplicationStatus {
     let progress = &report.progress;
     let peer = |peer: &PeerProgress| v1::PeerReplication {
         id: peer.id.0,
@@ -329,7 +315,7 @@ fn replication(report: &ReplicationReport) -> v1::GetReplicationStatusResponse {
         behind_entries: progress.last_log.saturating_sub(peer.acknowledged),
         behind_bytes: peer.behind_bytes,
     };
-    v1::GetReplicationStatusResponse {
+    v1::ReplicationStatus {
         leader: progress.leader.0,
         last_log: progress.last_log,
         committed: progress.committed,

@@ -164,39 +164,15 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
-    let (status, details) = tokio::join!(client.status(v1::StatusRequest {}), Details::of(client));
-    let status = status?;
+    let status = client.status(v1::StatusRequest {}).await?;
     match output {
-        Output::Json => output::line(details.add_to(to_json(&status)?)?),
-        Output::Table | Output::Csv => output::line(describe(&status, &details)),
+        Output::Json => output::line(to_json(&status)?),
+        Output::Table | Output::Csv => output::line(describe(&status)),
     }
     Ok(())
 }
 
-/// What a status lacks, because its message cannot grow.
-pub(super) struct Details {
-    replication: v1::GetReplicationStatusResponse,
-    loading: v1::GetLoadProgressResponse,
-}
-
-impl Details {
-    /// Older nodes lack these RPCs. The status matters most during failures, so it is shown even if they fail.
-    pub(super) async fn of(client: &Client) -> Self {
-        let (replication, loading) = tokio::join!(
-            client.get_replication_status(v1::GetReplicationStatusRequest {}),
-            client.get_load_progress(v1::GetLoadProgressRequest::default())
-        );
-        Self { replication: replication.unwrap_or_default(), loading: loading.unwrap_or_default() }
-    }
-
-    pub(super) fn add_to(&self, mut document: serde_json::Value) -> anyhow::Result<serde_json::Value> {
-        document["replication"] = to_json(&self.replication)?;
-        document["loading"] = to_json(&self.loading)?;
-        Ok(document)
-    }
-}
-
-pub(super) fn describe(status: &v1::StatusResponse, Details { replication, loading }: &Details) -> String {
+pub(super) fn describe(status: &v1::StatusResponse) -> String {
     let leader = if status.leader == 0 { "none".to_owned() } else { format!("node {}", status.leader) };
     let cluster = if status.cluster_id.is_empty() { "not initialised" } else { &status.cluster_id };
     let mut table = comfy_table::Table::new();
@@ -233,7 +209,7 @@ pub(super) fn describe(status: &v1::StatusResponse, Details { replication, loadi
     }
     let alarms = status.nodes.iter().flat_map(|node| node.alarms.iter().map(move |alarm| (node.id, alarm)));
     let alarms: Vec<String> = alarms.map(|(id, alarm)| format!("\nALARM at node {id}: {alarm}")).collect();
-    let loads = loading.nodes.iter().map(|v1::LoadingNode { id, tenants, relationships, .. }| {
+    let loads = status.loading.iter().flat_map(|loading| &loading.nodes).map(|v1::LoadingNode { id, tenants, relationships, .. }| {
         format!("\nnode {id} answers from disk while it loads (tenants left: {tenants}, relationships left: {relationships})")
     });
     format!(
@@ -242,18 +218,17 @@ pub(super) fn describe(status: &v1::StatusResponse, Details { replication, loadi
         status.active_version,
         status.answered_by,
         table.trim_fmt(),
-        describe_replication(replication),
+        status.replication.as_ref().map_or_default(describe_replication),
         loads.collect::<Vec<_>>().concat(),
         alarms.concat()
     )
 }
 
 /// A table of the leader's followers; empty if there are none.
-fn describe_replication(replication: &v1::GetReplicationStatusResponse) -> String {
-    let v1::GetReplicationStatusResponse { leader, last_log, committed, peers } = replication;
+fn describe_replication(replication: &v1::ReplicationStatus) -> String {
+    let v1::ReplicationStatus { leader, last_log, committed, peers } = replication;
     if *leader == 0 {
-        return "\nno replication status or replication alarms: this node reaches no leader that reports them"
-            .to_owned();
+        return "\nno replication status or replication alarms: this node reaches no leader".to_owned();
     }
     if peers.is_empty() {
         return String::new();

@@ -252,20 +252,19 @@ fn hosted(shards: &[v1::Shard], node: u64) -> Vec<String> {
 }
 
 async fn status(client: &Client, output: Output, name: String) -> anyhow::Result<()> {
-    let selected = client.for_shard(&name);
-    let (answer, details) = tokio::join!(
-        client.get_shard_status(v1::GetShardStatusRequest { name }),
-        super::cluster::Details::of(&selected)
-    );
-    let answer = answer?;
+    let answer = client.get_shard_status(v1::GetShardStatusRequest { name }).await?;
     if output == Output::Json {
-        output::line(details.add_to(to_json(&answer)?)?);
+        let mut document = to_json(&answer)?;
+        for part in ["replication", "loading"] {
+            document[part] = document["status"][part].clone();
+        }
+        output::line(document);
         return Ok(());
     }
     let shard = answer.shard.unwrap_or_default();
     let regions = if shard.regions.is_empty() { "any".to_owned() } else { cell(&shard.regions) };
     output::line(format!("shard {}, id {}, tenants {}, regions {regions}", shard.name, shard.id, shard.tenants));
-    output::line(cluster::describe(&answer.status.unwrap_or_default(), &details));
+    output::line(cluster::describe(&answer.status.unwrap_or_default()));
     if shard.name == ROOT_NAME {
         return Ok(());
     }

@@ -216,7 +216,7 @@ async fn locate(client: &Client, delays: Option<Delays>) -> anyhow::Result<Calle
     let bound = if let Some(bound) = simulated {
         bound
     } else {
-        let peers = client.get_replication_status(v1::GetReplicationStatusRequest {}).await?.peers;
+        let peers = status.replication.context("the node reports no replication status: upgrade it")?.peers;
         let awaited = peers.iter().filter(|peer| peer.id == node || holders.contains(&peer.id));
         awaited.filter_map(|peer| Duration::try_from(peer.round_trip?).ok()).max().unwrap_or_default()
     };

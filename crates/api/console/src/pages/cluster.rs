@@ -26,10 +26,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get(BACKUP, |cx| Box::pin(backup::show(cx))),
 ];
 
-/// The status of the cluster, and the leader's view of replication if a leader answered.
 struct View {
     status: v1::StatusResponse,
-    replication: v1::GetReplicationStatusResponse,
 }
 
 async fn show(cx: &Context) -> Outcome {
@@ -57,11 +55,7 @@ async fn show(cx: &Context) -> Outcome {
 
 impl View {
     async fn read(cx: &Context) -> Result<Self, Error> {
-        let status = Box::pin(cx.service.status(cx.request(v1::StatusRequest {})));
-        let replication = Box::pin(cx.service.get_replication_status(cx.request(v1::GetReplicationStatusRequest {})));
-        let (status, replication) = join(status, replication).await;
-        // The status matters most during failures, so it is shown without the leader's report.
-        let mut view = Self { status: status?, replication: replication.unwrap_or_default() };
+        let mut view = Self { status: Box::pin(cx.service.status(cx.request(v1::StatusRequest {}))).await? };
         view.status.nodes.sort_by(|one, other| (&one.region, one.id).cmp(&(&other.region, other.id)));
         Ok(view)
     }
@@ -72,7 +66,7 @@ impl View {
     }
 
     fn peer(&self, node: &v1::Node) -> Option<&v1::PeerReplication> {
-        self.replication.peers.iter().find(|peer| peer.id == node.id)
+        self.status.replication.as_ref()?.peers.iter().find(|peer| peer.id == node.id)
     }
 
     /// Returns the round-trip time from the leader to a node.

@@ -285,8 +285,6 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ConfigureTenantRequest: [Administer] in |message| Home::Tenant(&message.id);
 
     v1::StatusRequest: [Read] in selected;
-    v1::GetReplicationStatusRequest: [Read] in selected;
-    v1::GetLoadProgressRequest: [Read] in selected;
     v1::AddNodeRequest: [Administer];
     v1::PromoteNodeRequest: [Administer];
     v1::UpdateNodeRequest: [Administer];
