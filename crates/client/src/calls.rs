@@ -1066,16 +1066,8 @@ impl Client {
         /// # Errors
         ///
         /// `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
-        /// Also the [common errors](Error#common-errors).
+        /// `INVALID_FIELD` if `authority` is not usable. Also the [common errors](Error#common-errors).
         rotate_authority: Cluster, RotateAuthorityRequest => RotateAuthorityResponse
-    );
-    method!(
-        /// Rotates to a certificate authority of the caller's. It is not repeated after a lost response.
-        ///
-        /// # Errors
-        ///
-        /// `INVALID_FIELD` if `pem` is not a usable authority, and those of [`Client::rotate_authority`].
-        import_authority: Cluster, ImportAuthorityRequest => ImportAuthorityResponse
     );
     method!(
         /// Lists the trusted certificate authorities.

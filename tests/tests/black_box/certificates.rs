@@ -67,13 +67,16 @@ async fn a_node_that_was_down_follows_a_rotation_to_an_imported_authority() -> a
         (params.is_ca, params.not_after) =
             (IsCa::Ca(BasicConstraints::Unconstrained), rcgen::date_time_ymd(last_year, 1, 1));
         let certificate = params.self_signed(&key)?.pem();
-        anyhow::Ok((v1::ImportAuthorityRequest { pem: key.serialize_pem() + &certificate, options: None }, certificate))
+        anyhow::Ok((
+            v1::RotateAuthorityRequest { authority: Some(key.serialize_pem() + &certificate), options: None },
+            certificate,
+        ))
     };
-    let refused = cluster.client(1).import_authority(own(2020)?.0).await.unwrap_err();
+    let refused = cluster.client(1).rotate_authority(own(2020)?.0).await.unwrap_err();
     assert!(refused.to_string().contains("has expired"), "{refused}");
     cluster.terminate(3).await?;
     let (request, pem) = own(2200)?;
-    cluster.client(1).import_authority(request).await?;
+    cluster.client(1).rotate_authority(request).await?;
     for id in 1..=3 {
         if id == 3 {
             cluster.restart(3).await?;

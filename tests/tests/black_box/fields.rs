@@ -42,10 +42,6 @@ impl Table {
     pub(crate) fn read(file: &str, key_id: &str) -> anyhow::Result<Self> {
         let mut table = Self::default();
         let text = std::fs::read_to_string(tests().join(file))?.replace("KEY_ID", key_id);
-        let (mut authority, keys) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate()?);
-        authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let pem = authority.self_signed(&keys)?.pem() + &keys.serialize_pem();
-        let text = text.replace("AUTHORITY_PEM", &pem.replace('\n', "\\n"));
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let [kind, name, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { bail!("malformed: {line}") };
             let (name, value) = (name.to_owned(), serde_json::from_str(value).with_context(|| line.to_owned())?);

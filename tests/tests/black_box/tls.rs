@@ -121,7 +121,7 @@ async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()
     cluster.kill(down)?;
     let up = cluster.up();
     let client = cluster.client(up[0]).clone();
-    let new = client.rotate_authority(v1::RotateAuthorityRequest { options: None }).await?;
+    let new = client.rotate_authority(v1::RotateAuthorityRequest::default()).await?;
     let new = new.authority.context("there is no authority")?;
     assert_ne!(new.fingerprint, old[0].fingerprint);
     until_known(&cluster, &up, 2).await?;
@@ -163,7 +163,7 @@ async fn dropping_an_authority_closes_the_peer_connections_that_it_certified() -
 
     let client = cluster.client(1);
     let old = client.list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities.remove(0);
-    client.rotate_authority(v1::RotateAuthorityRequest { options: None }).await?;
+    client.rotate_authority(v1::RotateAuthorityRequest::default()).await?;
     until_known(&cluster, &[1, 2], 2).await?;
     ping(&mut stream).await?;
     client.drop_authority(v1::DropAuthorityRequest { fingerprint: old.fingerprint, options: None }).await?;

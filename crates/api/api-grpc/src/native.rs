@@ -119,7 +119,6 @@ services! {
         list_join_tokens;
         revoke_join_token;
         rotate_authority;
-        import_authority;
         list_authorities;
         drop_authority;
     }

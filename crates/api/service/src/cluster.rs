@@ -210,13 +210,6 @@ impl Service {
         authorities::rotate(Call::new(self, request).await?, self.credentials.as_ref()).await
     }
 
-    pub async fn import_authority(
-        &self,
-        request: Request<v1::ImportAuthorityRequest>,
-    ) -> Result<v1::ImportAuthorityResponse, Error> {
-        authorities::import(Call::new(self, request).await?, self.credentials.as_ref()).await
-    }
-
     pub async fn list_authorities(
         &self,
         request: Request<v1::ListAuthoritiesRequest>,

@@ -48,14 +48,15 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             // The private key must not travel in clear to a cluster that has no use for it.
             let trusted = client.list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities;
             ensure!(!trusted.is_empty(), "the cluster does not use TLS: see `cluster prepare-tls`");
-            let request = v1::ImportAuthorityRequest { pem, options: Some(write_options(write)) };
-            let answer = client.import_authority(request).await.with_context(|| format!("`{}`", path.display()))?;
+            let request = v1::RotateAuthorityRequest { authority: Some(pem), options: Some(write_options(write)) };
+            let answer = client.rotate_authority(request).await.with_context(|| format!("`{}`", path.display()))?;
             let fingerprint = answer.authority.as_ref().map_or_default(|given| given.fingerprint.clone());
             output::one(output, &answer, |_| format!("authority {fingerprint} signs"));
         }
         Command::Rotate { authority_file: None, write } => {
-            let answer =
-                client.rotate_authority(v1::RotateAuthorityRequest { options: Some(write_options(write)) }).await?;
+            let answer = client
+                .rotate_authority(v1::RotateAuthorityRequest { authority: None, options: Some(write_options(write)) })
+                .await?;
             let fingerprint = answer.authority.as_ref().map_or_default(|made| made.fingerprint.clone());
             output::one(output, &answer, |_| format!("authority {fingerprint} signs"));
         }

@@ -317,7 +317,6 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ListJoinTokensRequest: [Read];
     v1::RevokeJoinTokenRequest: [Administer];
     v1::RotateAuthorityRequest: [Administer];
-    v1::ImportAuthorityRequest: [Administer];
     v1::ListAuthoritiesRequest: [Read];
     v1::DropAuthorityRequest: [Administer];
 

@@ -20,40 +20,22 @@ pub(crate) async fn rotate(
     let (Some(credentials), Some(before)) = (credentials, trust.authorities.last()) else {
         return Err(error::tls_required("there is no certificate authority"));
     };
-    let node_credentials = credentials.node_credentials();
-    let made = authority::found(
-        node_credentials.name.cluster,
-        &node_credentials.cluster_key,
-        Some(before),
-        crate::cluster::time::confirmed(&call.node)?,
-    );
-    let made = made.map_err(|problem| Error::internal(problem.to_string()))?;
+    let own = credentials.node_credentials();
+    let now = crate::cluster::time::confirmed(&call.node)?;
+    let made = match &call.message.authority {
+        None => authority::found(own.name.cluster, &own.cluster_key, Some(before), now)
+            .map_err(|problem| Error::internal(problem.to_string()))?,
+        Some(pem) if pem.len() > PEM_BYTES_MAX => {
+            let problem = format!("it exceeds {PEM_BYTES_MAX} bytes: give only the CA's certificate and private key");
+            return Err(error::invalid("authority", &problem));
+        }
+        Some(pem) => authority::import(pem, own.name.cluster, &own.cluster_key, Some(before), now)
+            .map_err(|problem| error::invalid("authority", &problem.to_string()))?,
+    };
     let command = InstallAuthority { authority: made.clone() };
     let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
     let position = Some(position(&call.node, &written));
     Ok(v1::RotateAuthorityResponse { authority: Some(self::wire(&made)), position })
-}
-
-pub(crate) async fn import(
-    call: Call<v1::ImportAuthorityRequest>,
-    credentials: Option<&Credentials>,
-) -> Result<v1::ImportAuthorityResponse, Error> {
-    let trust = trust(&call).await?;
-    let (Some(credentials), Some(before)) = (credentials, trust.authorities.last()) else {
-        return Err(error::tls_required("there is no certificate authority"));
-    };
-    if call.message.pem.len() > PEM_BYTES_MAX {
-        let problem = format!("it exceeds {PEM_BYTES_MAX} bytes: give only the CA's certificate and private key");
-        return Err(error::invalid("pem", &problem));
-    }
-    let own = credentials.node_credentials();
-    let now = crate::cluster::time::confirmed(&call.node)?;
-    let given = authority::import(&call.message.pem, own.name.cluster, &own.cluster_key, Some(before), now);
-    let given = given.map_err(|problem| error::invalid("pem", &problem.to_string()))?;
-    let command = InstallAuthority { authority: given.clone() };
-    let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
-    let position = Some(position(&call.node, &written));
-    Ok(v1::ImportAuthorityResponse { authority: Some(self::wire(&given)), position })
 }
 
 pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::ListAuthoritiesResponse, Error> {
