@@ -1096,14 +1096,6 @@ impl Client {
         create_api_key: Credentials, CreateApiKeyRequest => CreateApiKeyResponse
     );
     method!(
-        /// Like [`Client::create_api_key`], for a key whose calls go to a given tenant when they name none.
-        ///
-        /// # Errors
-        ///
-        /// Only the [common errors](Error#common-errors).
-        create_tenant_api_key: Credentials, CreateTenantApiKeyRequest => CreateApiKeyResponse
-    );
-    method!(
         /// Lists valid API keys.
         ///
         /// # Errors

@@ -132,7 +132,6 @@ services! {
     }
     Credentials {
         create_api_key;
-        create_tenant_api_key;
         list_api_keys => api_keys;
         rotate_api_key;
         revoke_api_key;

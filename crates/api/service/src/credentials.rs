@@ -32,21 +32,14 @@ impl Service {
         request: Request<v1::CreateApiKeyRequest>,
     ) -> Result<v1::CreateApiKeyResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        create(&call, &message, None).await
-    }
-
-    pub async fn create_tenant_api_key(
-        &self,
-        request: Request<v1::CreateTenantApiKeyRequest>,
-    ) -> Result<v1::CreateApiKeyResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
-        let tenant: TenantId = wire::field("default_tenant", &message.default_tenant)?;
-        let key = message.key.ok_or_else(|| error::invalid("key", "a value is required"))?;
-        let source = call.source(&tenant, None).await?;
-        if call.node.shards().placement(&tenant)?.is_none() {
-            call.require_tenant(&source, &tenant).await?;
+        let default_tenant: Option<TenantId> = wire::optional("default_tenant", &message.default_tenant)?;
+        if let Some(tenant) = &default_tenant {
+            let source = call.source(tenant, None).await?;
+            if call.node.shards().placement(tenant)?.is_none() {
+                call.require_tenant(&source, tenant).await?;
+            }
         }
-        create(&call, &key, Some(tenant)).await
+        create(&call, &message, default_tenant).await
     }
 
     pub async fn list_api_keys(

@@ -80,14 +80,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 role: create.role.as_ref().map_or_default(ToString::to_string),
                 until,
                 options: Some(write_options(create.write)),
+                default_tenant: create.default_tenant.map_or_default(String::from),
             };
-            let answer = match create.default_tenant.map(String::from) {
-                None => client.create_api_key(request).await?,
-                Some(default_tenant) => {
-                    let request = v1::CreateTenantApiKeyRequest { key: Some(request), default_tenant };
-                    client.create_tenant_api_key(request).await?
-                }
-            };
+            let answer = client.create_api_key(request).await?;
             output::one(output, &answer, |answer| answer.key.clone());
         }
         Command::List { subject } => {

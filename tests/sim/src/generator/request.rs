@@ -21,7 +21,7 @@ use super::values::stores;
 const USUALLY_SET: &str = "id ids tenant subject role roles scope item items permission permissions resource resource_type \
     subject_type entitlement who reviewers alternatives approvals verdict decision grants grant_id target about until \
     updates operation relationship relationships relationship_filter filter schema separation max kind sponsor score url key \
-    default_tenant transmitter issuer audiences jwks routes path expectation options reason min_duration quotas object \
+    transmitter issuer audiences jwks routes path expectation options reason min_duration quotas object \
     object_type object_id relation resource_object_type subject_object_type selectors progress admin public_keys checkpoint \
     caveat_name token update_mask definition_name permission_name relation_name comparison_schema enabled first period \
     subjects permissions_digest";
@@ -214,6 +214,7 @@ impl Draw<'_> {
             ("ApplyConfigurationRequest", field) if field != "options" => 0.12,
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
+            ("CreateApiKeyRequest", "default_tenant") => 0.4,
             ("ExplainRequest" | "LookupPermissionsRequest", "relationships") => 0.4,
             (name, _) if name.ends_with("Filter") && field != "subject_type" => 0.3,
             _ => match FIXED.iter().find(|(name, _)| *name == field) {

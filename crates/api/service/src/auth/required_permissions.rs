@@ -335,7 +335,6 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::GetTenantMoveRequest: [Read];
 
     v1::CreateApiKeyRequest: [Administer, Escalate];
-    v1::CreateTenantApiKeyRequest: [Administer, Escalate];
     v1::SetNotBeforeRequest: [Administer];
     v1::ListApiKeysRequest: [Read];
     // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.

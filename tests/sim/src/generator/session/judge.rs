@@ -37,7 +37,7 @@ impl Session {
             return false;
         }
         // A failure would lose a new secret, so its call waits for the shards only for half of its time, by the node's clock.
-        let has_given_up = ["CreateApiKey", "CreateTenantApiKey", "RotateApiKey"].contains(&method.name())
+        let has_given_up = ["CreateApiKey", "RotateApiKey"].contains(&method.name())
             && landing.returned >= flight.invoked + TIMEOUT / 3;
         if candidates == [ROOT_GROUP]
             && is_acknowledged(reply)
