@@ -673,15 +673,6 @@ impl Client {
         offboard_subject: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, tenant
     );
     method!(
-        /// Like [`offboard_subject`](Self::offboard_subject), and keeps every link through which a ban or a later lock can reach
-        /// others.
-        ///
-        /// # Errors
-        ///
-        /// Those of `offboard_subject`, and a refusal before cluster version 13.
-        offboard_subject_keeping_links: Offboarding, OffboardSubjectRequest => OffboardSubjectResponse, tenant
-    );
-    method!(
         /// Deactivates a subject. After the call returns, no node returns ALLOW for it in the tenant.
         ///
         /// # Errors

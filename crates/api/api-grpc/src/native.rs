@@ -181,7 +181,6 @@ services! {
     }
     Offboarding {
         offboard_subject;
-        offboard_subject_keeping_links;
         deactivate_subject;
         reactivate_subject;
         get_deactivation;

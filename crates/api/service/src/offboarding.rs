@@ -53,20 +53,12 @@ impl Service {
         &self,
         request: Request<v1::OffboardSubjectRequest>,
     ) -> Result<v1::OffboardSubjectResponse, Error> {
-        Box::pin(self.offboard(request, Links::Delete)).await
-    }
-
-    pub async fn offboard_subject_keeping_links(
-        &self,
-        request: Request<v1::OffboardSubjectRequest>,
-    ) -> Result<v1::OffboardSubjectResponse, Error> {
-        Box::pin(self.offboard(request, Links::Keep)).await
+        Box::pin(self.offboard(request)).await
     }
 
     async fn offboard(
         &self,
         request: Request<v1::OffboardSubjectRequest>,
-        links: Links,
     ) -> Result<v1::OffboardSubjectResponse, Error> {
         let (mut call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
@@ -102,6 +94,7 @@ impl Service {
         }
         names.iter().try_for_each(|name| refuse_own(&call, name))?;
 
+        let links = if message.keep_links { Links::Keep } else { Links::Delete };
         let max = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
         let batches: Vec<PlannedWrite> =
             names.iter().map(|name| PlannedWrite::batch(&call, &tenant, name, max, links)).collect();

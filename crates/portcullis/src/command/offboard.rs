@@ -53,7 +53,8 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     let Offboard { subject, all_tenants, dry_run, keep_credentials, keep_links, write } = offboard;
     let subject = subject.to_string();
     let options = Some(write_options(write));
-    let request = v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, options };
+    let request =
+        v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, keep_links, options };
     let ended = RefCell::new(Ended { keeps_links: keep_links, ..Ended::default() });
     let result = if all_tenants {
         everywhere(client, global, request, &ended).await
@@ -111,14 +112,9 @@ async fn from_tenant(
     ended: &RefCell<Ended>,
 ) -> Result<(), Error> {
     tenant.clone_into(&mut request.tenant);
-    let keeps_links = ended.borrow().keeps_links;
-    let mut has_warned = keeps_links;
+    let mut has_warned = request.keep_links;
     loop {
-        let response = if keeps_links {
-            client.offboard_subject_keeping_links(request.clone()).await?
-        } else {
-            client.offboard_subject(request.clone()).await?
-        };
+        let response = client.offboard_subject(request.clone()).await?;
         has_warned = has_warned || warn_about_links(client, global, &request, &response).await;
         ended.borrow_mut().add([&response.tenant, "deactivation", &request.subject]);
         for item in &response.items {

@@ -120,7 +120,7 @@ fn is_done(call: &Call, response: &Value, state: &State) -> bool {
             tenant.locks.get(text(&response["lock"]["id"])).is_some_and(|lock| request["target"] == lock.target)
         }
         "DeleteLock" => !tenant.locks.contains_key(id),
-        "DeactivateSubject" | "OffboardSubject" | "OffboardSubjectKeepingLinks" => tenant.deactivated.contains(subject),
+        "DeactivateSubject" | "OffboardSubject" => tenant.deactivated.contains(subject),
         "ReactivateSubject" => !tenant.deactivated.contains(subject),
         "SetNotBefore" => state.facts.not_before.contains_key(subject),
         "AcquireFencingToken" => tenant.roles.contains_key(text(&response["precondition"]["role"])),

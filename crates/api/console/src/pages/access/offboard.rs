@@ -84,6 +84,7 @@ async fn call(cx: &Context, options: Option<v1::WriteOptions>) -> Result<v1::Off
         tenant: cx.tenant.clone(),
         subject: cx.required("subject")?.to_owned(),
         dry_run: options.is_none(),
+        keep_links: false,
         keep_credentials: !cx.param("keep").is_empty(),
         options,
     };
