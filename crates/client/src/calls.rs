@@ -824,11 +824,12 @@ impl Client {
         list_routes: Routes, ListRoutesRequest => ListRoutesResponse, tenant
     );
     method!(
-        /// Creates a tenant.
+        /// Creates a tenant in the root, in a shard, or in the least loaded shard of a region.
         ///
         /// # Errors
         ///
-        /// `TENANT_EXISTS` if the ID is taken. Also the [common errors](Error#common-errors).
+        /// `TENANT_EXISTS`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_UNCONFIRMED` if the name is taken now and the shard has
+        /// yet to create the tenant. Also the [common errors](Error#common-errors).
         create_tenant: Tenants, CreateTenantRequest => CreateTenantResponse
     );
     method!(

@@ -38,7 +38,7 @@ impl Cluster {
         let (client, name) = (self.client(ROOT_NODE, PATIENCE)?, PLACED.to_owned());
         let nodes = self.ids().filter(|id| *id != ROOT_NODE).collect();
         client.create_shard(v1::CreateShardRequest { name: name.clone(), nodes, ..<_>::default() }).await?;
-        client.place_tenant(v1::PlaceTenantRequest { id: name.clone(), shard: name, ..<_>::default() }).await?;
+        client.create_tenant(v1::CreateTenantRequest { id: name.clone(), shard: name, ..<_>::default() }).await?;
         Ok(())
     }
 }

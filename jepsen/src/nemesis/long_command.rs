@@ -102,9 +102,11 @@ impl Holding {
 async fn send_long_command(client: &Client, has_shard: bool) {
     for id in [BYSTANDER, SLOW_TENANT].map(str::to_owned) {
         if has_shard {
-            drop(client.place_tenant(v1::PlaceTenantRequest { id, shard: PLACED.to_owned(), ..<_>::default() }).await);
+            drop(
+                client.create_tenant(v1::CreateTenantRequest { id, shard: PLACED.to_owned(), ..<_>::default() }).await,
+            );
         } else {
-            drop(client.create_tenant(v1::CreateTenantRequest { id, options: None }).await);
+            drop(client.create_tenant(v1::CreateTenantRequest { id, ..<_>::default() }).await);
         }
     }
     drop(client.for_tenant(SLOW_TENANT).create_role(requests::role("viewer", ["document#view"])).await);

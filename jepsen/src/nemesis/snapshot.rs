@@ -182,7 +182,8 @@ impl Missing {
                     let tenant = format!("filler-{id}-{writer}-{written}");
                     written += 1;
                     // Errors are ignored, because the only goal is to append entries.
-                    let _ = client.create_tenant(v1::CreateTenantRequest { id: tenant.clone(), options: None }).await;
+                    let _ =
+                        client.create_tenant(v1::CreateTenantRequest { id: tenant.clone(), ..<_>::default() }).await;
                     let _ = client.delete_tenant(v1::DeleteTenantRequest { id: tenant, options: None }).await;
                 }
                 Ok(())

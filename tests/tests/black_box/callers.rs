@@ -284,7 +284,7 @@ async fn a_majority_of_data_folders_can_recover_an_administrator() -> anyhow::Re
     })
     .await?;
     let eve = cluster.node(3).client_of(&key)?;
-    eve.create_tenant(v1::CreateTenantRequest { id: "new".to_owned(), options: None }).await?;
+    eve.create_tenant(v1::CreateTenantRequest { id: "new".to_owned(), ..Default::default() }).await?;
     cluster.finish()
 }
 
@@ -326,7 +326,7 @@ async fn a_revoked_administrator_is_rejected_by_a_node_that_was_cut_off() -> any
     cluster.pause(cut_off)?;
     let under_way = tokio::spawn({
         let mallory = mallory.clone();
-        async move { mallory.create_tenant(v1::CreateTenantRequest { id: "hers".to_owned(), options: None }).await }
+        async move { mallory.create_tenant(v1::CreateTenantRequest { id: "hers".to_owned(), ..Default::default() }).await }
     });
     let id = made.api_key.unwrap_or_default().id;
     root.revoke_api_key(v1::RevokeApiKeyRequest { id, secret: 0, options: None }).await?;

@@ -51,7 +51,7 @@ async fn a_retry_does_not_replace_a_later_token() -> anyhow::Result<()> {
 async fn no_token_survives_a_recreated_tenant_or_a_recovery() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let client = cluster.client(1).for_tenant("acme");
-    let create = v1::CreateTenantRequest { id: "acme".to_owned(), options: None };
+    let create = v1::CreateTenantRequest { id: "acme".to_owned(), ..Default::default() };
     client.create_tenant(create.clone()).await?;
     let token = acquire(&client, "sync").await?;
     client.delete_tenant(v1::DeleteTenantRequest { id: "acme".to_owned(), ..<_>::default() }).await?;

@@ -178,7 +178,7 @@ async fn no_write_commits_after_its_caller_is_suspended() -> anyhow::Result<()> 
 async fn all_tenants_are_locked_offboarded_and_erased() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
-    root.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), options: None }).await?;
+    root.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), ..Default::default() }).await?;
     let acme = root.for_tenant("acme");
     make_viewer(&acme).await?;
     acme.create_grant(requests::grant("hers", "user:zelda", VIEWER, "document:plan")).await?;

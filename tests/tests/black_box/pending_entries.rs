@@ -46,7 +46,7 @@ async fn read_while_pending<W, R>(
 async fn a_tenant_that_is_being_deleted_allows_nothing_on_contextual_relationships() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let (client, tenant) = (cluster.client(cluster.leader().await?).clone(), || "acme".to_owned());
-    client.create_tenant(v1::CreateTenantRequest { id: tenant(), options: None }).await?;
+    client.create_tenant(v1::CreateTenantRequest { id: tenant(), ..<_>::default() }).await?;
     client
         .write_schema(v1::WriteSchemaRequest { tenant: tenant(), schema: SCHEMA.to_owned(), ..<_>::default() })
         .await?;

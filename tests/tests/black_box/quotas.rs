@@ -17,7 +17,7 @@ const TENANT: &str = "acme";
 
 /// Creates a tenant with the viewer role, and returns a client for it on one node.
 async fn make_tenant(cluster: &Cluster, node: u64) -> anyhow::Result<Client> {
-    let request = v1::CreateTenantRequest { id: TENANT.to_owned(), options: None };
+    let request = v1::CreateTenantRequest { id: TENANT.to_owned(), ..Default::default() };
     cluster.client(node).create_tenant(request).await?;
     let client = cluster.client(node).for_tenant(TENANT);
     make_viewer(&client).await?;

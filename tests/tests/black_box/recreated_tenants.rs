@@ -15,7 +15,7 @@ use crate::secured::Secured;
 use crate::shell;
 
 async fn create(client: &Client) -> anyhow::Result<v1::Position> {
-    let request = v1::CreateTenantRequest { id: "acme".to_owned(), options: None };
+    let request = v1::CreateTenantRequest { id: "acme".to_owned(), ..Default::default() };
     Ok(client.create_tenant(request).await?.position.unwrap_or_default())
 }
 

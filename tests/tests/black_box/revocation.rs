@@ -80,7 +80,7 @@ async fn tenants_are_isolated() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     let other = client.for_tenant("other");
-    client.create_tenant(v1::CreateTenantRequest { id: "other".to_owned(), options: None }).await?;
+    client.create_tenant(v1::CreateTenantRequest { id: "other".to_owned(), ..Default::default() }).await?;
     make_viewer(client).await?;
     client.create_grant(may_view("alice", "plan")).await?;
     assert_eq!(other.check(views("alice", "plan")).await?.decision(), v1::Decision::Deny);

@@ -39,7 +39,7 @@ async fn the_roles_that_may_call_each_method_match_the_table() -> anyhow::Result
     let cluster = Cluster::start_authenticated(1, &[]).await?;
     let root = cluster.client(1);
     for id in TENANTS {
-        root.create_tenant(v1::CreateTenantRequest { id: id.to_owned(), options: None }).await?;
+        root.create_tenant(v1::CreateTenantRequest { id: id.to_owned(), ..Default::default() }).await?;
     }
     let mut keys = BTreeMap::new();
     for role in BuiltInRole::ALL.map(|role| role.id().to_string()) {

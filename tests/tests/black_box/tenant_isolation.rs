@@ -172,7 +172,7 @@ impl Fixture {
 
     /// Creates a tenant that the outside caller administers.
     async fn own(&self, tenant: &str) -> anyhow::Result<()> {
-        self.root().create_tenant(v1::CreateTenantRequest { id: tenant.to_owned(), options: None }).await?;
+        self.root().create_tenant(v1::CreateTenantRequest { id: tenant.to_owned(), ..Default::default() }).await?;
         self.root().create_grant(right(STRANGER, "admin", tenant)).await?;
         Ok(())
     }

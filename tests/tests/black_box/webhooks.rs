@@ -330,7 +330,7 @@ async fn the_webhook_of_a_deleted_tenant_delivers_the_revocations_after_a_failov
     let (all, mut endpoint) = (cluster.client_of_all()?, Endpoint::open().await?);
     let (acme, system) = (all.for_tenant("acme"), all.for_tenant("system"));
     let create = async || {
-        all.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), options: None }).await?;
+        all.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), ..Default::default() }).await?;
         make_viewer(&acme).await
     };
     create().await?;

@@ -226,7 +226,7 @@ async fn an_interval_that_reaches_into_a_deleted_tenant_is_an_error() -> anyhow:
     let run = async |line: &str| crate::shell::run_in(&environment, &line.split(' ').collect::<Vec<_>>()).await;
     let client = cluster.client(1);
     let create = async || -> anyhow::Result<u64> {
-        client.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), options: None }).await?;
+        client.create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), ..Default::default() }).await?;
         let role = v1::CreateRoleRequest { tenant: "acme".to_owned(), ..requests::role(VIEWER, ["document#view"]) };
         Ok(client.create_role(role).await?.position.context("a write has a position")?.revision)
     };

@@ -243,7 +243,6 @@ services! {
         remove_shard_node;
         block_caller;
         unblock_caller;
-        place_tenant;
         locate_tenants;
         move_tenant;
         cancel_tenant_move;

@@ -173,47 +173,47 @@ impl Service {
         Ok(v1::UnblockCallerResponse { position: Some(position(&call.node, &written)) })
     }
 
-    pub async fn place_tenant(
-        &self,
-        request: Request<v1::PlaceTenantRequest>,
-    ) -> Result<v1::PlaceTenantResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
-        let id: TenantId = wire::field("id", &message.id)?;
-        let region: Option<Region> = wire::optional("region", &message.region)?;
-        call.node.shards().refresh(call.deadline).await?;
-        let directory = call.node.process().directory();
-        let shard = match (message.shard.as_str(), region) {
-            ("", Some(region)) => {
-                // A retry must name the shard of the first attempt, which is no longer the least loaded.
-                let placed = directory.tenants.get(&id).map(|shard| directory.name_of(*shard));
-                let chosen = placed.or_else(|| choice::shard(&directory, &region).map(|shard| shard.name.as_str()));
-                let none = format!("no shard is restricted to `{region}`: run `shard create NAME --regions {region}`");
-                chosen.ok_or_else(|| error::invalid("region", &none))?.to_owned()
-            }
-            ("", None) | (_, Some(_)) => return Err(error::invalid("shard", "give either a shard or a region")),
-            (name, None) => name.chars().take(100).collect(),
-        };
-        let options = message.options.as_ref();
-        let written = if shard == ROOT_NAME {
-            call.write(TenantId::system(), options, portcullis_machine::command::CreateTenant { id }).await?
-        } else {
-            let group = directory.named(&shard).map(|shard| shard.id);
-            let group = group.ok_or_else(|| error::refused(&Refusal::Missing(shard.clone()).into()))?;
-            if directory.tenants.get(&id) == Some(&group) {
-                // A caller that repeats the call concludes from the refusal that the tenant can be used.
-                call.node.shards().await_copies(directory.revision, Some(group), call.deadline).await?;
-            }
-            let written = call.write(TenantId::system(), options, PlaceTenant { id, shard: shard.clone() }).await?;
-            call.node.shards().await_copies(written.revision, Some(group), call.deadline).await?;
-            written
-        };
-        let position = Some(position(&call.node, &written));
-        Ok(v1::PlaceTenantResponse { tenant: Some(wire::wire_tenant(&written.outcome)), shard, position })
-    }
-
     pub async fn join_without_root(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
         self.admit_node(request, false).await
     }
+}
+
+/// Creates a tenant in the shard or the region that the request names.
+pub(crate) async fn place_tenant(
+    call: &CallContext,
+    message: &v1::CreateTenantRequest,
+) -> Result<v1::CreateTenantResponse, Error> {
+    let id: TenantId = wire::field("id", &message.id)?;
+    let region: Option<Region> = wire::optional("region", &message.region)?;
+    call.node.shards().refresh(call.deadline).await?;
+    let directory = call.node.process().directory();
+    let shard = match (message.shard.as_str(), region) {
+        ("", Some(region)) => {
+            // A retry must name the shard of the first attempt, which is no longer the least loaded.
+            let placed = directory.tenants.get(&id).map(|shard| directory.name_of(*shard));
+            let chosen = placed.or_else(|| choice::shard(&directory, &region).map(|shard| shard.name.as_str()));
+            let none = format!("no shard is restricted to `{region}`: run `shard create NAME --regions {region}`");
+            chosen.ok_or_else(|| error::invalid("region", &none))?.to_owned()
+        }
+        (_, Some(_)) => return Err(error::invalid("shard", "give a shard or a region, but not both")),
+        (name, None) => name.chars().take(100).collect(),
+    };
+    let options = message.options.as_ref();
+    let written = if shard == ROOT_NAME {
+        call.write(TenantId::system(), options, portcullis_machine::command::CreateTenant { id }).await?
+    } else {
+        let group = directory.named(&shard).map(|shard| shard.id);
+        let group = group.ok_or_else(|| error::refused(&Refusal::Missing(shard.clone()).into()))?;
+        if directory.tenants.get(&id) == Some(&group) {
+            // A caller that repeats the call concludes from the refusal that the tenant can be used.
+            call.node.shards().await_copies(directory.revision, Some(group), call.deadline).await?;
+        }
+        let written = call.write(TenantId::system(), options, PlaceTenant { id, shard: shard.clone() }).await?;
+        call.node.shards().await_copies(written.revision, Some(group), call.deadline).await?;
+        written
+    };
+    let position = Some(position(&call.node, &written));
+    Ok(v1::CreateTenantResponse { tenant: Some(wire::wire_tenant(&written.outcome)), shard, position })
 }
 
 impl CallContext {

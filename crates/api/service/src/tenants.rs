@@ -2,7 +2,7 @@
 
 use portcullis_machine::Refusal;
 use portcullis_machine::command::{ConfigureTenant, CreateTenant, DeleteTenant};
-use portcullis_machine::shard::ReleaseTenant;
+use portcullis_machine::shard::{ROOT_NAME, ReleaseTenant};
 use portcullis_model::{Tenant, TenantId};
 use portcullis_node::Node;
 use portcullis_wire::{self as wire, v1};
@@ -17,10 +17,17 @@ impl Service {
         request: Request<v1::CreateTenantRequest>,
     ) -> Result<v1::CreateTenantResponse, Error> {
         let call = Call::new(self, request).await?;
+        if !call.message.shard.is_empty() || !call.message.region.is_empty() {
+            return Box::pin(crate::shards::place_tenant(&call, &call.message)).await;
+        }
         let id: TenantId = wire::field("id", &call.message.id)?;
         let written = call.write(TenantId::system(), call.message.options.as_ref(), CreateTenant { id }).await?;
         let position = Some(position(&self.node, &written));
-        Ok(v1::CreateTenantResponse { tenant: Some(wire::wire_tenant(&written.outcome)), position })
+        Ok(v1::CreateTenantResponse {
+            tenant: Some(wire::wire_tenant(&written.outcome)),
+            position,
+            shard: ROOT_NAME.to_owned(),
+        })
     }
 
     pub async fn list_tenants(

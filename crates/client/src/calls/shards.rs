@@ -76,15 +76,6 @@ impl Client {
         unblock_caller: Shards, UnblockCallerRequest => UnblockCallerResponse
     );
     method!(
-        /// Creates a tenant in a shard, or in the least loaded shard of a region.
-        ///
-        /// # Errors
-        ///
-        /// `TENANT_EXISTS`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_UNCONFIRMED` if the name is taken now and the shard has
-        /// yet to create the tenant. Also the [common errors](Error#common-errors).
-        place_tenant: Shards, PlaceTenantRequest => PlaceTenantResponse
-    );
-    method!(
         /// Returns the shards of up to 1,000 tenants, and omits those that do not exist.
         ///
         /// # Errors

@@ -105,18 +105,22 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
     let output = global.output;
     match command {
         Command::Create { id, shard: None, region: None, write } => {
-            let request = v1::CreateTenantRequest { id: id.to_string(), options: Some(write_options(write)) };
+            let request = v1::CreateTenantRequest {
+                id: id.to_string(),
+                options: Some(write_options(write)),
+                ..Default::default()
+            };
             let tenant = client.create_tenant(request).await?.tenant.unwrap_or_default();
             output::one(output, &tenant, |tenant| format!("tenant {} created", tenant.id));
         }
         Command::Create { id, shard, region, write } => {
-            let request = v1::PlaceTenantRequest {
+            let request = v1::CreateTenantRequest {
                 id: id.to_string(),
                 shard: shard.unwrap_or_default(),
                 region: region.as_ref().map_or_default(ToString::to_string),
                 options: Some(write_options(write)),
             };
-            let placed = client.place_tenant(request).await?;
+            let placed = client.create_tenant(request).await?;
             if output == Output::Json {
                 let mut document = to_json(&placed.tenant.unwrap_or_default())?;
                 document["shard"] = placed.shard.into();

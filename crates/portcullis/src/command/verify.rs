@@ -76,7 +76,7 @@ pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCo
     output::warnings(&notes);
 
     let mut interrupts = Interrupts([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]);
-    let create = v1::CreateTenantRequest { id: tenant.clone(), options: None };
+    let create = v1::CreateTenantRequest { id: tenant.clone(), ..Default::default() };
     if let Err(error) = cluster.create_tenant(create).await {
         if error.reason() == "OUTCOME_UNKNOWN" {
             clean_up(&cluster, &tenant, &mut interrupts).await;

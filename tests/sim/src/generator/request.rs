@@ -110,7 +110,7 @@ impl Memory {
 
     /// Notes the id or the subject of what a write has created or deleted.
     fn learn_name(&mut self, call: &Call) {
-        if ["CreateTenant", "PlaceTenant"].contains(&call.method.name()) {
+        if call.method.name() == "CreateTenant" {
             self.0.retain(|name, _| !name.starts_with(text(&call.request["id"])));
         }
         let mut found = None;
@@ -214,6 +214,8 @@ impl Draw<'_> {
             ("ApplyConfigurationRequest", field) if field != "options" => 0.12,
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
+            ("CreateTenantRequest", "shard") => 0.15,
+            ("CreateTenantRequest", "region") => 0.03,
             ("CreateApiKeyRequest", "default_tenant") => 0.4,
             ("ExplainRequest" | "LookupPermissionsRequest", "relationships") => 0.4,
             (name, _) if name.ends_with("Filter") && field != "subject_type" => 0.3,

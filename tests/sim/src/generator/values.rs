@@ -61,7 +61,7 @@ impl Draw<'_> {
             }
             (_, "expected_digest") => self.recalled("digest"),
             (_, "id" | "ids" | "delete_ids") => self.id(),
-            (_, "name" | "shard") if self.method.service() == "Shards" => {
+            (_, "name" | "shard") if self.method.service() == "Shards" || message == "CreateTenantRequest" => {
                 self.pick(&[SHARD, SHARD, SHARD, OTHER_SHARD, "root"])
             }
             (_, "caller") if self.chance(0.3) => self.key(),

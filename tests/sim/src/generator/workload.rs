@@ -326,7 +326,7 @@ impl Workload<'_> {
         let has_shards = self.session.borrow().mode.has_shards;
         if has_shards {
             self.create_shard().await;
-            self.by_root("PlaceTenant", json!({"id": tenant, "shard": SHARD})).await;
+            self.by_root("CreateTenant", json!({"id": tenant, "shard": SHARD})).await;
         }
         has_shards
     }

@@ -185,7 +185,7 @@ async fn a_node_that_missed_the_first_shard_never_denies_that_its_tenant_exists(
         .create_shard(v1::CreateShardRequest { name: "eu".to_owned(), nodes: vec![leader], ..<_>::default() })
         .await?;
     client
-        .place_tenant(v1::PlaceTenantRequest { id: "acme".to_owned(), shard: "eu".to_owned(), ..<_>::default() })
+        .create_tenant(v1::CreateTenantRequest { id: "acme".to_owned(), shard: "eu".to_owned(), ..<_>::default() })
         .await?;
 
     cluster.restart_unready(absent)?;

@@ -328,7 +328,6 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::RemoveShardNodeRequest: [Administer];
     v1::BlockCallerRequest: [Administer] in |message| Home::Named(&message.name);
     v1::UnblockCallerRequest: [Administer] in |message| Home::Named(&message.name);
-    v1::PlaceTenantRequest: [Administer];
     v1::LocateTenantsRequest: [Read];
     v1::MoveTenantRequest: [Administer];
     v1::CancelTenantMoveRequest: [Administer];

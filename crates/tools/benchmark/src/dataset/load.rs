@@ -71,7 +71,7 @@ impl Dataset {
 
 /// Creates a dataset's tenant and returns a client for loading it, or `None` if it is already loaded.
 pub(crate) async fn begin(client: &Client, tenant: &str) -> anyhow::Result<Option<Client>> {
-    match client.create_tenant(v1::CreateTenantRequest { id: tenant.to_owned(), options: None }).await {
+    match client.create_tenant(v1::CreateTenantRequest { id: tenant.to_owned(), ..Default::default() }).await {
         Ok(_) => Ok(Some(client.for_tenant(tenant))),
         Err(error) if error.kind() == Kind::AlreadyExists => {
             let marker = v1::GetRoleRequest { id: LOADED.to_owned(), ..v1::GetRoleRequest::default() };
