@@ -1151,15 +1151,6 @@ impl Client {
         create_webhook: Webhooks, CreateWebhookRequest => CreateWebhookResponse, tenant
     );
     method!(
-        /// Creates a webhook that posts events to a Slack incoming webhook. It is not repeated after a lost response.
-        ///
-        /// # Errors
-        ///
-        /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
-        /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
-        create_slack_webhook: Webhooks, CreateSlackWebhookRequest => CreateWebhookResponse, tenant
-    );
-    method!(
         /// Returns a webhook.
         ///
         /// # Errors

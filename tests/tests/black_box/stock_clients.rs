@@ -278,6 +278,15 @@ async fn write_options_of_keys_and_erasures_are_honoured_or_refused() -> anyhow:
         client.revoke_api_key(revoke).await.unwrap_err(),
     ];
     assert_eq!(refusals.each_ref().map(Error::reason), ["PRECONDITION_FAILED"; 3]);
+    let format = v1::create_webhook_request::Format::Slack.into();
+    let slack = v1::CreateWebhookRequest { id: "chat".to_owned(), format, ..<_>::default() };
+    for (request, field) in [
+        (v1::CreateWebhookRequest { secret: "whsec_a".to_owned(), ..slack.clone() }, "secret"),
+        (v1::CreateWebhookRequest { confirms: true, ..slack }, "confirms"),
+    ] {
+        let refused = client.create_webhook(request).await.unwrap_err().to_string();
+        assert!(refused.contains(field) && refused.contains("Slack"), "{refused}");
+    }
     let erase = v1::EraseSubjectsRequest { subjects: vec!["user:gone".to_owned()], options, ..<_>::default() };
     let refused = client.erase_subjects(erase).await.unwrap_err().to_string();
     assert!(refused.contains("options.preconditions"), "{refused}");

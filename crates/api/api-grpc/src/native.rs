@@ -274,7 +274,6 @@ services! {
     }
     Webhooks {
         create_webhook;
-        create_slack_webhook;
         get_webhook;
         list_webhooks;
         delete_webhook;

@@ -18,12 +18,7 @@ use portcullis_wire::{self as wire, v1};
 use crate::call::{Call, CallContext, position};
 use crate::{Error, Request, Service, error, paging, reason};
 use post::id;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
-    CloudEvents,
-    Slack,
-}
+use v1::create_webhook_request::Format;
 
 impl Service {
     pub async fn create_webhook(
@@ -31,25 +26,15 @@ impl Service {
         request: Request<v1::CreateWebhookRequest>,
     ) -> Result<v1::CreateWebhookResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        Box::pin(self.add_webhook(&call, &message, Format::CloudEvents)).await
-    }
-
-    pub async fn create_slack_webhook(
-        &self,
-        request: Request<v1::CreateSlackWebhookRequest>,
-    ) -> Result<v1::CreateWebhookResponse, Error> {
-        let (call, v1::CreateSlackWebhookRequest { tenant, id, url, events, options }) =
-            Call::new(self, request).await?.split();
-        let message = v1::CreateWebhookRequest { tenant, id, url, events, options, ..Default::default() };
-        Box::pin(self.add_webhook(&call, &message, Format::Slack)).await
+        Box::pin(self.add_webhook(&call, &message)).await
     }
 
     async fn add_webhook(
         &self,
         call: &CallContext,
         message: &v1::CreateWebhookRequest,
-        format: Format,
     ) -> Result<v1::CreateWebhookResponse, Error> {
+        let format = format(message)?;
         let tenant = wire::tenant(&message.tenant)?;
         let id: WebhookId = wire::field("id", &message.id)?;
         let url: WebhookUrl = wire::field("url", &message.url)?;
@@ -65,7 +50,7 @@ impl Service {
         self.post.sender().check(&url).map_err(|problem| error::webhook_url(&problem))?;
         let (secret, made) = match format {
             Format::Slack => (url.as_str().as_bytes().to_vec(), String::new()),
-            Format::CloudEvents => {
+            Format::Unspecified | Format::Cloudevents => {
                 let (secret, made) = given_or_generated(call, &message.secret)?;
                 (secret.as_bytes().to_vec(), made)
             }
@@ -195,6 +180,21 @@ impl Service {
         let Redelivered { events } = written.outcome;
         Ok(v1::RedeliverEventsResponse { events, position: Some(position(&call.node, &written)) })
     }
+}
+
+/// Parses the format, and refuses the fields that it cannot use.
+fn format(message: &v1::CreateWebhookRequest) -> Result<Format, Error> {
+    let Ok(format) = Format::try_from(message.format) else {
+        let problem = format!("`{}` is not a valid value: see `CreateWebhookRequest.Format`", message.format);
+        return Err(error::invalid("format", &problem));
+    };
+    if format == Format::Slack && !message.secret.is_empty() {
+        return Err(error::invalid("secret", "messages to Slack are not signed: omit the field"));
+    }
+    if format == Format::Slack && message.confirms {
+        return Err(error::invalid("confirms", "Slack cannot confirm a grant: omit the field"));
+    }
+    Ok(format)
 }
 
 /// Returns the caller's secret, or else a new one together with its text.

@@ -183,14 +183,12 @@ async fn create(client: &Client, output: Output, create: Create) -> anyhow::Resu
         secret,
         confirms: create.confirm,
         options: Some(write_options(create.write)),
+        format: match create.format {
+            Format::Cloudevents => v1::create_webhook_request::Format::Unspecified.into(),
+            Format::Slack => v1::create_webhook_request::Format::Slack.into(),
+        },
     };
-    let answer = match create.format {
-        Format::Cloudevents => client.create_webhook(request).await?,
-        Format::Slack => {
-            let v1::CreateWebhookRequest { tenant, id, url, events, options, .. } = request;
-            client.create_slack_webhook(v1::CreateSlackWebhookRequest { tenant, id, url, events, options }).await?
-        }
-    };
+    let answer = client.create_webhook(request).await?;
     output::one(output, &answer, |answer| match answer.secret.as_str() {
         "" => format!("webhook {} created", create.id),
         secret => secret.to_owned(),

@@ -238,7 +238,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ListTransmittersRequest: [Read];
 
     v1::CreateWebhookRequest: [Administer];
-    v1::CreateSlackWebhookRequest: [Administer];
     v1::DeleteWebhookRequest: [Administer];
     v1::TestWebhookRequest: [Administer];
     v1::RedeliverEventsRequest: [Administer];
