@@ -56,9 +56,12 @@ async fn past_access_names_its_request_and_approvers() -> anyhow::Result<()> {
     }
     node.run(&olga, "who --could view doc:a --approvers").await?.assert_refused(&["check"]);
     node.run(&lena, "who --could view doc:a --type usr --approvers").await?.assert_refused(&["`usr`"]);
-    let question = json!({"permission": "view", "resource": "doc:a"});
-    let reply = node.post(&lena, "portcullis.v1.Reports/ReportPastAccess", &question).await?;
-    assert!(reply.status == 200 && reply.body.contains("user:ann"), "{reply:?}");
+    let question = json!({"permission": "view", "resource": "doc:a", "includeGrants": true});
+    let reply = node.post(&lena, "portcullis.v1.Authorization/LookupPastSubjects", &question).await?;
+    assert!(
+        reply.status == 200 && reply.body.contains("user:ann") && reply.body.contains(r#""requests":"#),
+        "{reply:?}"
+    );
     node.cluster.finish()
 }
 
@@ -82,10 +85,13 @@ async fn a_report_lists_what_a_lock_holds_back() -> anyhow::Result<()> {
     node.run(&node.key("user:eve").await?, REPORT).await?.assert_refused(&["check"]);
     node.run(&reader, "report access --subject usr:ann --held-back").await?.assert_refused(&["`usr`"]);
     assert_eq!(node.run(&reader, "report access --resource doc:a --held-back").await?.status, Some(2));
-    let path = "portcullis.v1.Reports/ReportHeldAccess";
-    let reply = node.post(&reader, path, &json!({"subject": "user:ann"})).await?;
+    let path = "portcullis.v1.Reports/ReportAccess";
+    let reply = node.post(&reader, path, &json!({"subject": "user:ann", "includeHeldBack": true})).await?;
     assert!(reply.body.contains(r#""heldBack":true"#), "{reply:?}");
-    node.post(&reader, path, &json!({})).await?.assert_refused(400, "subject");
+    let of_resource = json!({"resource": "doc:a", "includeHeldBack": true});
+    node.post(&reader, path, &of_resource).await?.assert_refused(400, "subject");
+    let stale = json!({"subject": "user:ann", "includeHeldBack": true, "consistency": {"minimizeLatency": true}});
+    node.post(&reader, path, &stale).await?.assert_refused(400, "present");
     node.cluster.finish()
 }
 

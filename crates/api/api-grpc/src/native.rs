@@ -203,8 +203,6 @@ services! {
         report_unused;
         report_orphans;
         report_access;
-        report_held_access;
-        report_past_access;
     }
     RiskScores {
         set_risk_score;

@@ -40,6 +40,9 @@ impl Service {
         request: Request<v1::LookupPastSubjectsRequest>,
     ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
         let call = Call::streamed(self, request).await?;
+        if call.message.include_grants {
+            return lookup::provenance::with_grants(self, call).await;
+        }
         let caller = call.context();
         let found = lookback::past_subjects(self, call).await?;
         Ok(caller.while_admitted(found))

@@ -77,6 +77,10 @@ impl Service {
         &self,
         request: Request<v1::ReportAccessRequest>,
     ) -> Result<Stream<Guarded<v1::ReportAccessResponse>>, Error> {
+        if request.message.include_held_back {
+            // It is no decision, so there is nothing to revalidate.
+            return Ok(self.report_held_access(request).await?.map_ok(|part| Guarded::new(part, || true)).boxed());
+        }
         let v1::ReportAccessRequest { consistency, about, .. } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, consistency).await?;
         match about {

@@ -72,20 +72,21 @@ impl Service {
     /// deactivations. Each entry comes with its permission's name as the report shows it.
     pub async fn held_access(
         &self,
-        request: Request<v1::ReportHeldAccessRequest>,
+        request: Request<v1::ReportAccessRequest>,
         range: Range<usize>,
     ) -> Result<Vec<(String, HeldAccess)>, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        held(&call, &wire::tenant(&message.tenant)?, wire::field("subject", &message.subject)?, range).await
+        held(&call, &wire::tenant(&message.tenant)?, held_subject(&message)?, range).await
     }
 
-    pub async fn report_held_access(
+    /// Answers `ReportAccess` with `include_held_back`.
+    pub(crate) async fn report_held_access(
         &self,
-        request: Request<v1::ReportHeldAccessRequest>,
-    ) -> Result<Stream<v1::ReportHeldAccessResponse>, Error> {
+        request: Request<v1::ReportAccessRequest>,
+    ) -> Result<Stream<v1::ReportAccessResponse>, Error> {
         let (call, message) = Call::streamed(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        let subject: Subject = wire::field("subject", &message.subject)?;
+        let subject = held_subject(&message)?;
         let caller = call.context();
         let service = self.clone();
         let report = async move {
@@ -114,8 +115,19 @@ impl Service {
             });
             Ok(found.into_iter().map(|(permission, access)| wire_held(permission, &access)).chain(unknown).collect())
         };
-        Ok(in_parts(&caller, report, |access| v1::ReportHeldAccessResponse { access }))
+        Ok(in_parts(&caller, report, |held| v1::ReportAccessResponse { held, ..Default::default() }))
     }
+}
+
+/// Returns the subject of a report that includes what is held back, which exists only for a subject and for the present.
+fn held_subject(message: &v1::ReportAccessRequest) -> Result<Subject, Error> {
+    if !matches!(wire::freshness(message.consistency.as_ref())?, wire::Freshness::Linearizable) {
+        return Err(error::invalid("consistency", "`include_held_back` always reports the present: omit the field"));
+    }
+    let Some(v1::report_access_request::About::Subject(subject)) = &message.about else {
+        return Err(error::invalid("subject", "`include_held_back` reports on a subject: specify one"));
+    };
+    Ok(wire::field("subject", subject)?)
 }
 
 fn wire_held(permission: String, access: &HeldAccess) -> v1::HeldAccess {

@@ -161,21 +161,4 @@ impl Client {
         /// `TYPE_NOT_FOUND` if the schema lacks a requested type. Also the [common errors](Error#common-errors).
         report_access: Reports, ReportAccessRequest => stream ReportAccessResponse, tenant
     );
-    method!(
-        /// Lists the current access of a subject, including what locks and deactivations hold back.
-        ///
-        /// # Errors
-        ///
-        /// `TYPE_NOT_FOUND` if the schema lacks the subject's type, and `TOO_MANY` beyond 50,000 entries. Also the
-        /// [common errors](Error#common-errors).
-        report_held_access: Reports, ReportHeldAccessRequest => stream ReportHeldAccessResponse, tenant
-    );
-    method!(
-        /// Lists who had a permission during a time range, with the grants, requests and approvers behind it.
-        ///
-        /// # Errors
-        ///
-        /// Those of [`Client::lookup_past_subjects`], and `TOO_MANY` beyond 50,000 intervals.
-        report_past_access: Reports, LookupPastSubjectsRequest => stream ReportPastAccessResponse, tenant
-    );
 }

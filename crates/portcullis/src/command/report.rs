@@ -110,11 +110,15 @@ async fn access(
         if subject.is_some() { &["resource", "permission"] } else { &["subject", "permission", "by"] };
     let about = subject.map(|subject| About::Subject(subject.to_string()));
     let about = about.or(resource.map(|resource| About::Resource(resource.to_string())));
-    let request =
-        v1::ReportAccessRequest { tenant: String::new(), consistency: super::as_of(client, &as_of).await?, about };
+    let request = v1::ReportAccessRequest {
+        tenant: String::new(),
+        consistency: super::as_of(client, &as_of).await?,
+        about,
+        include_held_back: false,
+    };
     let mut parts = client.report_access(request).await?;
     let mut rows = Vec::new();
-    while let Some(v1::ReportAccessResponse { permission, resources, subjects }) = parts.try_next().await? {
+    while let Some(v1::ReportAccessResponse { permission, resources, subjects, .. }) = parts.try_next().await? {
         rows.extend(resources.iter().map(|one| vec![with_missing(&one.resource, &one.missing), permission.clone()]));
         rows.extend(subjects.iter().map(|one| vec![name(one), permission.clone(), path(one)]));
     }
@@ -124,8 +128,9 @@ async fn access(
 }
 
 async fn held(client: &Client, output: Output, subject: &Subject) -> anyhow::Result<()> {
-    let request = v1::ReportHeldAccessRequest { tenant: String::new(), subject: subject.to_string() };
-    let mut found = client.report_held_access(request).await?.map_ok(|part| part.access).try_concat().await?;
+    let about = Some(About::Subject(subject.to_string()));
+    let request = v1::ReportAccessRequest { about, include_held_back: true, ..Default::default() };
+    let mut found = client.report_access(request).await?.map_ok(|part| part.held).try_concat().await?;
     found.sort_by(|one, other| one.resource.cmp(&other.resource));
     output::many(output, &found, &["resource", "permission", "state", "locks on", "by"], |one| {
         let state = match (one.held_back, one.missing.is_empty()) {

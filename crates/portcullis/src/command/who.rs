@@ -64,6 +64,7 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
         context: who.context.unwrap_or_default(),
         first,
         last,
+        include_grants: who.approvers,
     };
     let mut header = if is_span { vec!["subject", "from", "until", "by"] } else { vec!["subject", "by"] };
     let row = |one: &v1::PastSubject| {
@@ -78,7 +79,7 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
     };
     if who.approvers {
         header.extend(["requests", "approvers"]);
-        let found = client.report_past_access(request).await?.map_ok(|part| part.access).try_concat().await?;
+        let found = client.lookup_past_subjects(request).await?.map_ok(|part| part.access).try_concat().await?;
         output::many(output, &found, &header, |one| {
             [row(&one.interval.clone().unwrap_or_default()), approvals(one)].concat()
         });

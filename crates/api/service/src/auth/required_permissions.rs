@@ -189,7 +189,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ReportUnusedRequest: [Read];
     v1::ReportOrphansRequest: [Read];
     v1::ReportAccessRequest: [Check, Read];
-    v1::ReportHeldAccessRequest: [Check, Read];
 
     v1::CreateEntitlementRequest: [Define, Escalate];
     v1::UpdateEntitlementRequest: [Define, Escalate];

@@ -23,7 +23,8 @@ pub(crate) async fn past_subjects(
     let group = call.node.group_id();
     let parts = move |intervals: Vec<AccessInterval>| {
         let parts = size::split(intervals.iter().map(|interval| past_subject(group, interval)).collect());
-        stream::iter(parts).map(|subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects }))
+        stream::iter(parts)
+            .map(|subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects, access: Vec::new() }))
     };
     Ok(intervals(service, &call).await?.0.map_ok(parts).try_flatten().boxed())
 }

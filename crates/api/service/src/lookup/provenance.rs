@@ -43,17 +43,17 @@ impl Service {
         let call = Call::streamed(self, request).await?;
         past_access(&call, intervals(self, &call).await?).await
     }
+}
 
-    pub async fn report_past_access(
-        &self,
-        request: Request<v1::LookupPastSubjectsRequest>,
-    ) -> Result<Stream<v1::ReportPastAccessResponse>, Error> {
-        let call = Call::streamed(self, request).await?;
-        let batches = intervals(self, &call).await?;
-        let caller = call.context();
-        let found = async move { Ok(past_access(&call, batches).await?.into_iter().map(Into::into).collect()) };
-        Ok(in_parts(&caller, found, |access| v1::ReportPastAccessResponse { access }))
-    }
+/// Answers `LookupPastSubjects` with `include_grants`.
+pub(crate) async fn with_grants(
+    service: &Service,
+    call: Call<v1::LookupPastSubjectsRequest>,
+) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
+    let batches = intervals(service, &call).await?;
+    let caller = call.context();
+    let found = async move { Ok(past_access(&call, batches).await?.into_iter().map(Into::into).collect()) };
+    Ok(in_parts(&caller, found, |access| v1::LookupPastSubjectsResponse { subjects: Vec::new(), access }))
 }
 
 async fn past_access(

@@ -42,7 +42,7 @@ pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result
     let unknown = then.service.has_token_groups(&then.tenant, &subject, of_types.keys().cloned()).then(|| {
         let resources = vec![v1::FoundResource { resource: ANY.to_owned(), missing: vec![TOKEN_GROUPS.to_owned()] }];
         Ok(Guarded::new(
-            v1::ReportAccessResponse { permission: ANY.to_owned(), resources, subjects: Vec::new() },
+            v1::ReportAccessResponse { permission: ANY.to_owned(), resources, ..Default::default() },
             || true,
         ))
     });
@@ -72,7 +72,7 @@ async fn resources(then: Arc<TenantSnapshot>, lookup: v1::ListResourcesRequest) 
     let found = lookup::resources_for(Use::Report, &then.service, call, lookup::LastToken::Empty).await?;
     let responses = found.map_ok(move |found| {
         let permission = permission.clone();
-        found.map(|found| v1::ReportAccessResponse { permission, resources: found.resources, subjects: Vec::new() })
+        found.map(|found| v1::ReportAccessResponse { permission, resources: found.resources, ..Default::default() })
     });
     Ok(responses.boxed())
 }
@@ -97,7 +97,7 @@ async fn subjects(then: Arc<TenantSnapshot>, resource: String, permission: Strin
     // History is immutable, so there is nothing to revalidate.
     let responses = found.map_ok(move |found| {
         let response =
-            v1::ReportAccessResponse { permission: name.clone(), resources: Vec::new(), subjects: found.subjects };
+            v1::ReportAccessResponse { permission: name.clone(), subjects: found.subjects, ..Default::default() };
         Guarded::new(response, || true)
     });
     Ok(responses.boxed())

@@ -26,7 +26,7 @@ pub(super) fn match_the_model(answered: &Answered<'_>) -> Result<()> {
         return Ok(());
     }
     let all = |field: &'static str| reply.messages.iter().flat_map(move |message| list(&message[field]));
-    let is_past_lookup = matches!(call.method.name(), "LookupPastSubjects" | "ReportPastAccess");
+    let is_past_lookup = call.method.name() == "LookupPastSubjects";
     let consistency = &call.request[if is_past_lookup { "last" } else { "consistency" }];
     let Some(revisions) = revisions(answered, consistency) else { return Ok(()) };
     let report = Report { answered, revisions, tenant: &call.tenant };
@@ -35,12 +35,16 @@ pub(super) fn match_the_model(answered: &Answered<'_>) -> Result<()> {
         "GetGrant" => report.state_of(&reply.message()["grant"]),
         "ListGrants" | "ReportGrants" => all("grants").try_for_each(|grant| report.state_of(grant)),
         "GetAccessReview" => all("grants").try_for_each(|item| report.state_of(&item["grant"])),
-        "LookupPastSubjects" => report.subjects(permission, &all("subjects").collect::<Vec<_>>()),
-        "ReportPastAccess" => {
+        "LookupPastSubjects" if call.request["include_grants"] != true => {
+            report.subjects(permission, &all("subjects").collect::<Vec<_>>())
+        }
+        "LookupPastSubjects" => {
             report.subjects(permission, &all("access").map(|access| &access["interval"]).collect::<Vec<_>>())?;
             all("access").try_for_each(|access| report.sources(access))
         }
-        "ReportAccess" => PERMISSIONS.into_iter().try_for_each(|permission| report.access(permission)),
+        "ReportAccess" if call.request["include_held_back"] != true => {
+            PERMISSIONS.into_iter().try_for_each(|permission| report.access(permission))
+        }
         "ReportOrphans" => report.orphans(&all("findings").collect::<Vec<_>>()),
         _ => Ok(()),
     }

@@ -20,7 +20,9 @@ pub(super) async fn card(cx: &Context, who: &Object) -> Result<Option<Html>, Err
     }
     let name = who.to_string();
     let shown = page(cx, "access", PAGE_SIZE)?;
-    let message = v1::ReportHeldAccessRequest { tenant: cx.tenant.clone(), subject: name.clone() };
+    let about = Some(v1::report_access_request::About::Subject(name.clone()));
+    let message =
+        v1::ReportAccessRequest { tenant: cx.tenant.clone(), consistency: None, about, include_held_back: true };
     let found = match cx.service.held_access(cx.request(message), shown.start..shown.end.saturating_add(1)).await {
         Ok(found) if found.is_empty() && shown.start == 0 => return Ok(None),
         Ok(found) => found,

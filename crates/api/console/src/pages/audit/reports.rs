@@ -143,7 +143,7 @@ async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
     };
     let columns: &[&str] =
         if kind.0 == "subject" { &["Resource", "Permission"] } else { &["Subject", "Permission", "Path"] };
-    let message = v1::ReportAccessRequest { tenant, consistency: None, about: Some(about) };
+    let message = v1::ReportAccessRequest { tenant, about: Some(about), ..Default::default() };
     let parts = service.report_access(cx.request_within(message, DEADLINE)).await?;
     Ok(Report { columns, rows: parts.map_ok(|part| part.map(access_rows)).boxed() })
 }
@@ -166,7 +166,7 @@ fn findings(parts: Stream<v1::ReportFindingsResponse>) -> Report {
     Report { columns: &["Kind", "ID", "Problem", "Last used"], rows }
 }
 
-fn access_rows(v1::ReportAccessResponse { permission, resources, subjects }: v1::ReportAccessResponse) -> Rows {
+fn access_rows(v1::ReportAccessResponse { permission, resources, subjects, .. }: v1::ReportAccessResponse) -> Rows {
     let resources = resources.iter().map(|one| vec![conditional(&one.resource, &one.missing), permission.clone()]);
     let subjects = subjects.into_iter().map(|one| {
         let found = one.subject.unwrap_or_default();

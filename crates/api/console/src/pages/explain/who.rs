@@ -152,6 +152,7 @@ async fn ask(cx: &Context) -> Result<Answer, Error> {
             context: cx.param("context").to_owned(),
             first: (from < until).then(|| at(from)),
             last: last.map(at),
+            include_grants: true,
         };
         Box::pin(cx.service.lookup_past_access(cx.request_within(message, download::DEADLINE)))
     };
