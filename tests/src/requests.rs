@@ -25,6 +25,16 @@ pub fn role<'a>(id: &str, permissions: impl IntoIterator<Item = &'a str>) -> v1:
     v1::CreateRoleRequest { id: id.to_owned(), permissions, ..v1::CreateRoleRequest::default() }
 }
 
+/// Replaces the permissions of a role.
+pub fn edit_role<'a>(id: &str, permissions: impl IntoIterator<Item = &'a str>) -> v1::EditRoleRequest {
+    v1::EditRoleRequest {
+        id: id.to_owned(),
+        update_mask: Some(portcullis_client::FieldMask { paths: vec!["permissions".to_owned()] }),
+        permissions: permissions.into_iter().map(str::to_owned).collect(),
+        ..v1::EditRoleRequest::default()
+    }
+}
+
 /// Builds a request to create a grant without an expiry. If `id` is empty, the cluster generates one.
 pub fn grant(id: &str, subject: &str, role: &str, scope: &str) -> v1::CreateGrantRequest {
     v1::CreateGrantRequest {

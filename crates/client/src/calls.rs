@@ -222,21 +222,13 @@ impl Client {
         list_roles: Roles, ListRolesRequest => ListRolesResponse, tenant
     );
     method!(
-        /// Replaces a role's permissions and inherited roles.
+        /// Changes the fields of a role that the mask names, and adds or removes single entries.
         ///
         /// # Errors
         ///
-        /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `ROLES_SEPARATED` if the change breaks a separation of duties, and the
-        /// inheritance errors of [`Client::create_role`]. Also the [common errors](Error#common-errors).
-        update_role: Roles, UpdateRoleRequest => UpdateRoleResponse, tenant
-    );
-    method!(
-        /// Changes some fields of a role.
-        ///
-        /// # Errors
-        ///
-        /// `NOT_IN_ROLE` if it removes an item that the role does not list directly, and those of
-        /// [`Client::update_role`].
+        /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `NOT_IN_ROLE` if it removes an item that the role does not list directly,
+        /// `ROLES_SEPARATED` if the change breaks a separation of duties, and the inheritance errors of [`Client::create_role`].
+        /// Also the [common errors](Error#common-errors).
         edit_role: Roles, EditRoleRequest => EditRoleResponse, tenant
     );
     method!(

@@ -59,7 +59,7 @@ pub use credential::{Certificate, Credential};
 pub use error::{Error, Kind, OptionsError};
 pub use non_empty::{EmptyValue, Filter, non_empty};
 pub use portcullis_model::{Guard, ObjectKey, escape_id};
-pub use portcullis_wire::{only_if, v1};
+pub use portcullis_wire::{FieldMask, only_if, v1};
 pub use tls::{TlsError, Trust};
 pub use watch::Watch;
 

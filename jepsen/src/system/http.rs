@@ -139,7 +139,9 @@ fn write(access: Access, change: Change) -> (&'static str, Value) {
         (Change::Grant, Way::Group | Way::Scope) => update("OPERATION_TOUCH"),
         (Change::Revoke, Way::Direct) => ("Grants/RevokeGrants", json!({"ids": [access.id()]})),
         (Change::Revoke, Way::Filter) => ("Grants/RevokeGrantsByFilter", json!({"filter": {"subject": access.user()}})),
-        (Change::Revoke, Way::Role) => ("Roles/UpdateRole", json!({"id": access.role(), "permissions": [MAY_LIST]})),
+        (Change::Revoke, Way::Role) => {
+            ("Roles/EditRole", json!({"id": access.role(), "updateMask": "permissions", "permissions": [MAY_LIST]}))
+        }
         (Change::Revoke, Way::Group | Way::Scope) => update("OPERATION_DELETE"),
     }
 }

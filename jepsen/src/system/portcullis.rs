@@ -127,8 +127,9 @@ pub async fn take(client: &Client, access: Access) -> Result<Option<v1::Position
         }
         Way::Role => {
             let (id, permissions) = (access.role(), vec![MAY_LIST.to_owned()]);
-            let request = v1::UpdateRoleRequest { id, permissions, ..v1::UpdateRoleRequest::default() };
-            client.update_role(request).await?.position
+            let update_mask = Some(portcullis_client::FieldMask { paths: vec!["permissions".to_owned()] });
+            let request = v1::EditRoleRequest { id, update_mask, permissions, ..v1::EditRoleRequest::default() };
+            client.edit_role(request).await?.position
         }
         Way::Group | Way::Scope => client.write_relationships(updates([(Delete, access.link())])).await?.position,
     })

@@ -294,7 +294,8 @@ async fn apply(client: &Client, deed: &ClientAction) -> Result<Option<v1::Positi
         }
         Way::Role => {
             let (id, permissions) = (format!("role-{key}"), vec!["document#list".to_owned()]);
-            client.update_role(v1::UpdateRoleRequest { id, permissions, ..Default::default() }).await?.position
+            let update_mask = Some(portcullis_client::FieldMask { paths: vec!["permissions".to_owned()] });
+            client.edit_role(v1::EditRoleRequest { id, update_mask, permissions, ..Default::default() }).await?.position
         }
         Way::Group => client.write_relationships(updates([(Delete, link(key))])).await?.position,
     })

@@ -86,12 +86,12 @@ async fn a_write_that_may_remove_access_rejects_quorum_ack() -> anyhow::Result<(
     let updates = vec![update(Touch, "group:g#member@user:b"), delete];
     let mixed = v1::WriteRelationshipsRequest { updates, options: Some(by_quorum()), ..<_>::default() };
     let tenant = v1::DeleteTenantRequest { id: "none".to_owned(), options: Some(by_quorum()) };
-    let role = v1::UpdateRoleRequest { id: "viewer".to_owned(), options: Some(by_quorum()), ..<_>::default() };
+    let role = v1::EditRoleRequest { options: Some(by_quorum()), ..requests::edit_role("viewer", []) };
     for refused in [
         client.revoke_grants(revoke).await.map(|_| ()),
         client.write_relationships(mixed).await.map(|_| ()),
         client.delete_tenant(tenant).await.map(|_| ()),
-        client.update_role(role).await.map(|_| ()),
+        client.edit_role(role).await.map(|_| ()),
     ] {
         let error = refused.expect_err("the write may remove access");
         assert_eq!(error.kind(), Kind::Invalid, "{error}");

@@ -240,7 +240,7 @@ async fn the_response_to_a_write_shows_no_record_to_a_caller_without_read() -> a
             ("AccessRequests/CancelAccessRequest", json!({"id": format!("r{id}")})),
             ("Entitlements/EditEntitlement", entitlement),
             ("Roles/EditRole", json!({"id": id, "addPermissions": ["doc#view"]})),
-            ("Roles/UpdateRole", json!({"id": id, "permissions": ["doc#view"]})),
+            ("Roles/EditRole", json!({"id": id, "permissions": ["doc#view"], "updateMask": "permissions,inherits"})),
             ("AccessReviews/CancelAccessReview", json!({"id": id})),
             ("Grants/RelinquishGrant", json!({"id": id})),
             ("Offboarding/DeactivateSubject", json!({"subject": format!("user:gone-{id}")})),

@@ -105,13 +105,11 @@ async fn add_permission(client: &Client, nth: usize) -> anyhow::Result<usize> {
             expectation: v1::precondition::Expectation::AtRevision.into(),
             revision: role.modified_revision,
         };
-        let update = v1::UpdateRoleRequest {
-            id: VIEWER.to_owned(),
-            permissions: role.permissions,
+        let update = v1::EditRoleRequest {
             options: Some(v1::WriteOptions { preconditions: vec![unchanged], ..v1::WriteOptions::default() }),
-            ..v1::UpdateRoleRequest::default()
+            ..requests::edit_role(VIEWER, role.permissions.iter().map(String::as_str))
         };
-        match client.update_role(update).await {
+        match client.edit_role(update).await {
             Ok(_) => return Ok(attempt),
             Err(error) if error.reason() == "PRECONDITION_FAILED" => {}
             Err(error) => return Err(error.into()),

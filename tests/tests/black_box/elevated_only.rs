@@ -16,13 +16,13 @@ use crate::shell::run_in;
 const ROUNDS: usize = 10;
 
 async fn mark(client: &Client, elevated_only: bool) -> anyhow::Result<u64> {
-    let request = v1::UpdateRoleRequest {
+    let request = v1::EditRoleRequest {
         id: VIEWER.to_owned(),
-        permissions: vec!["document#view".to_owned()],
-        elevated_only: Some(elevated_only),
-        ..v1::UpdateRoleRequest::default()
+        update_mask: Some(portcullis_client::FieldMask { paths: vec!["elevated_only".to_owned()] }),
+        elevated_only,
+        ..v1::EditRoleRequest::default()
     };
-    let answer = client.update_role(request).await?;
+    let answer = client.edit_role(request).await?;
     assert_eq!(answer.role.unwrap_or_default().elevated_only, elevated_only);
     Ok(answer.dormant_grants)
 }

@@ -85,8 +85,8 @@ async fn every_node_serves_reads_at_an_earlier_revision() -> anyhow::Result<()> 
         .delete_role(v1::DeleteRoleRequest { id: "viewer".to_owned(), ..v1::DeleteRoleRequest::default() })
         .await
         .ok();
-    let role = v1::UpdateRoleRequest { id: "viewer".to_owned(), ..v1::UpdateRoleRequest::default() };
-    client.update_role(role).await?;
+    let role = requests::edit_role("viewer", []);
+    client.edit_role(role).await?;
     wait::until_true("the grant to end", WAIT_TIMEOUT, async || {
         let get = v1::GetGrantRequest { id: "short".to_owned(), ..v1::GetGrantRequest::default() };
         Ok(client.get_grant(get).await?.grant.unwrap_or_default().state() == v1::grant::State::Ended)

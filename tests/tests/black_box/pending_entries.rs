@@ -71,10 +71,8 @@ async fn a_permission_that_a_role_is_gaining_or_losing_is_found_accordingly() ->
     client.write_schema(v1::WriteSchemaRequest { schema: SCHEMA.to_owned(), ..<_>::default() }).await?;
     make_viewer(&client).await?;
     client.create_grant(may_view("ann", "plan")).await?;
-    let update = |permission: &str| {
-        let permissions = vec![format!("document#{permission}")];
-        client.update_role(v1::UpdateRoleRequest { id: "viewer".to_owned(), permissions, ..<_>::default() })
-    };
+    let update =
+        |permission: &str| client.edit_role(requests::edit_role("viewer", [format!("document#{permission}").as_str()]));
     let edits = |user| client.check(requests::question(user, "edit", "document:plan"));
 
     assert_eq!(

@@ -57,14 +57,9 @@ async fn every_way_to_lose_access_is_seen_by_every_node() -> anyhow::Result<()> 
     assert_allowed(&cluster, &question).await;
 
     // The role loses the permission.
-    let other = v1::UpdateRoleRequest {
-        id: VIEWER.to_owned(),
-        permissions: vec!["document#list".to_owned()],
-        ..v1::UpdateRoleRequest::default()
-    };
-    two.update_role(other.clone()).await?;
+    two.edit_role(requests::edit_role(VIEWER, ["document#list"])).await?;
     assert_denied(&cluster, &question).await;
-    three.update_role(v1::UpdateRoleRequest { permissions: vec!["document#*".to_owned()], ..other }).await?;
+    three.edit_role(requests::edit_role(VIEWER, ["document#*"])).await?;
     assert_allowed(&cluster, &question).await;
 
     // Every grant on the folder is revoked.

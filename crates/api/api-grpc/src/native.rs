@@ -214,7 +214,6 @@ services! {
         create_role;
         get_role;
         list_roles => roles;
-        update_role;
         edit_role;
         delete_role;
     }

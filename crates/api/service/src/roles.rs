@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole};
+use portcullis_machine::Operation;
+use portcullis_machine::command::{CreateRole, DeleteRole};
 use portcullis_machine::elevation::{EditRole, RoleContents, SetEdit, WriteRole};
 use portcullis_machine::outcome::WrittenRole;
-use portcullis_machine::{Operation, Proposal};
 use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -23,7 +23,8 @@ impl Service {
         let permissions = wire::fields("permissions", &call.message.permissions)?;
         let inherits = wire::fields("inherits", &call.message.inherits)?;
         let command = if call.message.elevated_only {
-            write(RoleContents::New(CreateRole { id, permissions, inherits }), true)
+            WriteRole { role: RoleContents::New(CreateRole { id, permissions, inherits }), elevated_only: true }
+                .proposal()
         } else {
             CreateRole { id, permissions, inherits }.proposal()
         };
@@ -64,46 +65,26 @@ impl Service {
         })
     }
 
-    pub async fn update_role(&self, request: Request<v1::UpdateRoleRequest>) -> Result<v1::UpdateRoleResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant)?;
-        let call = RoleChange::write(&call.message.id, call.message.elevated_only()).authorize(call, &tenant).await?;
-        let id = wire::field("id", &call.message.id)?;
-        let permissions = wire::fields("permissions", &call.message.permissions)?;
-        let inherits = wire::fields("inherits", &call.message.inherits)?;
-        let command = match call.message.elevated_only {
-            None => UpdateRole { id, permissions, inherits }.proposal(),
-            Some(elevated_only) => {
-                write(RoleContents::Changed(UpdateRole { id, permissions, inherits }), elevated_only)
-            }
-        };
-        let written = call.write(tenant.clone(), call.message.options.as_ref(), command).await?;
-        let position = Some(position(&self.node, &written));
-        let (role, dormant_grants) = role(&written.outcome);
-        // The write has committed, so it must not be reported as failed.
-        let may_read = call.may_read(&tenant).await;
-        let warning = if may_read { dropped(&call, &tenant, &role, written.revision).await } else { Ok(None) };
-        let warning = warning
-            .unwrap_or_else(|_| Some("the role was updated, but its previous version could not be read".to_owned()));
-        Ok(v1::UpdateRoleResponse {
-            role: Some(role),
-            position,
-            dormant_grants,
-            warnings: warning.into_iter().collect(),
-        })
-    }
-
     pub async fn edit_role(&self, request: Request<v1::EditRoleRequest>) -> Result<v1::EditRoleResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let change = RoleChange::write(&call.message.id, call.message.elevated_only);
         let (call, message) = change.authorize(call, &tenant).await?.split();
         let step = Box::new(edit(&message)?);
+        let replaces = matches!((&step.permissions, &step.inherits), (SetEdit::Replace(_), SetEdit::Replace(_)));
         let written = call.write(tenant.clone(), message.options.as_ref(), step).await?;
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(&written.outcome);
-        let role = if call.may_read(&tenant).await { role } else { v1::Role { id: role.id, ..v1::Role::default() } };
-        Ok(v1::EditRoleResponse { role: Some(role), position, dormant_grants })
+        let may_read = call.may_read(&tenant).await;
+        let mut warnings = Vec::new();
+        if replaces && may_read {
+            // The write has committed, so it must not be reported as failed.
+            let unread = |_| Some("the role was updated, but its previous version could not be read".to_owned());
+            warnings.extend(dropped(&call, &tenant, &role, written.revision).await.unwrap_or_else(unread));
+        }
+        // A caller that has replaced both lists knows them.
+        let role = if may_read || replaces { role } else { v1::Role { id: role.id, ..v1::Role::default() } };
+        Ok(v1::EditRoleResponse { role: Some(role), position, dormant_grants, warnings })
     }
 
     pub async fn delete_role(&self, request: Request<v1::DeleteRoleRequest>) -> Result<v1::DeleteRoleResponse, Error> {
@@ -139,7 +120,7 @@ async fn dropped(
         }
     }
     Ok((!flags.is_empty())
-        .then(|| format!("the update dropped {}: use `role edit` to change single entries", flags.join(" "))))
+        .then(|| format!("the update dropped {}: `role edit` can add and remove single entries", flags.join(" "))))
 }
 
 fn edit(message: &v1::EditRoleRequest) -> Result<EditRole, FieldError> {
@@ -198,10 +179,6 @@ fn set_edit<T: Ord + std::fmt::Display>(
         Some(entries) if add.is_empty() && remove.is_empty() => Ok(SetEdit::Replace(entries)),
         Some(_) => Err(FieldError::new(name, "the list is both replaced and added to or removed from: choose one")),
     }
-}
-
-fn write(role: RoleContents, elevated_only: bool) -> Proposal<WrittenRole> {
-    WriteRole { role, elevated_only }.proposal()
 }
 
 fn to_message(call: &CallContext, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {

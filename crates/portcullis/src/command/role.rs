@@ -132,24 +132,33 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Update { id, contents, elevated_only, write } => {
             let options = Some(write_options(write));
             let (permissions, inherits) = texts(&contents);
-            let request =
-                v1::UpdateRoleRequest { tenant, id: id.to_string(), permissions, inherits, elevated_only, options };
-            let answer = client.update_role(request).await?;
-            output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
-            warnings::print(client, Change::Role(&answer.role.unwrap_or_default())).await;
-            output::warnings(&answer.warnings);
+            let paths = ["permissions", "inherits"].into_iter().chain(elevated_only.map(|_| "elevated_only"));
+            let request = v1::EditRoleRequest {
+                id: id.to_string(),
+                update_mask: Some(FieldMask { paths: paths.map(str::to_owned).collect() }),
+                permissions,
+                inherits,
+                elevated_only: elevated_only.unwrap_or_default(),
+                options,
+                ..Default::default()
+            };
+            edit(client, output, request).await?;
         }
-        Command::Edit(edit) => {
-            let answer = client.edit_role(edit_request(*edit)?).await?;
-            output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
-            warnings::print(client, Change::Role(&answer.role.unwrap_or_default())).await;
-        }
+        Command::Edit(flags) => edit(client, output, edit_request(*flags)?).await?,
         Command::Delete { id, write } => {
             let request = v1::DeleteRoleRequest { tenant, id: id.to_string(), options: Some(write_options(write)) };
             let answer = client.delete_role(request).await?;
             output::one(output, &answer, |_| format!("role {id} deleted"));
         }
     }
+    Ok(())
+}
+
+async fn edit(client: &Client, output: Output, request: v1::EditRoleRequest) -> anyhow::Result<()> {
+    let answer = client.edit_role(request).await?;
+    output::one(output, &answer, |answer| changed(answer.role.as_ref(), answer.dormant_grants));
+    warnings::print(client, Change::Role(&answer.role.unwrap_or_default())).await;
+    output::warnings(&answer.warnings);
     Ok(())
 }
 

@@ -254,13 +254,8 @@ async fn preconditions_and_retries_mean_the_same_after_a_move() -> anyhow::Resul
         };
         let options =
             Some(v1::WriteOptions { preconditions: Vec::from_iter(expected.map(precondition)), ..<_>::default() });
-        let update = v1::UpdateRoleRequest {
-            id: "viewer".into(),
-            permissions: vec![permission.into()],
-            options,
-            ..<_>::default()
-        };
-        acme.update_role(update).await.map(|updated| updated.role.unwrap_or_default().modified_revision)
+        let update = v1::EditRoleRequest { options, ..portcullis_tests::requests::edit_role("viewer", [permission]) };
+        acme.edit_role(update).await.map(|updated| updated.role.unwrap_or_default().modified_revision)
     };
     // The source's log must be longer than the destination's.
     let mut versions = Vec::new();

@@ -134,7 +134,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     // The required rights depend on the role, so `custom_roles.rs` checks them.
     v1::CreateRoleRequest: [];
-    v1::UpdateRoleRequest: [];
     v1::EditRoleRequest: [];
     v1::DeleteRoleRequest: [];
     v1::GetRoleRequest: [Read];

@@ -131,9 +131,19 @@ pub(super) async fn save(cx: &Context) -> Outcome {
     let target = Some(Target::Role(id.clone()));
     let expectation = Expectation::AtRevision.into();
     options.preconditions.push(v1::Precondition { target, expectation, revision });
-    let elevated_only = Some(elevated_only);
-    let message = v1::UpdateRoleRequest { tenant, id, permissions, inherits, elevated_only, options: Some(options) };
-    let updated = Box::pin(cx.service.update_role(cx.request(message))).await?;
+    let paths = ["permissions", "inherits", "elevated_only"].map(str::to_owned).into();
+    let update_mask = Some(portcullis_wire::FieldMask { paths });
+    let message = v1::EditRoleRequest {
+        tenant,
+        id,
+        update_mask,
+        permissions,
+        inherits,
+        elevated_only,
+        options: Some(options),
+        ..Default::default()
+    };
+    let updated = Box::pin(cx.service.edit_role(cx.request(message))).await?;
     let dormant = match updated.dormant_grants {
         0 => String::new(),
         count => format!(" Grants that became dormant: {count}."),
