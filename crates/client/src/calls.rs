@@ -347,16 +347,7 @@ impl Client {
         list_entitlements: Entitlements, ListEntitlementsRequest => ListEntitlementsResponse, tenant
     );
     method!(
-        /// Replaces an entitlement.
-        ///
-        /// # Errors
-        ///
-        /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
-        /// for an invalid definition. Also the [common errors](Error#common-errors).
-        update_entitlement: Entitlements, UpdateEntitlementRequest => UpdateEntitlementResponse, tenant
-    );
-    method!(
-        /// Changes the named fields of an entitlement.
+        /// Changes the fields of an entitlement that the mask names. The mask `*` replaces all of it.
         ///
         /// # Errors
         ///

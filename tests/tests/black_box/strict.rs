@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use portcullis_client::{FieldMask, v1};
 use portcullis_tests::Cluster;
 
 use crate::callers::{key_of, right};
@@ -107,8 +108,15 @@ async fn edits_keep_other_settings_and_updates_report_what_they_drop() -> anyhow
     office.run("lena", "role edit viewer --add-permission document#edit").await?.assert_refused(&["define"]);
     assert!(!office.run("ada", "audit tail").await?.done().contains("approval-weakened"));
     office.run("ada", &format!("entitlement update {PROD}")).await?.assert_refused(&["`entitlement edit`"]);
-    let updated = office.run("ada", "entitlement edit prod --clear approve").await?;
-    assert_has(&updated.done(), &["approval: none, strict"]);
+    let [id, role, scope, who] = ["prod", "viewer", "document:plan", "group:oncall#member"].map(str::to_owned);
+    let replacement = v1::EditEntitlementRequest {
+        entitlement: Some(v1::Entitlement { id, role, scope, who: vec![who], ..<_>::default() }),
+        update_mask: Some(FieldMask { paths: vec!["*".to_owned()] }),
+        ..<_>::default()
+    };
+    let replaced = office.cluster.client(1).edit_entitlement(replacement).await?;
+    assert_has(&replaced.warnings.concat(), &["dropped --approve '1 of user:lena' --max '10m'"]);
+    assert_has(&office.run("ada", "entitlement get prod").await?.done(), &["approval: none, strict"]);
     assert_has(&office.run("ada", "audit tail").await?.done(), &["alert approval-weakened"]);
 
     let edited = office.run("ada", "role edit viewer --add-permission document#edit --elevated-only").await?.done();

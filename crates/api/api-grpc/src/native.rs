@@ -143,7 +143,6 @@ services! {
         create_entitlement;
         get_entitlement;
         list_entitlements => entitlements;
-        update_entitlement;
         edit_entitlement;
         delete_entitlement;
     }

@@ -89,28 +89,20 @@ impl Service {
         })
     }
 
-    pub async fn update_entitlement(
-        &self,
-        request: Request<v1::UpdateEntitlementRequest>,
-    ) -> Result<v1::UpdateEntitlementResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant)?;
-        let (call, message) = call.split();
-        let step = put(message.entitlement.as_ref(), true)?;
-        let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
-        Ok(v1::UpdateEntitlementResponse { entitlement, position, warnings })
-    }
-
     pub async fn edit_entitlement(
         &self,
         request: Request<v1::EditEntitlementRequest>,
     ) -> Result<v1::EditEntitlementResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
-        sizes::check(message.entitlement.as_ref())?;
-        let edit = edit::parse(&message)?;
-        sizes::check_edit(&call, &tenant, &edit.id, &message).await?;
-        let step = edit.proposal();
+        let step = if message.update_mask.as_ref().is_some_and(|mask| mask.paths == ["*"]) {
+            put(message.entitlement.as_ref(), true)?
+        } else {
+            sizes::check(message.entitlement.as_ref())?;
+            let edit = edit::parse(&message)?;
+            sizes::check_edit(&call, &tenant, &edit.id, &message).await?;
+            edit.proposal()
+        };
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
         Ok(v1::EditEntitlementResponse { entitlement, position, warnings })
     }

@@ -142,7 +142,9 @@ impl Draw<'_> {
         if self.method.is_openfga() {
             self.complete_for_store(&mut request);
         }
-        if input.get_field_by_name("update_mask").is_some() {
+        if self.method.name() == "EditEntitlement" && self.chance(0.5) {
+            request["update_mask"] = "*".into();
+        } else if input.get_field_by_name("update_mask").is_some() {
             self.mask(&input, &mut request);
         }
         if self.features.is_about_parties && self.chance(0.95) {

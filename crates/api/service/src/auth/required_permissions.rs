@@ -190,7 +190,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::ReportAccessRequest: [Check, Read];
 
     v1::CreateEntitlementRequest: [Define, Escalate];
-    v1::UpdateEntitlementRequest: [Define, Escalate];
     v1::EditEntitlementRequest: [Define, Escalate];
     v1::DeleteEntitlementRequest: [Define];
     v1::CreateSeparationRequest: [Define];

@@ -18,7 +18,10 @@ pub(super) fn parse(message: &v1::EditEntitlementRequest) -> Result<EditEntitlem
     let paths = message.update_mask.as_ref().map_or_default(|mask| mask.paths.as_slice());
     if let Some(unknown) = paths.iter().find(|path| fields.iter().all(|(name, ..)| *name != path.as_str())) {
         let names = fields.each_ref().map(|(name, ..)| *name).join(", ");
-        return Err(FieldError::new("update_mask", format!("`{unknown}` is not an editable field: use {names}")));
+        return Err(FieldError::new(
+            "update_mask",
+            format!("`{unknown}` is not an editable field: use {names}, or `*` alone"),
+        ));
     }
     let mut settings = Vec::new();
     for (name, is_set, setting) in fields {

@@ -31,8 +31,12 @@ pub(super) fn dropped(old: &Policy, new: &Policy) -> Option<String> {
         if value.is_empty() { format!("--{flag}") } else { format!("--{flag} '{value}'") }
     };
     let dropped: Vec<String> = dropped.iter().map(quoted).collect();
-    (!dropped.is_empty())
-        .then(|| format!("the update dropped {}: use `entitlement edit` to change single settings", dropped.join(" ")))
+    (!dropped.is_empty()).then(|| {
+        format!(
+            "the update dropped {}: name only the fields to change in `update_mask` to keep other settings",
+            dropped.join(" ")
+        )
+    })
 }
 
 /// Returns the flags that would create a policy, without those that have their default value.
