@@ -11,7 +11,6 @@ use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use portcullis_wire::v1::entitlements_client::EntitlementsClient;
 use portcullis_wire::v1::grants_client::GrantsClient;
 use portcullis_wire::v1::relationships_client::RelationshipsClient;
-use portcullis_wire::v1::reports_client::ReportsClient;
 use portcullis_wire::v1::watch_client::WatchClient;
 
 use crate::authzed_tools::item;
@@ -270,8 +269,6 @@ mod slow {
             request.page_token = page.next_page_token;
         }
         assert!(ids.into_iter().eq((0..GRANTS).map(long_id)));
-        let report = ReportsClient::new(client.channel()).report_grants(v1::ReportGrantsRequest::default()).await?;
-        assert_eq!(report.into_inner().map_ok(|part| part.grants).try_concat().await?.len(), GRANTS);
 
         // Each result names a grant of 1,000 bytes.
         client.create_grant(requests::grant(&long_id(GRANTS), "user:bob", "r", "document:plan")).await?;

@@ -198,7 +198,6 @@ services! {
         read_relationships;
     }
     Reports {
-        report_grants;
         report_unused;
         report_orphans;
         report_access;

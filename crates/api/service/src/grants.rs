@@ -72,13 +72,20 @@ impl Service {
         let (call, reader) = delegation::may_list(call, &tenant, about.unwrap_or_default()).await?;
         let filter = wire::grant_filter(message.filter.as_ref())?;
         let labels = LabelFilter::parse(message.filter.as_ref())?;
-        let live_only = message.active_only;
-        let standing_only = message.standing_only;
+        let v1::ListGrantsRequest { standing_only, requested_only, permanent_only, .. } = message;
+        if standing_only && requested_only {
+            return Err(error::invalid(
+                "requested_only",
+                "no standing grant came from a request: omit one of the fields",
+            ));
+        }
+        let live_only = message.active_only || requested_only;
         let v1::GrantFilter { subject, role, scope, session, tag } = message.filter.unwrap_or_default();
         let live = live_only.to_string();
         let standing = standing_only.to_string();
-        let list =
-            paging::list("grants", &[tenant.as_str(), &subject, &role, &scope, &session, &tag, &live, &standing]);
+        let mut query = vec![tenant.as_str(), &subject, &role, &scope, &session, &tag, &live, &standing];
+        query.extend(requested_only.then_some("requested").into_iter().chain(permanent_only.then_some("permanent")));
+        let list = paging::list("grants", &query);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(&tenant, message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
@@ -99,8 +106,15 @@ impl Service {
                 break;
             }
         }
+        let mut grants = reader.restrict(shown(&call, &source, &tenant, &grants).await?);
+        if requested_only {
+            grants.retain(|grant| !grant.entitlement.is_empty());
+        }
+        if permanent_only {
+            grants.retain(|grant| grant.end.is_none());
+        }
         Ok(v1::ListGrantsResponse {
-            grants: reader.restrict(shown(&call, &source, &tenant, &grants).await?),
+            grants,
             next_page_token: paging::token(&list, next.as_deref()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })

@@ -19,27 +19,6 @@ use crate::{CallContext, Error, Freshness, Guarded, Request, Service, Stream, er
 use snapshot::TenantSnapshot;
 
 impl Service {
-    pub async fn report_grants(
-        &self,
-        request: Request<v1::ReportGrantsRequest>,
-    ) -> Result<Stream<v1::ReportGrantsResponse>, Error> {
-        let v1::ReportGrantsRequest { consistency, elevated, .. } = request.message.clone();
-        let then = TenantSnapshot::pin(self, request, consistency).await?;
-        let caller = then.call.context();
-        let grants = async move {
-            let mut grants = then.grants().await?;
-            grants.retain(|grant| {
-                if elevated {
-                    !grant.entitlement.is_empty()
-                } else {
-                    grant.entitlement.is_empty() && grant.end.is_none()
-                }
-            });
-            Ok(grants)
-        };
-        Ok(in_parts(&caller, grants, |grants| v1::ReportGrantsResponse { grants }))
-    }
-
     pub async fn report_unused(
         &self,
         request: Request<v1::ReportUnusedRequest>,

@@ -130,14 +130,6 @@ impl Client {
     );
 
     method!(
-        /// Lists standing grants, or those that came from access requests.
-        ///
-        /// # Errors
-        ///
-        /// Only the [common errors](Error#common-errors).
-        report_grants: Reports, ReportGrantsRequest => stream ReportGrantsResponse, tenant
-    );
-    method!(
         /// Lists unused roles, entitlements or API keys.
         ///
         /// # Errors

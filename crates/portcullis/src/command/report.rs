@@ -88,10 +88,26 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
-async fn live_grants(client: &Client, as_of: &AsOf, elevated: bool) -> anyhow::Result<Vec<v1::Grant>> {
-    let request =
-        v1::ReportGrantsRequest { tenant: String::new(), consistency: super::as_of(client, as_of).await?, elevated };
-    Ok(client.report_grants(request).await?.map_ok(|part| part.grants).try_concat().await?)
+/// Lists the grants that came from requests, or the permanent ones that did not, at one revision.
+async fn live_grants(client: &Client, as_of: &AsOf, requested_only: bool) -> anyhow::Result<Vec<v1::Grant>> {
+    let mut request = v1::ListGrantsRequest {
+        consistency: super::as_of(client, as_of).await?,
+        requested_only,
+        standing_only: !requested_only,
+        permanent_only: !requested_only,
+        ..Default::default()
+    };
+    let mut grants = Vec::new();
+    loop {
+        let page = client.list_grants(request.clone()).await?;
+        grants.extend(page.grants);
+        if page.next_page_token.is_empty() {
+            return Ok(grants);
+        }
+        request.page_token = page.next_page_token;
+        let mode = page.position.map(|position| v1::consistency::Mode::AtExact(position.token));
+        request.consistency.get_or_insert(v1::Consistency { mode });
+    }
 }
 
 async fn findings(

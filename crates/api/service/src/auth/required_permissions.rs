@@ -184,7 +184,6 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::WatchRequest: [Read];
 
-    v1::ReportGrantsRequest: [Read];
     v1::ReportUnusedRequest: [Read];
     v1::ReportOrphansRequest: [Read];
     v1::ReportAccessRequest: [Check, Read];

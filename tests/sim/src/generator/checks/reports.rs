@@ -33,7 +33,7 @@ pub(super) fn match_the_model(answered: &Answered<'_>) -> Result<()> {
     let permission = text(&call.request["permission"]);
     match call.method.name() {
         "GetGrant" => report.state_of(&reply.message()["grant"]),
-        "ListGrants" | "ReportGrants" => all("grants").try_for_each(|grant| report.state_of(grant)),
+        "ListGrants" => all("grants").try_for_each(|grant| report.state_of(grant)),
         "GetAccessReview" => all("grants").try_for_each(|item| report.state_of(&item["grant"])),
         "LookupPastSubjects" if call.request["include_grants"] != true => {
             report.subjects(permission, &all("subjects").collect::<Vec<_>>())

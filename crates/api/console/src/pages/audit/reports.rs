@@ -121,9 +121,8 @@ async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
     let service = &cx.service;
     let about = match kind.0 {
         "standing" | "elevated" => {
-            let message = v1::ReportGrantsRequest { tenant, consistency: None, elevated: kind.0 == "elevated" };
-            let parts = service.report_grants(cx.request_within(message, DEADLINE)).await?;
-            let rows = parts.map_ok(|part| unguarded(part.grants.into_iter().map(grant_row).collect())).boxed();
+            let rows = live_grants(cx, kind.0 == "elevated").await?.into_iter().map(grant_row).collect();
+            let rows = futures::stream::iter([Ok(unguarded(rows))]).boxed();
             return Ok(Report {
                 columns: &["Subject", "Role", "Scope", "Since", "End", "Reason", "ID", "State"],
                 rows,
@@ -146,6 +145,29 @@ async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
     let message = v1::ReportAccessRequest { tenant, about: Some(about), ..Default::default() };
     let parts = service.report_access(cx.request_within(message, DEADLINE)).await?;
     Ok(Report { columns, rows: parts.map_ok(|part| part.map(access_rows)).boxed() })
+}
+
+/// Lists the grants that came from requests, or the permanent ones that did not, at one revision.
+async fn live_grants(cx: &Context, requested_only: bool) -> Result<Vec<v1::Grant>, Error> {
+    let mut message = v1::ListGrantsRequest {
+        tenant: cx.tenant.clone(),
+        requested_only,
+        standing_only: !requested_only,
+        permanent_only: !requested_only,
+        ..Default::default()
+    };
+    let mut grants = Vec::new();
+    loop {
+        let page = Box::pin(cx.service.list_grants(cx.request_within(message.clone(), DEADLINE))).await?;
+        grants.extend(page.grants);
+        if page.next_page_token.is_empty() {
+            return Ok(grants);
+        }
+        message.page_token = page.next_page_token;
+        let mode = page.position.map(|position| v1::consistency::Mode::AtExact(position.token));
+        message.consistency.get_or_insert(v1::Consistency { mode });
+        tokio::task::yield_now().await;
+    }
 }
 
 /// Attributes an error in the one argument of a report to the field that it stands for.
