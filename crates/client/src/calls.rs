@@ -478,20 +478,13 @@ impl Client {
         delete_target: Targets, DeleteTargetRequest => DeleteTargetResponse, tenant
     );
     method!(
-        /// Lists the grants that may be present in a target.
+        /// Lists the grants that may be present in a target, or the state of one grant in each target that mirrors it.
         ///
         /// # Errors
         ///
-        /// `TARGET_NOT_FOUND` if no broker has reported the target. Also the [common errors](Error#common-errors).
+        /// `TARGET_NOT_FOUND` if no broker has reported the target, and `GRANT_NOT_FOUND` if the grant never existed.
+        /// Also the [common errors](Error#common-errors).
         list_target_grants: Targets, ListTargetGrantsRequest => ListTargetGrantsResponse, tenant
-    );
-    method!(
-        /// Returns the state of a grant in each target that mirrors it.
-        ///
-        /// # Errors
-        ///
-        /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
-        get_grant_targets: Targets, GetGrantTargetsRequest => GetGrantTargetsResponse, tenant
     );
     method!(
         /// Returns an access request.

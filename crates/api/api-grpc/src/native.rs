@@ -249,7 +249,6 @@ services! {
         list_targets;
         delete_target;
         list_target_grants => grants;
-        get_grant_targets;
     }
     Tenants {
         apply_configuration;

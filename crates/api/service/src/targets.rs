@@ -9,7 +9,7 @@ use portcullis_wire::v1::grant_report::Progress as WireProgress;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, CallContext, position};
-use crate::grants::{Derived, delegation};
+use crate::grants::{self, Derived, delegation};
 use crate::{Error, Request, Service, error, paging, reason};
 
 const TARGETS_MAX: usize = 100;
@@ -69,6 +69,9 @@ impl Service {
         &self,
         request: Request<v1::ListTargetGrantsRequest>,
     ) -> Result<v1::ListTargetGrantsResponse, Error> {
+        if !request.message.grant_id.is_empty() {
+            return Box::pin(self.targets_of_grant(request)).await;
+        }
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant)?;
         let id: Label = wire::field("id", &message.id)?;
@@ -99,23 +102,42 @@ impl Service {
         })
     }
 
-    pub async fn get_grant_targets(
+    async fn targets_of_grant(
         &self,
-        request: Request<v1::GetGrantTargetsRequest>,
-    ) -> Result<v1::GetGrantTargetsResponse, Error> {
+        request: Request<v1::ListTargetGrantsRequest>,
+    ) -> Result<v1::ListTargetGrantsResponse, Error> {
         let about = delegation::About::Grant(request.message.grant_id.clone());
         let (call, message) = delegation::admit(self, request, about).await?;
         let tenant = wire::tenant(&message.tenant)?;
-        let (call, _) = delegation::may_get(call, &tenant, &message.grant_id).await?;
+        let (call, reader) = delegation::may_get(call, &tenant, &message.grant_id).await?;
+        if !message.id.is_empty() {
+            return Err(error::invalid("id", "give a target or a grant, but not both"));
+        }
         let id: GrantId = wire::field("grant_id", &message.grant_id)?;
+        let list = paging::list("grant-targets", &[tenant.as_str(), id.as_str()]);
+        let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(&tenant, None).await?;
-        let grant = call.node.reads().grant(&source, &tenant, &id)?.found;
-        let grant = grant
-            .ok_or_else(|| reason::GRANT_NOT_FOUND.error(format!("grant `{id}` does not exist: see `grants list`")))?;
-        let derived = Derived::read(&call.node, &source, &tenant, &[grant], call.deadline).await;
+        let grant = call.node.reads().grant(&source, &tenant, &id)?.found.ok_or_else(|| grants::missing(&id))?;
+        let derived = Derived::read(&call.node, &source, &tenant, std::slice::from_ref(&grant), call.deadline).await;
         let derived = derived.map_err(|problem| call.record_failure(error::decide(&problem)))?;
+        let terms = call.node.reads().terms(&source, &tenant, &id)?.found;
+        let shown = reader.restrict(vec![derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref()))]).pop();
+        let statuses = derived.targets(&id);
+        let start = statuses.partition_point(|status| Some(status.target.as_bytes()) <= after.as_deref());
+        let (page, rest) = statuses[start..].split_at(max.min(statuses.len() - start));
+        let mut grants = Vec::new();
+        for status in page {
+            let mirror = call.node.reads().mirror(&source, &tenant, &wire::field("target", &status.target)?, &id)?;
+            let mirror = mirror.filter(|_| matches!(reader, delegation::Reader::Tenant));
+            grants.push(v1::TargetGrant {
+                grant: shown.clone(),
+                status: Some(status.clone()),
+                report: mirror.map(|mirror| wire_report(&mirror.grant, mirror.progress)),
+            });
+        }
+        let next = page.last().filter(|_| !rest.is_empty()).map(|last| last.target.as_bytes());
         let position = Some(wire::position(call.node.group_id(), source.revision()));
-        Ok(v1::GetGrantTargetsResponse { targets: derived.targets(&id).to_vec(), position })
+        Ok(v1::ListTargetGrantsResponse { grants, next_page_token: paging::token(&list, next), position })
     }
 }
 

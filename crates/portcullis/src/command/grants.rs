@@ -104,8 +104,14 @@ async fn get(client: &Client, output: Output, id: String, as_of: &AsOf) -> anyho
     let is_current = consistency.is_none();
     let answer = client.get_grant(v1::GetGrantRequest { tenant: String::new(), id, consistency }).await?;
     let grant = answer.grant.unwrap_or_default();
-    let targets =
-        if is_current && output != Output::Json { target::of_grant(client, &grant.id).await? } else { Vec::new() };
+    let mut targets = Vec::new();
+    if is_current && output != Output::Json {
+        // The grant is worth showing without them.
+        match target::of_grant(client, &grant.id).await {
+            Ok(found) => targets = found,
+            Err(error) => output::warnings(&[format!("cannot tell the grant's state in targets: {error}")]),
+        }
+    }
     output::one(output, &grant, |grant| {
         let until = grant.end.as_ref().map_or(String::new(), |end| format!(" until {}", time(end)));
         let state = state(grant);

@@ -10,6 +10,7 @@ use portcullis_client::v1::grant_target::State;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::Label;
 
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::Write;
 
@@ -169,13 +170,10 @@ async fn grants(
     }
 }
 
-/// Returns the state of a grant in each target that mirrors it. Nodes of the first release know no targets.
+/// Returns the state of a grant in each target that mirrors it.
 pub(super) async fn of_grant(client: &Client, grant: &str) -> Result<Vec<v1::GrantTarget>, Error> {
-    let request = v1::GetGrantTargetsRequest { tenant: String::new(), grant_id: grant.to_owned() };
-    match client.get_grant_targets(request).await {
-        Err(error) if error.kind() == Kind::Invalid && error.reason().is_empty() => Ok(Vec::new()),
-        answer => Ok(answer?.targets),
-    }
+    let request = v1::ListTargetGrantsRequest { grant_id: grant.to_owned(), ..Default::default() };
+    Ok(all_pages!(client.list_target_grants(request).grants)?.into_iter().filter_map(|one| one.status).collect())
 }
 
 /// Formats a target's name and the state of a grant in it.

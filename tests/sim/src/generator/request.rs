@@ -216,6 +216,7 @@ impl Draw<'_> {
             ("ApplyConfigurationRequest", field) if field != "options" => 0.12,
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
+            ("ListTargetGrantsRequest", "id" | "grant_id") => 0.55,
             ("CreateWebhookRequest", "format") => 0.4,
             ("CreateTenantRequest", "shard") => 0.15,
             ("CreateTenantRequest", "region") => 0.03,

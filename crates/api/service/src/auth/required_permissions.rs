@@ -78,11 +78,11 @@ fn is_set<T: Default + PartialEq>(field: &T) -> bool {
 macro_rules! needs {
     ($over:expr => $($list:tt)+) => { needs! { $over, |_| None => $($list)+ } };
     ($over:expr, $field:expr => $($list:tt)+) => { needs! { $over, $field, is_declared_read => $($list)+ } };
-    ($over:expr, $field:expr, $is_read:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])? $(in $home:expr)?;)+) => {$(
+    ($over:expr, $field:expr, $is_read:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),*])? $(in $home:expr)?;)+) => {$(
         impl RequiresPermissions for $message {
             fn rights(&self) -> &'static [Right] {
                 $(if is_set(&self.$flag) {
-                    return &[$(Right::$more),+];
+                    return &[$(Right::$more),*];
                 })?
                 &[$(Right::$right),*]
             }
@@ -155,11 +155,10 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
     v1::GetGrantRequest: [];
     v1::ListGrantsRequest: [];
     v1::RevokeGrantsRequest: [];
-    v1::GetGrantTargetsRequest: [];
+    v1::ListTargetGrantsRequest: [Read] if grant_id [];
 
     v1::ReportTargetRequest: [Mirror];
     v1::ListTargetsRequest: [Read];
-    v1::ListTargetGrantsRequest: [Read];
     v1::DeleteTargetRequest: [Administer];
 
     // Creating a lock removes access like a revocation; deleting it restores access like a grant.

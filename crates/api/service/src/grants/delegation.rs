@@ -47,7 +47,7 @@ impl Reader {
     }
 
     /// Removes the state of the tenant's webhooks, unless the caller may read them.
-    pub(super) fn restrict(self, mut grants: Vec<v1::Grant>) -> Vec<v1::Grant> {
+    pub(crate) fn restrict(self, mut grants: Vec<v1::Grant>) -> Vec<v1::Grant> {
         if !matches!(self, Self::Tenant) {
             for grant in &mut grants {
                 grant.confirmations.clear();

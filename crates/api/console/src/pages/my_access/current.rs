@@ -78,8 +78,11 @@ pub(super) async fn through_groups(cx: &Context) -> Result<Html, Error> {
 /// Returns a grant's state, here and in the systems that it is mirrored to.
 pub(crate) async fn status(cx: &Context, grant: &v1::Grant) -> Result<Html, Error> {
     use v1::grant_target::State;
-    let message = v1::GetGrantTargetsRequest { tenant: cx.tenant.clone(), grant_id: grant.id.clone() };
-    let targets = cx.service.get_grant_targets(cx.request(message)).await?.targets;
+    let message =
+        v1::ListTargetGrantsRequest { tenant: cx.tenant.clone(), grant_id: grant.id.clone(), ..Default::default() };
+    // One page holds all targets of a tenant.
+    let found = cx.service.list_target_grants(cx.request(message)).await?.grants;
+    let targets: Vec<_> = found.into_iter().filter_map(|one| one.status).collect();
     Ok(html! {
         div.row {
             (ui::grant_state(grant))
