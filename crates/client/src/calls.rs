@@ -960,7 +960,7 @@ impl Client {
         state_hash: Cluster, StateHashRequest => StateHashResponse
     );
     method!(
-        /// Returns the read lease configuration.
+        /// Returns the read lease configuration and the preferred regions for the leader.
         ///
         /// # Errors
         ///
@@ -968,30 +968,13 @@ impl Client {
         get_lease_config: Cluster, GetLeaseConfigRequest => GetLeaseConfigResponse
     );
     method!(
-        /// Changes the read lease configuration.
+        /// Changes either the read lease configuration or the preferred regions for the leader.
         ///
         /// # Errors
         ///
         /// `LEASE_CONFIG_INVALID` if a value is out of range, and `LEASE_ROSTER_INVALID` if the roster is empty or
         /// names an unknown or removed node. Also the [common errors](Error#common-errors).
         set_lease_config: Cluster, SetLeaseConfigRequest => SetLeaseConfigResponse
-    );
-    method!(
-        /// Returns the preferred leader regions.
-        ///
-        /// # Errors
-        ///
-        /// Only the [common errors](Error#common-errors).
-        get_leader_preference: Cluster, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse
-    );
-    method!(
-        /// Sets the preferred leader regions.
-        ///
-        /// # Errors
-        ///
-        /// `TOO_MANY` for too many regions, and `CLUSTER_CHANGE_REFUSED` if the cluster version is too old. Also the
-        /// [common errors](Error#common-errors).
-        set_leader_preference: Cluster, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse
     );
     method!(
         /// Resets the log's time to the confirmed time, and lists the items that started or expired early.

@@ -116,6 +116,7 @@ async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyh
     let client = cluster.client(leader);
     let before = config(client).await?;
     let nothing = v1::SetLeaseConfigRequest::default;
+    let mask = |path: &str| Some(portcullis_wire::FieldMask { paths: vec![path.to_owned()] });
     let both = v1::LeaseRoster { all: true, nodes: vec![1] };
     let negative = portcullis_wire::Duration { seconds: -1, nanos: 0 };
     for (request, text) in [
@@ -134,6 +135,13 @@ async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyh
         ),
         (v1::SetLeaseConfigRequest { drift_ppm: Some(100_001), ..nothing() }, "outside 200 to 100000"),
         (v1::SetLeaseConfigRequest { roster: Some(only(&[])), ..nothing() }, "the roster is empty"),
+        (
+            v1::SetLeaseConfigRequest { lag: millis(500), leader_regions: vec!["eu".to_owned()], ..nothing() },
+            "make two calls",
+        ),
+        (v1::SetLeaseConfigRequest { lag: millis(500), update_mask: mask("leader_regions"), ..nothing() }, "not named"),
+        (v1::SetLeaseConfigRequest { update_mask: mask("lag"), ..nothing() }, "cannot be cleared"),
+        (v1::SetLeaseConfigRequest { update_mask: mask("term"), ..nothing() }, "`term` is not a field"),
         (v1::SetLeaseConfigRequest { roster: Some(both), ..nothing() }, "either all members or a list of nodes"),
     ] {
         let error = client.set_lease_config(request.clone()).await.expect_err("it makes no sense");

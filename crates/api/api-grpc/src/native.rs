@@ -112,8 +112,6 @@ services! {
         state_hash;
         get_lease_config;
         set_lease_config;
-        get_leader_preference;
-        set_leader_preference;
         reset_time;
         create_join_token;
         list_join_tokens;

@@ -2,19 +2,18 @@
 
 mod authorities;
 pub(crate) mod join_tokens;
-mod leader_preference;
 mod lease_config;
 mod time;
 mod update_node;
 
 use portcullis_consensus::{NodeRole, PeerProgress};
-use portcullis_model::{NodeId, Object, Revision, Subject, TenantId};
+use portcullis_model::{NodeId, Object, Revision, Subject};
 use portcullis_node::{Lease, MemberStatus, Newcomer, ReplicationReport};
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth;
-use crate::call::{Call, position};
+use crate::call::Call;
 use crate::{Error, Request, Service, credentials, error, reason};
 
 impl Service {
@@ -146,36 +145,14 @@ impl Service {
         &self,
         request: Request<v1::GetLeaseConfigRequest>,
     ) -> Result<v1::GetLeaseConfigResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let source = call.source_of_now(&TenantId::system(), call.message.consistency.as_ref()).await?;
-        let read = call.node.reads().lease_configuration(&source)?;
-        let position = Some(wire::position(call.node.group_id(), read.revision));
-        Ok(v1::GetLeaseConfigResponse { config: Some(lease_config::wire(&read.found)), position })
+        lease_config::get(Call::new(self, request).await?).await
     }
 
     pub async fn set_lease_config(
         &self,
         request: Request<v1::SetLeaseConfigRequest>,
     ) -> Result<v1::SetLeaseConfigResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let change = lease_config::change(&call.message)?;
-        let written = call.write(TenantId::system(), call.message.options.as_ref(), change).await?;
-        let position = Some(position(&self.node, &written));
-        Ok(v1::SetLeaseConfigResponse { config: Some(lease_config::wire(&written.outcome)), position })
-    }
-
-    pub async fn get_leader_preference(
-        &self,
-        request: Request<v1::GetLeaderPreferenceRequest>,
-    ) -> Result<v1::GetLeaderPreferenceResponse, Error> {
-        leader_preference::get(Call::new(self, request).await?).await
-    }
-
-    pub async fn set_leader_preference(
-        &self,
-        request: Request<v1::SetLeaderPreferenceRequest>,
-    ) -> Result<v1::SetLeaderPreferenceResponse, Error> {
-        leader_preference::set(Call::new(self, request).await?).await
+        lease_config::set(Call::new(self, request).await?).await
     }
 
     pub async fn reset_time(&self, request: Request<v1::ResetTimeRequest>) -> Result<v1::ResetTimeResponse, Error> {

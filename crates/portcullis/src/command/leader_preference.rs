@@ -4,6 +4,8 @@ use clap::Subcommand;
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Region;
+use portcullis_wire::FieldMask;
+use portcullis_wire::json::to_json;
 
 use super::write_options;
 use crate::args::Write;
@@ -29,17 +31,29 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
+    let mask = Some(FieldMask { paths: vec!["leader_regions".to_owned()] });
     let (regions, write) = match command {
         Command::Get => {
-            let answer = client.get_leader_preference(v1::GetLeaderPreferenceRequest::default()).await?;
-            output::one(output, &answer, |answer| describe(&answer.regions));
+            let answer =
+                client.get_lease_config(v1::GetLeaseConfigRequest { consistency: None, read_mask: mask }).await?;
+            if output == Output::Json {
+                let position = to_json(&answer.position.unwrap_or_default())?;
+                output::line(serde_json::json!({ "regions": answer.leader_regions, "position": position }));
+            } else {
+                output::one(output, &answer, |answer| describe(&answer.leader_regions));
+            }
             return Ok(());
         }
         Command::Set { regions, write } => (regions.iter().map(ToString::to_string).collect(), write),
         Command::Clear { write } => (Vec::new(), write),
     };
-    let request = v1::SetLeaderPreferenceRequest { regions: regions.clone(), options: Some(write_options(write)) };
-    output::one(output, &client.set_leader_preference(request).await?, |_| describe(&regions));
+    let request = v1::SetLeaseConfigRequest {
+        leader_regions: regions.clone(),
+        update_mask: mask,
+        options: Some(write_options(write)),
+        ..Default::default()
+    };
+    output::one(output, &client.set_lease_config(request).await?, |_| describe(&regions));
     // The preference is already stored, so a failed status request only loses the warning.
     if let Ok(status) = client.status(v1::StatusRequest {}).await {
         let has_voter = |region: &String| {

@@ -45,7 +45,7 @@ pub(crate) struct Set {
 
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let config = match command {
-        Command::Get => client.get_lease_config(v1::GetLeaseConfigRequest { consistency: None }).await?.config,
+        Command::Get => client.get_lease_config(v1::GetLeaseConfigRequest::default()).await?.config,
         Command::Set(set) => {
             let request = v1::SetLeaseConfigRequest {
                 length: set.length.map(wire).transpose()?,
@@ -54,6 +54,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 drift_ppm: set.drift_ppm,
                 roster: set.roster,
                 options: Some(write_options(set.write)),
+                ..Default::default()
             };
             client.set_lease_config(request).await?.config
         }

@@ -26,7 +26,9 @@ const USUALLY_SET: &str = "id ids tenant subject role roles scope item items per
     caveat_name token update_mask definition_name permission_name relation_name comparison_schema enabled first period \
     subjects permissions_digest";
 /// The fields whose probability is fixed: those that make most calls fail, and those that must be frequent in every episode.
-const FIXED: [(&str, f64); 22] = [
+const FIXED: [(&str, f64); 24] = [
+    ("leader_regions", 0.02),
+    ("read_mask", 0.0),
     ("created_revision", 0.005),
     ("modified_revision", 0.005),
     ("page_token", 0.02),
@@ -144,6 +146,8 @@ impl Draw<'_> {
         }
         if self.method.name() == "EditEntitlement" && self.chance(0.5) {
             request["update_mask"] = "*".into();
+        } else if self.method.name() == "SetLeaseConfig" {
+            self.prefer_regions_at_times(&input, &mut request);
         } else if input.get_field_by_name("update_mask").is_some() {
             self.mask(&input, &mut request);
         }
@@ -315,6 +319,17 @@ impl Draw<'_> {
         }
         if !paths.is_empty() {
             request["update_mask"] = paths.join(",").into();
+        }
+    }
+
+    /// Turns some changes of the leases into changes of the leader preference, which must come alone.
+    fn prefer_regions_at_times(&mut self, input: &MessageDescriptor, request: &mut Value) {
+        if self.chance(0.3)
+            && let (Some(fields), Some(regions)) = (request.as_object_mut(), input.get_field_by_name("leader_regions"))
+        {
+            fields.retain(|name, _| name == "options");
+            self.fill(&regions, 0.8, fields);
+            fields.insert("update_mask".to_owned(), "leaderRegions".into());
         }
     }
 

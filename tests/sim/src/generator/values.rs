@@ -471,7 +471,7 @@ fn pool(field: &str) -> &'static [&'static str] {
         "ticket" => &["OPS-1", "OPS-1", "other"],
         "schedule" => &["* * * * */1h", "0 22 * * */1h", "0 9 * * MON-FRI/8h"],
         "lifted" => &["grants", "relationships", "storage_bytes", "writes_per_second", "checks_per_second"],
-        "regions" => &["region-0", "region-1"],
+        "regions" | "leader_regions" => &["region-0", "region-1"],
         "url" | "issuer" => &["https://example.invalid/a"],
         "events" => &["grant.created", "grant.revoked", "lock.created"],
         "rules" => &idp::RULES,

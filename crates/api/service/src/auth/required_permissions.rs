@@ -304,8 +304,6 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ListWitnessedHeadsRequest: [];
     v1::GetLeaseConfigRequest: [Read] in selected;
     v1::SetLeaseConfigRequest: [Administer] in selected;
-    v1::GetLeaderPreferenceRequest: [Read] in selected;
-    v1::SetLeaderPreferenceRequest: [Administer] in selected;
     v1::ResetTimeRequest: [Administer] in selected;
     v1::CreateJoinTokenRequest: [Administer];
     v1::ListJoinTokensRequest: [Read];
